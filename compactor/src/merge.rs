@@ -304,7 +304,7 @@ impl MergeWorker {
             job: claim.job,
             epoch: claim.epoch,
             outputs,
-            at_ms: TimestampMs::now().0,
+            at_ms: TimestampMs::now(),
         };
         let committed = self.session.propose(&command).await;
         committed.map(drop).map_err(|source| CompactorError::Commit { step: "committing a merge", source })

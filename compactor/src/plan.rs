@@ -11,7 +11,7 @@ pub use retention::{ExpiredBlocks, RetentionRules, expired};
 pub use rewrite::rewrites;
 
 use cluster::{BlockState, Catalogue};
-use model::{BlockId, BlockMeta};
+use model::{BlockId, BlockMeta, TimestampMs};
 
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
@@ -20,7 +20,7 @@ use model::{BlockId, BlockMeta};
 /// it was active. `oldest_read` is the oldest version that any query may read, `None` if unknown.
 pub fn deletable(
     catalogue: &Catalogue,
-    now_ms: i64,
+    now_ms: TimestampMs,
     delay_ms: i64,
     oldest_read: Option<u64>,
 ) -> (Vec<BlockMeta>, usize) {
@@ -28,8 +28,9 @@ pub fn deletable(
         BlockState::Active => None,
         BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
     });
-    let is_due = |(at_ms, _, _): &(i64, u64, _)| at_ms.saturating_add(delay_ms) <= now_ms;
-    let is_unread = |(_, version, _): &(i64, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);
+    let is_due = |(at_ms, _, _): &(TimestampMs, u64, _)| at_ms.saturating_add(delay_ms) <= now_ms;
+    let is_unread =
+        |(_, version, _): &(TimestampMs, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);
     let (mut due, waiting): (Vec<_>, Vec<_>) = tombstoned.filter(is_due).partition(is_unread);
     due.sort_by_key(|(at_ms, _, entry)| (*at_ms, entry.meta.id));
     (due.into_iter().map(|(_, _, entry)| entry.meta.clone()).collect(), waiting.len())
@@ -42,8 +43,8 @@ pub fn unnoted_orphans(catalogue: &Catalogue) -> Vec<BlockId> {
 
 /// Returns the orphans whose objects may be deleted: those recorded at least `delay_ms` ago. By then their writer has
 /// noticed that its job ended.
-pub fn deletable_orphans(catalogue: &Catalogue, now_ms: i64, delay_ms: i64) -> Vec<BlockId> {
-    let is_due = |noted_ms: i64| noted_ms.saturating_add(delay_ms) <= now_ms;
+pub fn deletable_orphans(catalogue: &Catalogue, now_ms: TimestampMs, delay_ms: i64) -> Vec<BlockId> {
+    let is_due = |noted_ms: TimestampMs| noted_ms.saturating_add(delay_ms) <= now_ms;
     catalogue.orphans().filter(|(_, noted_ms)| noted_ms.is_some_and(is_due)).map(|(id, _)| id).collect()
 }
 
@@ -67,7 +68,7 @@ mod tests {
             id: BlockId(id),
             // Each block has its own shard, so that windows of any order can be published.
             shard: ShardId(id as u32),
-            range: BlockRange::new(start_ms, end_ms),
+            range: BlockRange::from_ms(start_ms, end_ms),
             cut_index: 1,
             series: 1,
             samples: 1,
@@ -129,7 +130,12 @@ mod tests {
             if let Some(at_ms) = *tombstoned {
                 let ids = vec![BlockId(*id)];
                 let fence = fence.clone();
-                let command = ControlCommand::TombstoneBlocks { ids, at_ms, reason: "test".into(), fence };
+                let command = ControlCommand::TombstoneBlocks {
+                    ids,
+                    at_ms: TimestampMs(at_ms),
+                    reason: "test".into(),
+                    fence,
+                };
                 assert_eq!(state.apply(command), ControlResponse::Done);
             }
         }
@@ -137,7 +143,8 @@ mod tests {
     }
 
     fn by_time(state: &ControlState, now_ms: i64, retention_ms: i64) -> Vec<BlockId> {
-        let expired = expired(&state.catalogue, now_ms, RetentionRules::of_time(Some(retention_ms)));
+        let expired =
+            expired(&state.catalogue, TimestampMs(now_ms), RetentionRules::of_time(Some(retention_ms)));
         assert_eq!((expired.by_size, expired.awaited), (Vec::new(), Vec::new()));
         expired.by_time.into_iter().map(|(id, _)| id).collect()
     }
@@ -195,13 +202,13 @@ mod tests {
             let due: Vec<_> = due.into_iter().map(|meta| meta.id).collect();
             assert_eq!((due, waiting), (ids(expected), 0), "{now_ms} - {delay_ms}");
         };
-        check(1999, 1000, &[]);
-        check(2000, 1000, &[3]);
-        check(3000, 1000, &[3, 2]);
-        check(3001, 1000, &[3, 2, 4]);
-        check(2000, 0, &[3, 2]);
-        check(i64::MAX, i64::MAX, &[3, 2, 4]);
-        check(0, i64::MAX, &[]);
+        check(TimestampMs(1999), 1000, &[]);
+        check(TimestampMs(2000), 1000, &[3]);
+        check(TimestampMs(3000), 1000, &[3, 2]);
+        check(TimestampMs(3001), 1000, &[3, 2, 4]);
+        check(TimestampMs(2000), 0, &[3, 2]);
+        check(TimestampMs::MAX, i64::MAX, &[3, 2, 4]);
+        check(TimestampMs(0), i64::MAX, &[]);
     }
 
     #[test]
@@ -213,7 +220,7 @@ mod tests {
         };
         assert!(version(1) < version(2), "the first version without the block");
         let check = |oldest_read, expected: &[u128], waiting| {
-            let (due, waits) = deletable(&state.catalogue, 2000, 1000, oldest_read);
+            let (due, waits) = deletable(&state.catalogue, TimestampMs(2000), 1000, oldest_read);
             let due: Vec<_> = due.into_iter().map(|meta| meta.id).collect();
             assert_eq!((due, waits), (ids(expected), waiting), "{oldest_read:?}");
         };
@@ -222,7 +229,11 @@ mod tests {
         check(Some(version(1)), &[1], 1);
         check(Some(version(2) - 1), &[1], 1);
         check(Some(version(2)), &[1, 2], 0);
-        assert_eq!(deletable(&state.catalogue, 1999, 1000, None), (Vec::new(), 0), "the delay is not over");
+        assert_eq!(
+            deletable(&state.catalogue, TimestampMs(1999), 1000, None),
+            (Vec::new(), 0),
+            "the delay is not over"
+        );
     }
 
     #[test]
@@ -236,17 +247,17 @@ mod tests {
         assert_eq!(unnoted_orphans(&state.catalogue), []);
         state.apply(ControlCommand::Expire { node, epoch: member_epoch });
         assert_eq!(unnoted_orphans(&state.catalogue), outputs);
-        assert_eq!(deletable_orphans(&state.catalogue, i64::MAX, 0), []);
+        assert_eq!(deletable_orphans(&state.catalogue, TimestampMs::MAX, 0), []);
         let fence = lease(&mut state);
         state.apply(ControlCommand::TombstoneBlocks {
             ids: vec![outputs[0]],
-            at_ms: 50,
+            at_ms: TimestampMs(50),
             reason: String::new(),
             fence,
         });
         assert_eq!(unnoted_orphans(&state.catalogue), [outputs[1]]);
-        assert_eq!(deletable_orphans(&state.catalogue, 59, 10), []);
-        assert_eq!(deletable_orphans(&state.catalogue, 60, 10), [outputs[0]]);
+        assert_eq!(deletable_orphans(&state.catalogue, TimestampMs(59), 10), []);
+        assert_eq!(deletable_orphans(&state.catalogue, TimestampMs(60), 10), [outputs[0]]);
     }
 
     const DAY_MS: i64 = 24 * 3_600_000;
@@ -280,7 +291,7 @@ mod tests {
             names.insert(outputs[0], meta.id.0);
             let outputs = vec![BlockMeta { id: outputs[0], ..meta.clone() }];
             assert_eq!(
-                state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: 0 }),
+                state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: TimestampMs(0) }),
                 ControlResponse::Done
             );
         }
@@ -302,7 +313,7 @@ mod tests {
         };
         let check = |blocks: &[BlockMeta], rules, gone: &[u128], awaited: &[u128]| {
             let (state, names) = days(blocks);
-            let expired = expired(&state.catalogue, i64::MAX, rules);
+            let expired = expired(&state.catalogue, TimestampMs::MAX, rules);
             let by_time: Vec<u128> = expired.by_time.iter().map(|(id, _)| names[id]).collect();
             let waiting: Vec<u128> = expired.awaited.iter().map(|id| names[id]).collect();
             assert_eq!((&by_time[..], &waiting[..]), (gone, awaited), "{rules:?}");
@@ -323,8 +334,13 @@ mod tests {
         let (mut state, names) = days(&all);
         let fence = lease(&mut state);
         let ids = names.iter().filter(|(_, name)| [100, 101].contains(*name)).map(|(id, _)| *id).collect();
-        state.apply(ControlCommand::TombstoneBlocks { ids, at_ms: 0, reason: String::new(), fence });
-        assert_eq!(expired(&state.catalogue, i64::MAX, rules(8, 5, 0)).awaited, []);
+        state.apply(ControlCommand::TombstoneBlocks {
+            ids,
+            at_ms: TimestampMs(0),
+            reason: String::new(),
+            fence,
+        });
+        assert_eq!(expired(&state.catalogue, TimestampMs::MAX, rules(8, 5, 0)).awaited, []);
     }
 
     #[test]
@@ -333,11 +349,11 @@ mod tests {
         let low =
             model::SortRange { start: None, end: Some(model::SortKey { metric: "m".to_owned(), hash: 0 }) };
         let half = BlockMeta { sort_range: low, ..reduced(100, 0..9, 300_000) };
-        let awaited = expired(&days(&[half]).0.catalogue, i64::MAX, rules).awaited;
+        let awaited = expired(&days(&[half]).0.catalogue, TimestampMs::MAX, rules).awaited;
         assert_eq!(awaited, ids(&[0, 1, 2, 3, 4, 5, 6, 7, 8]));
         let uneven =
             catalogue(&[(1, 0, 300_000, None), (2, 300_000, 300_001, None), (3, 0, DAY_MS * 2, None)]);
-        let expired = expired(&uneven.catalogue, i64::MAX, rules);
+        let expired = expired(&uneven.catalogue, TimestampMs::MAX, rules);
         assert_eq!((expired.by_time, expired.awaited), (vec![(BlockId(2), DAY_MS)], ids(&[1])));
     }
 
@@ -346,7 +362,7 @@ mod tests {
         // Each block has two objects of one byte.
         let check = |size_bytes, retention_ms, by_time: usize, by_size: &[u128]| {
             let rules = RetentionRules { size_bytes, ..RetentionRules::of_time(retention_ms) };
-            let expired = expired(&days(&[]).0.catalogue, i64::MAX, rules);
+            let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);
             assert_eq!((expired.by_time.len(), expired.by_size), (by_time, ids(by_size)));
         };
         check(None, None, 0, &[]);
@@ -357,7 +373,7 @@ mod tests {
         // Blocks that wait for slots also count.
         let rules =
             RetentionRules { raw_ms: Some(5 * DAY_MS), size_bytes: Some(16), ..RetentionRules::default() };
-        let expired = expired(&days(&[]).0.catalogue, i64::MAX, rules);
+        let expired = expired(&days(&[]).0.catalogue, TimestampMs::MAX, rules);
         assert_eq!((expired.by_size, expired.awaited), (ids(&[0, 1]), ids(&[0, 1, 2, 3, 4])));
     }
 }

@@ -66,9 +66,9 @@ impl RetentionWorker {
     /// Runs one round after the other.
     async fn work(&self, fence: &LeaseFence) {
         loop {
-            match self.round(fence, TimestampMs::now().0).await {
+            match self.round(fence, TimestampMs::now()).await {
                 Ok(()) => {
-                    self.metrics.last_success.set(TimestampMs::now().0 / 1000);
+                    self.metrics.last_success.set(TimestampMs::now().whole_seconds());
                 }
                 Err(error) => {
                     self.metrics.round_failures.inc();
@@ -79,7 +79,7 @@ impl RetentionWorker {
         }
     }
 
-    async fn round(&self, fence: &LeaseFence, now_ms: i64) -> Result<(), CompactorError> {
+    async fn round(&self, fence: &LeaseFence, now_ms: TimestampMs) -> Result<(), CompactorError> {
         let state = self.session.state();
         self.metrics.rounds.inc();
         self.note(&state.catalogue);
@@ -97,7 +97,7 @@ impl RetentionWorker {
     async fn retain(
         &self,
         catalogue: &Catalogue,
-        now_ms: i64,
+        now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
         let expired = plan::expired(catalogue, now_ms, self.config.retention);
@@ -134,7 +134,7 @@ impl RetentionWorker {
     async fn collect(
         &self,
         catalogue: &Catalogue,
-        now_ms: i64,
+        now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
         for ids in plan::unnoted_orphans(catalogue).chunks(COMMAND_BLOCKS_MAX) {

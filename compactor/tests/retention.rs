@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::{BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole};
 use compactor::plan::RetentionRules;
 use compactor::{Compactor, CompactorConfig, CompactorError};
-use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, TimestampMs};
 use object_store::local::LocalFileSystem;
 use proto::connect::Connector;
 use service::ServiceContext;
@@ -74,7 +74,7 @@ impl RetentionBench {
         let meta = BlockMeta {
             id: BlockId(id),
             shard: ShardId(id as u32),
-            range: BlockRange::new(end_ms - 1000, end_ms),
+            range: BlockRange::from_ms(end_ms - 1000, end_ms),
             cut_index: 1,
             series: 1,
             samples: 1,
@@ -98,7 +98,7 @@ impl RetentionBench {
         };
         let done = self.control.apply(ControlCommand::TombstoneBlocks {
             ids: vec![BlockId(id)],
-            at_ms: now_ms() - age.as_millis() as i64,
+            at_ms: TimestampMs(now_ms() - age.as_millis() as i64),
             reason: "test".into(),
             fence: LeaseFence { lease, epoch },
         });
@@ -144,7 +144,7 @@ async fn old_blocks_are_tombstoned_and_keep_their_objects_for_the_delay() {
         panic!("block 1 is tombstoned")
     };
     assert_eq!(reason, "older than the retention of 1h");
-    assert!((now_ms() - 60_000..=now_ms()).contains(at_ms));
+    assert!((now_ms() - 60_000..=now_ms()).contains(&at_ms.0));
     assert_eq!(bench.has_objects(&old), [true, true]);
     stop(context).await;
     assert_eq!(bench.has_objects(&old), [true, true]);

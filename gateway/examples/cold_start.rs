@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use block::{BlockInput, BlockSpec, build, upload};
 use cluster::{ControlCommand, MemberRole};
 use gateway::{Gateway, GatewayConfig};
-use model::{BlockId, BlockMeta, BlockRange, LabelSet, Samples, ShardId, SortRange};
+use model::{BlockId, BlockMeta, BlockRange, LabelSet, Samples, ShardId, SortRange, TimestampMs};
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use promql::{Engine, EngineConfig};
@@ -61,7 +61,7 @@ async fn make(dir: &Path, store: &dyn ObjectStore, blocks: usize, series: usize)
     for number in 0..blocks {
         let window = (number / SHARDS) as i64;
         let shard = number % SHARDS;
-        let range = BlockRange::new(window * WINDOW_MS, (window + 1) * WINDOW_MS);
+        let range = BlockRange::from_ms(window * WINDOW_MS, (window + 1) * WINDOW_MS);
         let spec = BlockSpec {
             id: BlockId((range.end.0 as u128) << 80 | shard as u128),
             shard: ShardId(shard as u32 + 1),
@@ -96,7 +96,7 @@ fn labels(shard: usize, number: usize) -> LabelSet {
 fn samples(number: usize, range: BlockRange) -> Samples {
     let mut samples = Samples::default();
     for time_ms in (range.start.0..range.end.0).step_by(STEP_MS as usize) {
-        samples.push(time_ms, (time_ms / STEP_MS * 7 + number as i64) as f64);
+        samples.push(TimestampMs(time_ms), (time_ms / STEP_MS * 7 + number as i64) as f64);
     }
     samples
 }

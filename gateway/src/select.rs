@@ -197,7 +197,7 @@ fn merge(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
 
 #[cfg(test)]
 mod tests {
-    use model::Samples;
+    use model::{Samples, TimestampMs};
 
     use super::*;
 
@@ -206,13 +206,25 @@ mod tests {
         let part = |id: u128, times: &[i64]| {
             let labels = LabelSet::from_pairs([("__name__", "up")]);
             let values: Vec<f64> = times.iter().map(|_| id as f64).collect();
-            (BlockId(id), vec![BlockSeries { labels, chunks: vec![chunk::encode(times, &values)] }])
+            (
+                BlockId(id),
+                vec![BlockSeries {
+                    labels,
+                    chunks: vec![chunk::encode(
+                        &times.iter().copied().map(TimestampMs).collect::<Vec<_>>(),
+                        &values,
+                    )],
+                }],
+            )
         };
         // The block that starts first ends last, as an imported one may.
         let merged = merge(vec![part(6, &[10, 50, 60]), part(5, &[40, 50])]);
         let mut read = Samples::default();
-        chunk::read_merged(&merged[0].chunks, 0, 100, &mut read).expect("whole");
-        assert_eq!((read.timestamps, read.floats), (vec![10, 40, 50, 60], vec![6.0, 5.0, 5.0, 6.0]));
+        chunk::read_merged(&merged[0].chunks, TimestampMs(0), TimestampMs(100), &mut read).expect("whole");
+        assert_eq!(
+            (read.timestamps, read.floats),
+            ([10, 40, 50, 60].map(TimestampMs).to_vec(), vec![6.0, 5.0, 5.0, 6.0])
+        );
         assert_eq!(merged.len(), 1);
     }
 }

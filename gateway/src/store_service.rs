@@ -75,7 +75,7 @@ impl LabelQuery {
         let selectors = request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers));
         Ok(Self {
             selectors: selectors.collect::<Result<_, _>>()?,
-            range: TimeRange::new(request.start_ms, request.end_ms),
+            range: TimeRange::from_ms(request.start_ms, request.end_ms),
             limit: if request.limit == 0 { usize::MAX } else { request.limit as usize },
             name: request.name.clone(),
         })
@@ -151,7 +151,7 @@ impl StoreService {
     async fn select_frames(&self, request: SelectRequest) -> Result<SelectStream, Status> {
         let selection = SelectQuery {
             matchers: matchers_from_wire(&request.matchers)?,
-            range: TimeRange::new(request.start_ms, request.end_ms),
+            range: TimeRange::from_ms(request.start_ms, request.end_ms),
             aggregate: aggregate_from_wire(request.aggregate)?,
             resolution: ResolutionRange {
                 wish_ms: request.resolution_wish_ms,

@@ -72,7 +72,7 @@ impl Ingest for IngestService {
         let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
         let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
         let TakenDelete { index, frozen_until_ms } = taken;
-        Ok(Response::new(DeleteResponse { index, frozen_until_ms }))
+        Ok(Response::new(DeleteResponse { index, frozen_until_ms: frozen_until_ms.map(|time| time.0) }))
     }
 }
 

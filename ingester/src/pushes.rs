@@ -17,6 +17,7 @@ use api::{Intake, OtlpReceiver};
 use axum::Router;
 use config::OtlpConfig;
 use consensus::{ConsensusError, RaftGroup};
+use model::TimestampMs;
 use otlp::wire::metrics_service_server::MetricsServiceServer;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::turns::InTurn;
@@ -106,7 +107,7 @@ impl PushReceivers {
 }
 
 /// Returns the time, ms: by the middle one of the voters' clocks where the control group is led, else by the own one.
-async fn now_ms(control: &RaftGroup) -> Result<i64, StorageError> {
+async fn now_ms(control: &RaftGroup) -> Result<TimestampMs, StorageError> {
     control.now_ms().await.map_err(unavailable)
 }
 

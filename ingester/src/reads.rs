@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use head::Head;
-use model::{ErrorKind, NodeId, ShardId};
+use model::{ErrorKind, NodeId, ShardId, TimestampMs};
 use proto::error::{not_leader, status};
 use proto::store::served::How;
 use proto::store::{ChangeMark, Consistency, Served, ShardChanges, ShardScope};
@@ -33,7 +33,7 @@ pub(crate) struct ReadAdmission {
 pub(crate) struct HeadRead {
     pub(crate) head: Arc<Head>,
     /// First ms that the head answers for.
-    pub(crate) from_ms: i64,
+    pub(crate) from_ms: TimestampMs,
     replica: Arc<ShardReplica>,
     node: NodeId,
     how: How,
@@ -60,7 +60,7 @@ impl HeadRead {
             how: self.how.into(),
             age_ms: self.age.as_millis() as u64,
             seen_index: self.replica.seen_index(),
-            held_from_ms: Some(self.head.dropped_until_ms()),
+            held_from_ms: Some(self.head.dropped_until_ms().0),
         }
     }
 }
@@ -82,7 +82,14 @@ impl ReadAdmission {
             Ok(()) => (How::Follower, Duration::ZERO),
             Err(refusal) => (How::Stale, recent_enough(&replica, &scope).ok_or(refusal)?),
         };
-        Ok(HeadRead { head: replica.head(), from_ms: scope.from_ms, replica, node: self.node, how, age })
+        Ok(HeadRead {
+            head: replica.head(),
+            from_ms: TimestampMs(scope.from_ms),
+            replica,
+            node: self.node,
+            how,
+            age,
+        })
     }
 
     /// Returns once a replica holds everything that was acknowledged before the call.

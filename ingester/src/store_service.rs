@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use head::{Head, HeadError, HeadSelection, HeadSeries};
-use model::{ErrorKind, Exemplar, Matcher, SeriesExemplars, TimeRange};
+use model::{ErrorKind, Exemplar, Matcher, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
 use proto::convert::{cardinality_to_wire, exemplars_to_wire, matchers_from_wire, metadata_to_wire};
 use proto::error::status;
@@ -81,7 +81,7 @@ fn head_status(error: HeadError) -> Status {
 /// window that was dropped meanwhile is in blocks that the caller's view does not know.
 pub(crate) async fn on_head<T: Send + 'static>(
     head: &Arc<Head>,
-    from_ms: i64,
+    from_ms: TimestampMs,
     work: impl FnOnce(&Head) -> Result<T, HeadError> + Send + 'static,
 ) -> Result<T, Status> {
     let checked = move |head: &Head| {
@@ -125,7 +125,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let matchers = matchers_from_wire(&request.matchers)?;
         let read = self.head(request.scope).await?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.series_limit).unwrap_or(SERIES_MAX);
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
         let from_ms = read.from_ms;
@@ -180,7 +180,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
         let read = self.head(request.scope).await?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
         let values =
             on_head(&read.head, read.from_ms, move |head| head.label_names(&selectors, range, limit)).await?;
@@ -194,7 +194,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
         let read = self.head(request.scope).await?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
         let values = on_head(&read.head, read.from_ms, move |head| {
             head.label_values(&request.name, &selectors, range, limit)
@@ -207,7 +207,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
         let read = self.head(request.scope).await?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
         let series =
             on_head(&read.head, read.from_ms, move |head| head.series(&selectors, range, limit)).await?;
@@ -235,7 +235,7 @@ impl Store for StoreService {
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         // It is about what the head holds now, whatever blocks hold.
         let cardinality =
-            on_head(&read.head, i64::MAX, move |head| Ok(head.cardinality(entries_max))).await?;
+            on_head(&read.head, TimestampMs::MAX, move |head| Ok(head.cardinality(entries_max))).await?;
         let served = vec![read.served()];
         Ok(Response::new(CardinalityResponse { served, ..cardinality_to_wire(cardinality) }))
     }
@@ -250,7 +250,8 @@ impl Store for StoreService {
         let shard = read.shard();
         let values_max = (values_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let answer =
-            on_head(&read.head, i64::MAX, move |head| Ok(series_use.answer(shard, head, values_max))).await?;
+            on_head(&read.head, TimestampMs::MAX, move |head| Ok(series_use.answer(shard, head, values_max)))
+                .await?;
         Ok(Response::new(LimitUseResponse { served: vec![read.served()], ..answer }))
     }
 
@@ -268,10 +269,11 @@ impl Store for StoreService {
         let selectors: Result<Vec<_>, Status> =
             request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect();
         let selectors = selectors?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let read = self.head(request.scope).await?;
         // Exemplars stay while there is room, whatever blocks hold.
-        let found = on_head(&read.head, i64::MAX, move |head| Ok(head.exemplars(&selectors, range))).await?;
+        let found =
+            on_head(&read.head, TimestampMs::MAX, move |head| Ok(head.exemplars(&selectors, range))).await?;
         let exemplar_bytes = |exemplar: &Exemplar| exemplar.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES;
         let series_bytes = |series: &SeriesExemplars| {
             let exemplars: usize = series.exemplars.iter().map(exemplar_bytes).sum();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use consensus::offline;
 use consensus::{ConsensusError, GroupId};
-use model::NodeId;
+use model::{NodeId, TimestampMs};
 
 use crate::shard::command::ShardCommand;
 use crate::{DataDir, IngesterError};
@@ -20,7 +20,7 @@ pub struct SurvivingGroup {
     pub voters: Vec<NodeId>,
     /// When samples last came, by the leader's clock then (ms): later ones are not on this disk. `None` when none came since the last
     /// snapshot, and for the control group.
-    pub samples_until_ms: Option<i64>,
+    pub samples_until_ms: Option<TimestampMs>,
 }
 
 /// Describes all groups on the disk.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write};
 
-use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, labels};
+use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs, labels};
 use tsdb::BlockWriter;
 
 use crate::cli::{ExportBlocksFlags, ExportFlags, ExportTextFlags};
@@ -78,7 +78,7 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
         let mut samples = 0;
         for window in windows(export.range, duration_ms) {
             // Blocks are aligned, as Prometheus's own are, even where less was asked for.
-            let block = BlockRange::window_of(window.start.0, duration_ms);
+            let block = BlockRange::window_of(window.start, duration_ms);
             let fault = |error: tsdb::TsdbError| FatalError::of("writing a block", &error);
             let id = random_id(block).map_err(cannot)?;
             let mut writer = BlockWriter::create(&flags.output, id, block).map_err(fault)?;
@@ -115,12 +115,12 @@ fn runtime() -> Result<tokio::runtime::Runtime, FatalError> {
 
 /// Cuts a closed range at the windows of a length.
 fn windows(range: TimeRange, window_ms: i64) -> impl Iterator<Item = TimeRange> {
-    let mut next = Some(range.start.0);
+    let mut next = Some(range.start);
     std::iter::from_fn(move || {
-        let start = next.filter(|start| *start <= range.end.0)?;
-        let end = BlockRange::window_of(start, window_ms).end.0;
+        let start = next.filter(|start| *start <= range.end)?;
+        let end = BlockRange::window_of(start, window_ms).end;
         next = (end > start).then_some(end);
-        Some(TimeRange::new(start, (end - 1).min(range.end.0)))
+        Some(TimeRange::new(start, (end - 1).min(range.end)))
     })
 }
 
@@ -185,10 +185,10 @@ impl RunningExport {
                         found.entry(labels).or_default().extend_from(&samples, 0..samples.len());
                     }
                 }
-                Err(ReadError::TooMuch(_)) if part.end.0 - part.start.0 > WINDOW_MS_MIN => {
-                    let middle = part.start.0 + (part.end.0 - part.start.0) / 2;
-                    parts.push(TimeRange::new(middle + 1, part.end.0));
-                    parts.push(TimeRange::new(part.start.0, middle));
+                Err(ReadError::TooMuch(_)) if part.end - part.start > WINDOW_MS_MIN => {
+                    let middle = part.start + (part.end - part.start) / 2;
+                    parts.push(TimeRange::new(middle + 1, part.end));
+                    parts.push(TimeRange::new(part.start, middle));
                 }
                 Err(error) => return Err(error.fault()),
             }
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn windows_are_aligned_and_leave_nothing_out() {
-        let found: Vec<_> = windows(TimeRange::new(-5, 205), 100).collect();
+        let found: Vec<_> = windows(TimeRange::from_ms(-5, 205), 100).collect();
         let expected = [(-5, -1), (0, 99), (100, 199), (200, 205)];
-        assert_eq!(found, expected.map(|(start, end)| TimeRange::new(start, end)));
-        assert_eq!(windows(TimeRange::new(7, 7), 100).count(), 1);
+        assert_eq!(found, expected.map(|(start, end)| TimeRange::from_ms(start, end)));
+        assert_eq!(windows(TimeRange::from_ms(7, 7), 100).count(), 1);
     }
 }

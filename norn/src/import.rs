@@ -265,7 +265,7 @@ impl ImportRun {
         let (block, division): (Arc<TsdbBlock>, Arc<ShardSeries>) = divided.await?;
         for unit in &planned.units {
             // A part lies within one window, and slots change hands between two.
-            let division = &Arc::new(make::division_at(&division, &state.shard_map, unit.range.start.0));
+            let division = &Arc::new(make::division_at(&division, &state.shard_map, unit.range.start));
             let job = ImportJob { unit, block: &block, division, added: &added, settings: &settings };
             let samples = self.unit(job).await?;
             self.progress.add(samples, &format!("block {}", meta.ulid));

@@ -16,6 +16,7 @@ use crate::tools::screen::TerminalScreen;
 use crate::tools::table::time;
 use crate::tools::{EarlyStop, print_json};
 use answer::QueryAnswer;
+use model::TimestampMs;
 use plot::PlotFrame;
 
 /// How many steps a range has when nobody says; as fine as a wide terminal shows.
@@ -35,19 +36,19 @@ async fn show(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
         return once(flags, server, out).await;
     };
     let mut screen = TerminalScreen::open(out)?;
-    let mut last: Option<(String, i64)> = None;
+    let mut last: Option<(String, TimestampMs)> = None;
     let ended = loop {
-        let time_ms = jiff::Timestamp::now().as_millisecond();
+        let time_ms = TimestampMs::now();
         let flags = EvaluateFlags { time_ms, ..flags.clone() };
         let mut text = Vec::new();
         let shown = match (once(&flags, server, &mut text).await, &last) {
             (Ok(()), _) => {
                 let text = String::from_utf8_lossy(&text).into_owned();
                 last = Some((text.clone(), time_ms));
-                format!("{}  {}\n\n{text}", time(time_ms - time_ms % 1000), flags.query)
+                format!("{}  {}\n\n{text}", time(time_ms.align_down(1000)), flags.query)
             }
             (Err(EarlyStop::Fault(fault)), Some((text, since_ms))) => {
-                format!("◆ not updated since {}: {fault}\n\n{text}", time(since_ms - since_ms % 1000))
+                format!("◆ not updated since {}: {fault}\n\n{text}", time(since_ms.align_down(1000)))
             }
             (Err(stop), _) => break Err(stop),
         };
@@ -62,7 +63,7 @@ async fn show(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
 
 /// Evaluates and prints.
 async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let seconds = |time_ms: i64| (time_ms as f64 / 1000.0).to_string();
+    let seconds = |time_ms: TimestampMs| time_ms.seconds().to_string();
     let end = seconds(flags.time_ms);
     let range = flags.range.map(|range| {
         let range_ms = range.as_millis() as i64;
@@ -73,7 +74,7 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
         None => server.ask("/api/v1/query", &[("query", &flags.query), ("time", &end)]).await,
         Some((start_ms, step_ms)) => {
             let start = seconds(start_ms);
-            let step = seconds(step_ms);
+            let step = (step_ms as f64 / 1000.0).to_string();
             let parameters = [("query", &*flags.query), ("start", &start), ("end", &end), ("step", &step)];
             server.ask("/api/v1/query_range", &parameters).await
         }
@@ -109,7 +110,7 @@ async fn hints(flags: &EvaluateFlags, server: &ServerAddress, end: &str) -> Vec<
         body.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     let line = |hint: &serde_json::Value| {
         let time_ms = hint["time"].as_f64().map(|seconds| (seconds * 1000.0) as i64);
-        let at = time_ms.map(|time_ms| format!(" --time={}", time(time_ms))).unwrap_or_default();
+        let at = time_ms.map(|time_ms| format!(" --time={}", time(TimestampMs(time_ms)))).unwrap_or_default();
         Some(format!("{}: {}{at}", hint["text"].as_str()?, hint["query"].as_str()?))
     };
     told["data"].as_array().into_iter().flatten().filter_map(line).collect()

@@ -73,7 +73,7 @@ impl ReloadMetrics {
 
     fn succeeded(&self) {
         self.successful.set(1);
-        self.success_time_seconds.set(TimestampMs::now().0 as f64 / 1000.0);
+        self.success_time_seconds.set(TimestampMs::now().seconds());
     }
 }
 
@@ -178,7 +178,7 @@ async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<Outcome>>>) 
 /// Makes a configuration the one that is shown as being in force.
 fn show(shown: &RwLock<ShownConfig>, config: &Config) {
     let RedactedConfig { yaml, jobs } = config.in_force();
-    *shown.write() = ShownConfig { yaml, jobs, loaded_ms: TimestampMs::now().0, is_outdated: false };
+    *shown.write() = ShownConfig { yaml, jobs, loaded_ms: TimestampMs::now(), is_outdated: false };
 }
 
 impl ConfigReloader {

@@ -91,7 +91,7 @@ impl DeliveryAttempts {
                 AttemptState::UnderWay => Some(time),
                 AttemptState::Waiting(at) => {
                     let left_ms = at.saturating_duration_since(now).as_millis();
-                    Some(TimestampMs(time.0 + i64::try_from(left_ms).unwrap_or_default()))
+                    Some(time + i64::try_from(left_ms).unwrap_or_default())
                 }
                 AttemptState::Refused => None,
             };

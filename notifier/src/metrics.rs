@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use model::TimestampMs;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -103,10 +104,10 @@ impl NotifierMetrics {
     }
 
     /// Notes whether a configuration was taken.
-    pub(crate) fn reloaded(&self, now_ms: i64, is_valid: bool) {
+    pub(crate) fn reloaded(&self, now_ms: TimestampMs, is_valid: bool) {
         self.reload_successful.set(i64::from(is_valid));
         if is_valid {
-            self.reload_success_time_seconds.set(now_ms as f64 / 1000.0);
+            self.reload_success_time_seconds.set(now_ms.seconds());
         }
     }
 }

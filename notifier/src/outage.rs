@@ -20,13 +20,13 @@ pub(crate) struct OutageAlarm(Option<Arc<PostedAlert>>);
 impl OutageAlarm {
     /// Returns the alert if there is one, by since when nobody can write the book.
     pub(crate) fn look(&mut self, since: Option<TimestampMs>, now: TimestampMs) -> Option<Arc<PostedAlert>> {
-        let began = since.map(|since| TimestampMs(since.0 + PATIENCE_MS)).filter(|began| *began <= now);
+        let began = since.map(|since| since + PATIENCE_MS).filter(|began| *began <= now);
         match (&mut self.0, began) {
             (None, None) => {}
             (None, Some(began)) => self.0 = Some(Arc::new(alert(began, now))),
             (Some(alert), Some(_)) => {
                 let alert = Arc::make_mut(alert);
-                alert.ends_at = TimestampMs(now.0 + FIRING_MS);
+                alert.ends_at = now + FIRING_MS;
                 alert.end_known_at = None;
             }
             (Some(alert), None) if alert.end_known_at.is_none() => {
@@ -55,7 +55,7 @@ fn alert(began: TimestampMs, now: TimestampMs) -> PostedAlert {
         ]),
         annotations: Arc::new(BTreeMap::from([("summary".to_owned(), summary.to_owned())])),
         starts_at: began,
-        ends_at: TimestampMs(now.0 + FIRING_MS),
+        ends_at: now + FIRING_MS,
         has_default_end: false,
         generator_url: String::new(),
         received_at: began,

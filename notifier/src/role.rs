@@ -119,13 +119,13 @@ impl NotifierRole {
 
     /// Notes that the configuration file cannot be used, so that the last one stays in force.
     pub fn reload_failed(&self) {
-        self.metrics.reloaded(TimestampMs::now().0, false);
+        self.metrics.reloaded(TimestampMs::now(), false);
     }
 
     fn taken_up(&self) {
         for warning in self.setup.borrow().warnings() {
             warn!(warning, "alertmanager.yml");
         }
-        self.metrics.reloaded(TimestampMs::now().0, true);
+        self.metrics.reloaded(TimestampMs::now(), true);
     }
 }

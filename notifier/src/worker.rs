@@ -185,7 +185,7 @@ impl NotifierWorker {
             }
         }
         let next = planned.plan.next_look?;
-        Some(Instant::now() + Duration::from_millis(u64::try_from(next.0 - now.0).unwrap_or(0)))
+        Some(Instant::now() + Duration::from_millis(u64::try_from(next - now).unwrap_or(0)))
     }
 
     /// Plans on a thread of its own: with many alerts that takes its time.

@@ -6,7 +6,7 @@ use model::histogram::{CounterResetHint, HistogramSpan};
 use model::labels::LabelError;
 use model::{
     ErrorKind, Exemplar, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata, MetricType,
-    SeriesCardinality, SeriesExemplars, TimeRange,
+    SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs,
 };
 use tonic::Status;
 
@@ -103,7 +103,7 @@ pub fn cardinality_from_wire(wire: store::CardinalityResponse) -> SeriesCardinal
     SeriesCardinality {
         series: wire.series,
         chunks: wire.chunks,
-        range: wire.has_samples.then(|| TimeRange::new(wire.start_ms, wire.end_ms)),
+        range: wire.has_samples.then(|| TimeRange::from_ms(wire.start_ms, wire.end_ms)),
         metrics: counts(wire.metrics),
         labels: wire.labels.into_iter().map(label).collect(),
         pairs: counts(wire.pairs),
@@ -116,7 +116,7 @@ pub fn exemplars_to_wire(series: &[SeriesExemplars]) -> store::ExemplarsResponse
     let exemplar = |exemplar: &Exemplar| store::Exemplar {
         labels: labels(&exemplar.labels),
         value: exemplar.value,
-        time_ms: exemplar.time_ms,
+        time_ms: exemplar.time_ms.0,
     };
     let one = |series: &SeriesExemplars| store::SeriesExemplars {
         labels: labels(&series.labels),
@@ -132,7 +132,7 @@ pub fn exemplars_to_wire(series: &[SeriesExemplars]) -> store::ExemplarsResponse
 pub fn exemplars_from_wire(wire: store::ExemplarsResponse) -> Result<Vec<SeriesExemplars>, LabelError> {
     let exemplar = |exemplar: store::Exemplar| {
         let labels = LabelSet::from_bytes(&exemplar.labels)?;
-        Ok(Exemplar { labels, value: exemplar.value, time_ms: exemplar.time_ms })
+        Ok(Exemplar { labels, value: exemplar.value, time_ms: TimestampMs(exemplar.time_ms) })
     };
     let one = |series: store::SeriesExemplars| {
         let exemplars = series.exemplars.into_iter().map(exemplar).collect::<Result<_, LabelError>>()?;

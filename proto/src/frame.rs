@@ -5,6 +5,7 @@
 //! columns beside them. Received bytes are never copied: labels and chunks are slices of the frame.
 
 use bytes::Bytes;
+use model::TimestampMs;
 
 use crate::store::SelectFrame;
 
@@ -12,9 +13,9 @@ use crate::store::SelectFrame;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireChunk {
     /// Time of the first visible sample in ms; earlier samples in the data are hidden.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// Time of the last sample in ms.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// Number of samples in the chunk.
     pub samples: u32,
     /// Samples in the chunk encoding.
@@ -31,7 +32,7 @@ pub struct MalformedFrame(&'static str);
 pub struct FrameBuilder {
     frame: SelectFrame,
     data: Vec<u8>,
-    last_ms: i64,
+    last_ms: TimestampMs,
 }
 
 impl FrameBuilder {
@@ -46,10 +47,10 @@ impl FrameBuilder {
     ///
     /// # Panics
     /// When there is no series.
-    pub fn chunk(&mut self, start_ms: i64, end_ms: i64, samples: u32, data: &[u8]) {
+    pub fn chunk(&mut self, start_ms: TimestampMs, end_ms: TimestampMs, samples: u32, data: &[u8]) {
         *self.frame.chunk_counts.last_mut().expect("a chunk belongs to a series") += 1;
-        self.frame.chunk_starts.push(start_ms.wrapping_sub(self.last_ms));
-        self.frame.chunk_spans.push(end_ms.wrapping_sub(start_ms) as u64);
+        self.frame.chunk_starts.push(start_ms.wrapping_delta(self.last_ms));
+        self.frame.chunk_spans.push(end_ms.wrapping_delta(start_ms) as u64);
         self.frame.chunk_samples.push(samples);
         self.frame.chunk_sizes.push(data.len() as u32);
         self.data.extend_from_slice(data);
@@ -96,7 +97,7 @@ pub fn read_frame<C>(
     }
     let mut at = 0;
     let mut next = 0;
-    let mut last_ms = 0i64;
+    let mut last_ms = TimestampMs::ZERO;
     let mut take = |size: u32| {
         let start = at;
         at += size as usize;
@@ -128,11 +129,11 @@ mod tests {
         let mut builder = FrameBuilder::default();
         assert!(builder.is_empty());
         builder.series(b"one");
-        builder.chunk(i64::MIN, i64::MAX, 7, b"abc");
-        builder.chunk(5, 5, 1, b"");
+        builder.chunk(TimestampMs::MIN, TimestampMs::MAX, 7, b"abc");
+        builder.chunk(TimestampMs(5), TimestampMs(5), 1, b"");
         builder.series(b"");
         builder.series(b"three");
-        builder.chunk(-3, 2, 2, b"de");
+        builder.chunk(TimestampMs(-3), TimestampMs(2), 2, b"de");
         assert_eq!(builder.size_bytes(), 13);
         builder.finish()
     }
@@ -145,11 +146,14 @@ mod tests {
             samples,
             data: Bytes::from_static(data),
         };
-        let one = vec![chunk(i64::MIN, i64::MAX, 7, b"abc"), chunk(5, 5, 1, b"")];
+        let one = vec![
+            chunk(TimestampMs::MIN, TimestampMs::MAX, 7, b"abc"),
+            chunk(TimestampMs(5), TimestampMs(5), 1, b""),
+        ];
         let expected = vec![
             (Bytes::from_static(b"one"), one),
             (Bytes::new(), vec![]),
-            (Bytes::from_static(b"three"), vec![chunk(-3, 2, 2, b"de")]),
+            (Bytes::from_static(b"three"), vec![chunk(TimestampMs(-3), TimestampMs(2), 2, b"de")]),
         ];
         assert_eq!(read_frame(frame(), |chunk| chunk), Ok(expected));
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cluster::ControlState;
 use futures::future::join_all;
-use model::{BlockMeta, ShardId, TimeRange};
+use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::store::store_client::StoreClient;
 use proto::store::{ChangeMark, ChangesRequest, ShardChanges};
@@ -43,11 +43,11 @@ pub(crate) async fn since(
     let answers = tokio::time::timeout(PATIENCE, ask(view, mark, heads)).await.ok()?.ok()?;
     let era = era(&view.state);
     let mut now = DataMark { era, shards: BTreeMap::new() };
-    let mut unchanged_until_ms = if mark.era == era { i64::MAX } else { i64::MIN };
+    let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
     for ShardChanges { now: of_shard, unchanged_until_ms: until_ms } in answers {
         let ChangeMark { shard, memory, count } = of_shard?;
         now.shards.insert(ShardId(shard), ShardMark { memory, count });
-        unchanged_until_ms = unchanged_until_ms.min(until_ms);
+        unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
     }
     (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })
 }
@@ -100,7 +100,7 @@ fn era(state: &ControlState) -> u64 {
     let shards: Vec<_> = state.shard_ids().map(of_shard).collect();
     // Of blocks before that time, some may be left, and go later.
     let is_left = |meta: &&BlockMeta| {
-        meta.resolution_ms == 0 && meta.range.start.0 < catalogue.retired_until_ms(meta.shard)
+        meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard)
     };
     let left: Vec<_> = catalogue.active().filter(is_left).map(|meta| meta.id).collect();
     xxh3_64(format!("{uuid:?} {shards:?} {left:?} {}", catalogue.imports_done()).as_bytes())

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use api::{Completeness, OtherCluster, Reach, ViewSource};
 use config::norn::{GlobalConfig, RemoteCluster};
+use model::TimestampMs;
 use parking_lot::RwLock;
 use promql::Engine;
 use remote_read::RemoteReads;
@@ -184,7 +185,7 @@ impl ClusterSet {
             let since_ms = remote.since_ms();
             remote.clusters.into_iter().map(move |known| (known.external, since_ms))
         };
-        let mut held: BTreeMap<_, Option<i64>> = BTreeMap::new();
+        let mut held: BTreeMap<_, Option<TimestampMs>> = BTreeMap::new();
         for (external, since_ms) in own.into_iter().chain(remotes.into_iter().flat_map(remote)) {
             let earliest = held.entry(external).or_insert(since_ms);
             *earliest = (*earliest).min(since_ms);

@@ -18,7 +18,7 @@ use cluster::{
     ControlCommand, ControlState, DeleteId, DeleteOrder, MatcherText, MemberRole, ShardDelete, StateError,
     delete,
 };
-use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange};
+use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::{DeleteRequest, DeleteResponse};
 use proto::query::ReachRequest;
@@ -40,7 +40,7 @@ const REACH_PAUSE: Duration = Duration::from_millis(200);
 /// Port by which the API deletes series.
 pub(crate) struct SeriesDeletes {
     pub(crate) fleet: Arc<DataFleet>,
-    pub(crate) now_ms: fn() -> i64,
+    pub(crate) now_ms: fn() -> TimestampMs,
     /// How many orders this process has made.
     pub(crate) orders: AtomicU64,
 }
@@ -61,7 +61,7 @@ impl SeriesDeletes {
         let id = DeleteId(u128::from(self.membership()?.epoch.0) << 64 | u128::from(count));
         let selectors =
             selectors.iter().map(|matchers| matchers.iter().map(MatcherText::from).collect()).collect();
-        let order = DeleteOrder { id, selectors, start_ms: range.start.0, end_ms: range.end.0 };
+        let order = DeleteOrder { id, selectors, start_ms: range.start, end_ms: range.end };
         order.check().map_err(|text| StorageError::new(ErrorKind::Invalid, text))?;
         if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
@@ -85,7 +85,7 @@ impl SeriesDeletes {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,
         })?;
-        Ok(ShardDelete { shard, index, frozen_until_ms })
+        Ok(ShardDelete { shard, index, frozen_until_ms: frozen_until_ms.map(TimestampMs) })
     }
 
     /// Waits until this process knows a state; returns its version.
@@ -158,7 +158,7 @@ impl Admin for SeriesDeletes {
         })?;
         let version = self.known(|state| state.catalogue.knows_delete(id)).await?;
         self.reached_by_all(version).await?;
-        tracing::info!(%id, selectors = order.selectors.len(), start_ms = order.start_ms, end_ms = order.end_ms, "series deleted");
+        tracing::info!(%id, selectors = order.selectors.len(), start_ms = order.start_ms.0, end_ms = order.end_ms.0, "series deleted");
         Ok(())
     }
 

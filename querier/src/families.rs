@@ -11,7 +11,7 @@ use model::{ShardId, TimestampMs};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShardFamily {
     pub(crate) shards: BTreeSet<ShardId>,
-    pub(crate) borders_ms: BTreeSet<i64>,
+    pub(crate) borders_ms: BTreeSet<TimestampMs>,
 }
 
 /// Returns the families of more than one shard.
@@ -36,9 +36,9 @@ pub(crate) fn families(state: &ControlState) -> Vec<ShardFamily> {
 }
 
 /// Tells whether a shard, or one whose slots it has, may have samples before a time.
-fn holds_before(state: &ControlState, shard: ShardId, time_ms: i64) -> bool {
+fn holds_before(state: &ControlState, shard: ShardId, time_ms: TimestampMs) -> bool {
     let has_block = |shard: ShardId| {
-        state.catalogue.active().any(|meta| meta.shard == shard && meta.range.start < TimestampMs(time_ms))
+        state.catalogue.active().any(|meta| meta.shard == shard && meta.range.start < time_ms)
     };
     let has = |shard: ShardId| state.catalogue.published_until_ms(shard) < time_ms || has_block(shard);
     let parent = |shard: &ShardId| state.shard_map.origins.get(shard).map(|origin| origin.parent);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use api::{ApiError, Asked, Completeness, Queries, Steps};
-use model::ErrorKind;
+use model::{ErrorKind, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
@@ -28,9 +28,10 @@ pub(crate) struct InstantService {
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms } = request.into_inner();
+        let time = TimestampMs(time_ms);
         let run =
-            async |data, options| Ok(self.queries.engine().instant(data, &query, time_ms, &options).await?);
-        let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
+            async |data, options| Ok(self.queries.engine().instant(data, &query, time, &options).await?);
+        let steps = Steps { start_ms: time, end_ms: time, step_ms: 0 };
         let asked = Asked { text: &query, steps: Some(steps) };
         let result = self.queries.run(asked, Completeness::Exact, QueryOptions::default(), run).await;
         let (result, _) = result.map_err(|error: ApiError| status(error.kind(), error.to_string()))?;
@@ -52,7 +53,9 @@ impl Query for InstantService {
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
 fn samples(value: QueryValue, external: &ExternalLabels) -> Result<Vec<Sample>, Status> {
     match value {
-        QueryValue::Scalar { time_ms, value } => Ok(vec![Sample { time_ms, value, ..Sample::default() }]),
+        QueryValue::Scalar { time_ms, value } => {
+            Ok(vec![Sample { time_ms: time_ms.0, value, ..Sample::default() }])
+        }
         QueryValue::Vector(samples) => samples.into_iter().map(|one| sample(one, external)).collect(),
         QueryValue::String { .. } => {
             Err(status(ErrorKind::Invalid, "the query yields a string, not samples"))
@@ -77,5 +80,5 @@ fn sample(sample: VectorSample, external: &ExternalLabels) -> Result<Sample, Sta
         histogram.write_to(&mut stored);
     }
     let labels = bytes::Bytes::copy_from_slice(external.detach(&labels).as_bytes());
-    Ok(Sample { labels, time_ms, value, histogram: stored.into() })
+    Ok(Sample { labels, time_ms: time_ms.0, value, histogram: stored.into() })
 }

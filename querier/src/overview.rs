@@ -12,7 +12,7 @@ use api::{
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
 use futures::future::join_all;
-use model::{NodeId, ShardId};
+use model::{NodeId, ShardId, TimestampMs};
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient;
 use proto::control::{GroupStatus, MemberSoftware, StatusRequest, StatusResponse};
@@ -194,7 +194,8 @@ fn shards(state: &ControlState, told: &mut Replicas) -> Vec<ShardStatus> {
         ShardStatus {
             shard: id.0,
             slots: slots.get(id).copied().unwrap_or_default(),
-            published_until_ms: Some(state.catalogue.published_until_ms(*id)).filter(|ms| *ms != i64::MIN),
+            published_until_ms: Some(state.catalogue.published_until_ms(*id))
+                .filter(|ms| *ms != TimestampMs::MIN),
             blocks,
             block_bytes,
             settled: shard.settled,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ControlState;
-use model::{BlockId, BlockMeta, ErrorKind, NodeId, ShardId, TimeRange};
+use model::{BlockId, BlockMeta, ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use selection::reach;
 use storage::StorageError;
 
@@ -15,7 +15,7 @@ use storage::StorageError;
 pub(crate) struct HeadScope {
     pub(crate) shard: ShardId,
     /// First ms that the head answers for.
-    pub(crate) from_ms: i64,
+    pub(crate) from_ms: TimestampMs,
     /// Up to where of the shard's log every answer reaches: no sample shows whose delete was acknowledged.
     pub(crate) index_min: u64,
 }
@@ -60,10 +60,10 @@ pub(crate) fn plan(state: &ControlState, range: TimeRange) -> Result<ReadPlan, S
         from_ms: state
             .catalogue
             .published_until_ms(shard)
-            .max(state.shard_map.begun_ms(shard).unwrap_or(i64::MAX)),
+            .max(state.shard_map.begun_ms(shard).unwrap_or(TimestampMs::MAX)),
         index_min: state.catalogue.deleted_until_index(shard),
     };
-    let heads = state.shard_ids().map(head).filter(|head| head.from_ms <= range.end.0 && !range.is_empty());
+    let heads = state.shard_ids().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
     let block = |meta: &BlockMeta| ShardBlock { shard: meta.shard, id: meta.id };
     let is_within = |meta: &&BlockMeta| meta.range.overlaps(&reach(meta, range));
     let blocks = state.catalogue.active().filter(is_within).map(block);
@@ -101,7 +101,7 @@ mod tests {
             let meta = BlockMeta {
                 id: BlockId(*id),
                 shard: ShardId(*shard),
-                range: BlockRange::new(*start_ms, *end_ms),
+                range: BlockRange::from_ms(*start_ms, *end_ms),
                 cut_index: 1,
                 series: 1,
                 samples: 1,
@@ -113,8 +113,8 @@ mod tests {
     }
 
     fn check(state: &ControlState, range: (i64, i64), heads: &[(u32, i64)], blocks: &[u128]) {
-        let plan = plan(state, TimeRange::new(range.0, range.1)).unwrap();
-        let actual: Vec<_> = plan.heads.iter().map(|head| (head.shard.0, head.from_ms)).collect();
+        let plan = plan(state, TimeRange::from_ms(range.0, range.1)).unwrap();
+        let actual: Vec<_> = plan.heads.iter().map(|head| (head.shard.0, head.from_ms.0)).collect();
         let ids: Vec<_> = plan.blocks.iter().map(|block| block.id.0).collect();
         assert_eq!((actual.as_slice(), ids.as_slice()), (heads, blocks), "{range:?}");
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{BlockMeta, ErrorKind, NodeId, ShardId, TimeRange};
+use model::{BlockMeta, ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
@@ -67,19 +67,20 @@ struct KeptSamples {
 impl KeptSamples {
     fn new(view: &ClusterView, heads: &[HeadScope]) -> Self {
         let kept_ms = view.state.settings.as_ref().map_or(0, |settings| settings.kept_after_publishing_ms());
-        let ends: BTreeMap<ShardId, i64> = heads.iter().map(|head| (head.shard, head.from_ms)).collect();
+        let ends: BTreeMap<ShardId, TimestampMs> =
+            heads.iter().map(|head| (head.shard, head.from_ms)).collect();
         let is_imported = |meta: &&BlockMeta| {
             let end_ms = ends.get(&meta.shard);
             // A block that was cut from heads alone has the index of a cut.
             meta.cut_index == 0
-                && end_ms.is_some_and(|end_ms| meta.range.end.0 > end_ms.saturating_sub(kept_ms))
+                && end_ms.is_some_and(|end_ms| meta.range.end > end_ms.saturating_sub(kept_ms))
         };
         let imported = view.state.catalogue.active().filter(is_imported).map(|meta| meta.shard).collect();
         Self { kept_ms, imported }
     }
 
     /// Returns from when on a head has all samples.
-    fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> i64 {
+    fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> TimestampMs {
         let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
         let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
         let is_retained = view.state.catalogue.retired_until_ms(head.shard) <= begin_ms;
@@ -90,9 +91,13 @@ impl KeptSamples {
 
 /// Makes one division of shards between which series changed hands. Where samples lie changes at each border, and where blocks
 /// end; between two of these times each series lies with one shard, in its head or in its blocks.
-fn of_family(view: &ClusterView, borders_ms: BTreeSet<i64>, heads: Vec<HeadScope>) -> SeriesPartition {
-    let seams_ms: BTreeSet<i64> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
-    let span = |start_ms: i64| -> Arc<dyn FragmentEvaluator> {
+fn of_family(
+    view: &ClusterView,
+    borders_ms: BTreeSet<TimestampMs>,
+    heads: Vec<HeadScope>,
+) -> SeriesPartition {
+    let seams_ms: BTreeSet<TimestampMs> = heads.iter().map(|head| head.from_ms).chain(borders_ms).collect();
+    let span = |start_ms: TimestampMs| -> Arc<dyn FragmentEvaluator> {
         let (recent, old): (Vec<HeadScope>, Vec<_>) =
             heads.iter().copied().partition(|head| head.from_ms <= start_ms);
         let recent =
@@ -101,7 +106,7 @@ fn of_family(view: &ClusterView, borders_ms: BTreeSet<i64>, heads: Vec<HeadScope
         Arc::new(SpanOwners(recent.chain(old.map(|group| SpanOwner::Blocks(Arc::new(group)))).collect()))
     };
     SeriesPartition {
-        spans: std::iter::once(i64::MIN).chain(seams_ms.iter().copied()).map(span).collect(),
+        spans: std::iter::once(TimestampMs::MIN).chain(seams_ms.iter().copied()).map(span).collect(),
         seams: seams_ms.into_iter().map(Seam::at).collect(),
         raw: Arc::new(view.only(heads.iter().map(|head| head.shard))),
         cluster: None,
@@ -115,7 +120,7 @@ struct ShardGroup {
     view: ClusterView,
     heads: Vec<HeadScope>,
     /// Where the shards' blocks end, ms, if their heads are asked for kept samples from before that.
-    kept_until_ms: Option<i64>,
+    kept_until_ms: Option<TimestampMs>,
     /// Who is thought to lead all of them.
     leader: Option<String>,
     /// Gateways for the blocks, the best one first.
@@ -246,9 +251,9 @@ async fn from_heads(
     memory: &QueryMemory,
 ) -> Result<Answer, StorageError> {
     let ShardGroup { view, heads, leader, .. } = group;
-    let start_ms = group.kept_until_ms.map_or(needed.start.0, |until_ms| needed.start.0.max(until_ms));
+    let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
     // Imported blocks may reach beyond the seam: then no single evaluator has all samples of a series.
-    if !view.plan(TimeRange::new(start_ms, needed.end.0))?.blocks.is_empty() {
+    if !view.plan(TimeRange::new(start_ms, needed.end))?.blocks.is_empty() {
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {

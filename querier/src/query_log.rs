@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use api::{QueryObserver, QueryReport, RequestOrigin};
 use jiff::Timestamp;
+use model::TimestampMs;
 use parking_lot::Mutex;
 use serde_json::json;
 use service::spans;
@@ -102,7 +103,7 @@ fn line(report: &QueryReport, now: Timestamp, ids: Option<(String, String)>) -> 
     // Prometheus writes these ids when nothing is traced.
     let (trace, span) = ids.unwrap_or_else(|| ("0".repeat(32), "0".repeat(16)));
     let mut line = json!({
-        "time": date(now.as_millisecond()),
+        "time": date(TimestampMs(now.as_millisecond())),
         "level": "INFO",
         "source": module_path!(),
         "msg": "promql query logged",
@@ -137,10 +138,10 @@ fn line(report: &QueryReport, now: Timestamp, ids: Option<(String, String)>) -> 
     format!("{line}\n")
 }
 
-fn date(time_ms: i64) -> String {
+fn date(time_ms: TimestampMs) -> String {
     // Times that no calendar has are written as the nearest that it has.
-    let nearest = if time_ms < 0 { Timestamp::MIN } else { Timestamp::MAX };
-    let time = Timestamp::from_millisecond(time_ms).unwrap_or(nearest);
+    let nearest = if time_ms < TimestampMs::ZERO { Timestamp::MIN } else { Timestamp::MAX };
+    let time = Timestamp::from_millisecond(time_ms.0).unwrap_or(nearest);
     time.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
 }
 
@@ -175,7 +176,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let log = QueryLog::default();
         let file = dir.path().join("queries.log");
-        let steps = Steps { start_ms: 1_500, end_ms: 61_500, step_ms: 15_000 };
+        let steps = Steps { start_ms: TimestampMs(1_500), end_ms: TimestampMs(61_500), step_ms: 15_000 };
         let range = QueryReport {
             text: "sum(up)".into(),
             steps: Some(steps),

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{ErrorKind, NodeId, ShardId};
+use model::{ErrorKind, NodeId, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::connect::{Channel, noticing};
 use proto::error::leader_address;
@@ -48,7 +48,7 @@ const SILENT_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct KnownReplicas {
     leaders: GroupLeaders<ShardId>,
     /// From when on a shard's heads had all samples when one was last asked, ms.
-    held_from_ms: Mutex<HashMap<ShardId, i64>>,
+    held_from_ms: Mutex<HashMap<ShardId, TimestampMs>>,
     /// When one did not answer last. Entries go when they are old.
     silent: Mutex<HashMap<String, Instant>>,
 }
@@ -62,7 +62,7 @@ impl KnownReplicas {
     }
 
     /// Returns from when on a shard's heads have all samples, those included that blocks hold; `None` where nobody said.
-    pub(crate) fn held_from_ms(&self, shard: ShardId) -> Option<i64> {
+    pub(crate) fn held_from_ms(&self, shard: ShardId) -> Option<TimestampMs> {
         self.held_from_ms.lock().get(&shard).copied()
     }
 
@@ -184,7 +184,7 @@ impl DataFleet {
             reads.note(served, &state);
             self.metrics.count_read(served.how());
             if let Some(from_ms) = served.held_from_ms {
-                self.replicas.held_from_ms.lock().insert(ShardId(served.shard), from_ms);
+                self.replicas.held_from_ms.lock().insert(ShardId(served.shard), TimestampMs(from_ms));
             }
             if let (How::Leader, Some(address)) = (served.how(), state.grpc_address(NodeId(served.node))) {
                 self.replicas.leaders.set(ShardId(served.shard), address.to_owned());
@@ -306,7 +306,7 @@ fn shard_scope(
 ) -> ShardScope {
     ShardScope {
         shard: head.shard.0,
-        from_ms: head.from_ms,
+        from_ms: head.from_ms.0,
         consistency: consistency.into(),
         age_ms_max: age_max.as_millis() as u64,
         seen_index: terms.reads.seen_index(head.shard).max(head.index_min),

@@ -238,6 +238,6 @@ async fn know_shards(session: &ClusterSession) {
     let _ = session.watch().wait_for(|state| !state.shard_map.shards.is_empty()).await;
 }
 
-pub(crate) fn wall_clock_ms() -> i64 {
-    TimestampMs::now().0
+pub(crate) fn wall_clock_ms() -> TimestampMs {
+    TimestampMs::now()
 }

@@ -7,7 +7,7 @@ use api::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, Ru
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::rules::rules_client::RulesClient;
 use proto::rules::{
@@ -112,7 +112,7 @@ fn group_from_wire(group: wire::Group, alerts: AlertList) -> RuleGroup {
         interval_seconds: group.interval_seconds,
         limit: group.limit,
         rules: group.rules.into_iter().map(|rule| rule_from_wire(rule, alerts)).collect(),
-        last_evaluation_ms: group.last_evaluation_ms,
+        last_evaluation_ms: TimestampMs(group.last_evaluation_ms),
         evaluation_seconds: group.evaluation_seconds,
     }
 }
@@ -138,7 +138,7 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
         labels: rule.labels.into_iter().collect(),
         health: rule.health,
         last_error: rule.last_error,
-        last_evaluation_ms: rule.last_evaluation_ms,
+        last_evaluation_ms: TimestampMs(rule.last_evaluation_ms),
         evaluation_seconds: rule.evaluation_seconds,
     }
 }
@@ -149,8 +149,8 @@ fn alert_from_wire(alert: wire::Alert) -> Option<ActiveAlert> {
         labels: LabelSet::from_bytes(&alert.labels).ok()?,
         annotations: alert.annotations.into_iter().collect(),
         state: if alert.firing { "firing" } else { "pending" },
-        active_at_ms: alert.active_at_ms,
-        kept_since_ms: Some(alert.kept_since_ms).filter(|ms| *ms != 0),
+        active_at_ms: TimestampMs(alert.active_at_ms),
+        kept_since_ms: Some(alert.kept_since_ms).filter(|ms| *ms != 0).map(TimestampMs),
         value: alert.value,
     })
 }

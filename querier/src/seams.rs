@@ -55,8 +55,8 @@ pub(crate) struct DecodedSamples {
 impl SampleSource for DecodedSamples {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
         let times = &self.samples.timestamps;
-        let start = times.partition_point(|time_ms| *time_ms < range.start.0);
-        let end = times.partition_point(|time_ms| *time_ms <= range.end.0);
+        let start = times.partition_point(|time_ms| *time_ms < range.start);
+        let end = times.partition_point(|time_ms| *time_ms <= range.end);
         out.extend_from(&self.samples, start..end.max(start));
         Ok(())
     }

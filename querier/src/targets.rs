@@ -11,7 +11,7 @@ use api::{
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
-use model::{ErrorKind, Matcher, MetricMetadata, MetricType};
+use model::{ErrorKind, Matcher, MetricMetadata, MetricType, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::convert::target_matchers_to_wire;
 use proto::scrape::scrape_client::ScrapeClient;
@@ -191,7 +191,7 @@ pub(crate) fn active(target: wire::Target) -> ActiveTarget {
         scrape_url: target.scrape_url,
         global_url: target.global_url,
         last_error: target.last_error,
-        last_scrape_ms: (target.last_scrape_ms != 0).then_some(target.last_scrape_ms),
+        last_scrape_ms: (target.last_scrape_ms != 0).then_some(TimestampMs(target.last_scrape_ms)),
         last_scrape_duration_seconds: target.last_scrape_duration_seconds,
         health: target.health,
         scrape_interval: target.scrape_interval,

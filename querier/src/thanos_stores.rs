@@ -20,7 +20,9 @@ use api::Completeness;
 use async_trait::async_trait;
 use config::norn::{GlobalConfig, ThanosSource};
 use futures::future::{try_join, try_join_all};
-use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{
+    ErrorKind, LabelSet, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs,
+};
 use proto::error::kind_of_status;
 use proto::thanos::{self as wire, LabelNamesRequest, LabelValuesRequest, SeriesRequest};
 use service::ServiceContext;
@@ -39,7 +41,7 @@ use crate::seams::{SamplePart, seamed};
 pub(crate) struct ThanosStores {
     sources: Arc<Vec<Arc<FollowedSource>>>,
     /// From when on the own cluster's samples count, where stores have older ones, ms.
-    pub(crate) own_since_ms: Option<i64>,
+    pub(crate) own_since_ms: Option<TimestampMs>,
 }
 
 /// A cluster that Norn holds.
@@ -48,7 +50,7 @@ pub(crate) struct HeldCluster {
     /// What its series carry.
     pub(crate) external: BTreeMap<String, String>,
     /// From when on Norn's samples of it count, and before which those of the stores do, ms; `None` for always.
-    pub(crate) since_ms: Option<i64>,
+    pub(crate) since_ms: Option<TimestampMs>,
 }
 
 impl HeldCluster {
@@ -104,8 +106,8 @@ struct StoresBeside {
     completeness: Completeness,
 }
 
-const BEFORE_ALL_MS: i64 = i64::MIN;
-const AFTER_ALL_MS: i64 = i64::MAX;
+const BEFORE_ALL_MS: TimestampMs = TimestampMs::MIN;
+const AFTER_ALL_MS: TimestampMs = TimestampMs::MAX;
 
 impl StoresBeside {
     /// Returns when the samples of a series in Norn count.
@@ -134,7 +136,7 @@ impl StoresBeside {
                 String::from_utf8(label.value.clone()).ok()
             };
             let held = self.held.iter().find(|held| held.is_of(value));
-            held.is_none_or(|held| held.since_ms.is_some_and(|since_ms| range.start.0 < since_ms))
+            held.is_none_or(|held| held.since_ms.is_some_and(|since_ms| range.start < since_ms))
         };
         endpoint.may_have(matchers, range, counts)
     }
@@ -238,14 +240,14 @@ impl Queryable for StoresBeside {
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
-        let start = request.range.start.0;
-        let end = request.range.end.0;
+        let start = request.range.start;
+        let end = request.range.end;
         let ask = async |source: Arc<FollowedSource>, address: String, matchers| {
             let mut client = source.client(&address).map_err(unreachable_store)?;
             let strategy = strategy(Completeness::Partial).into();
             let request = LabelNamesRequest {
-                start,
-                end,
+                start: start.0,
+                end: end.0,
                 matchers,
                 partial_response_strategy: strategy,
                 without_replica_labels: source.config.replica_labels.clone(),
@@ -265,8 +267,8 @@ impl Queryable for StoresBeside {
         name: &str,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let start = request.range.start.0;
-        let end = request.range.end.0;
+        let start = request.range.start;
+        let end = request.range.end;
         let ask = async |source: Arc<FollowedSource>, address: String, matchers| {
             if source.config.replica_labels.iter().any(|label| label == name) {
                 return Ok((Vec::new(), Vec::new()));
@@ -275,8 +277,8 @@ impl Queryable for StoresBeside {
             let strategy = strategy(Completeness::Partial).into();
             let request = LabelValuesRequest {
                 label: name.to_owned(),
-                start,
-                end,
+                start: start.0,
+                end: end.0,
                 matchers,
                 partial_response_strategy: strategy,
                 ..LabelValuesRequest::default()
@@ -290,13 +292,13 @@ impl Queryable for StoresBeside {
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
-        let min_time = request.range.start.0;
-        let max_time = request.range.end.0;
+        let min_time = request.range.start;
+        let max_time = request.range.end;
         let ask = async |source: Arc<FollowedSource>, address: String, matchers| {
             let mut client = source.client(&address).map_err(unreachable_store)?;
             let request = SeriesRequest {
-                min_time,
-                max_time,
+                min_time: min_time.0,
+                max_time: max_time.0,
                 matchers,
                 skip_chunks: true,
                 partial_response_strategy: strategy(Completeness::Partial).into(),

@@ -106,7 +106,7 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
     shards.sort_unstable();
     assert_eq!(shards, [1, 2], "every shard took it once");
     assert_eq!(taken[0].1, taken[1].1);
-    assert_eq!((taken[0].1.start_ms, taken[0].1.end_ms), (1000, 90_000));
+    assert_eq!((taken[0].1.start_ms.0, taken[0].1.end_ms.0), (1000, 90_000));
     let state = cluster.session.state();
     assert_eq!(state.catalogue.deletes_of(model::BlockId(7)).collect::<Vec<_>>(), [&taken[0].1]);
 }

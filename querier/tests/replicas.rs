@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{ControlCommand, DeleteId, DeleteOrder, MatcherText, ShardDelete};
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 use proto::query::InstantRequest;
 use proto::query::query_client::QueryClient;
 use proto::store::served::How;
@@ -153,12 +153,17 @@ async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
     let (cluster, _, follower) = without_leader(stale(1), impatient()).await;
     assert_eq!(cluster.fetch(QUERIES[0]).await.0, 200);
     let matcher = MatcherText { name: "__name__".into(), op: "=".into(), value: "up".into() };
-    let order = DeleteOrder { id: DeleteId(1), selectors: vec![vec![matcher]], start_ms: 0, end_ms: 1 };
+    let order = DeleteOrder {
+        id: DeleteId(1),
+        selectors: vec![vec![matcher]],
+        start_ms: TimestampMs(0),
+        end_ms: TimestampMs(1),
+    };
     let taken = |shard| ShardDelete { shard: ShardId(shard), index: 11, frozen_until_ms: None };
     cluster.control.apply(ControlCommand::RequestDelete {
         order,
         shards: vec![taken(1), taken(2)],
-        at_ms: 0,
+        at_ms: TimestampMs(0),
     });
     cluster.settle().await;
     assert_eq!(cluster.fetch(QUERIES[0]).await.0, 503, "its head may still show what was deleted");

@@ -11,7 +11,7 @@ use cluster::{
     ControlCommand, ControlResponse, DeleteId, DeleteOrder, DownsamplingOrder, ImportUnit, JobOrder,
     LeaseFence, MatcherText, MemberRole, ShardDelete,
 };
-use model::{BlockId, BlockMeta, BlockRange, Epoch, LabelSet, NodeId, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, Epoch, LabelSet, NodeId, ShardId, TimestampMs};
 use promql::{Engine, EngineConfig};
 use querier::QuerierConfig;
 use support::peer::{PeerPart, TestPeer};
@@ -108,7 +108,7 @@ impl World {
     }
 
     fn published_until_ms(&self, shard: u32) -> i64 {
-        self.cluster.session.state().catalogue.published_until_ms(ShardId(shard)).max(0)
+        self.cluster.session.state().catalogue.published_until_ms(ShardId(shard)).max(TimestampMs(0)).0
     }
 
     fn append(&mut self, (shard, labels): (u32, LabelSet), time_ms: i64) {
@@ -177,11 +177,16 @@ impl World {
         [1, 2].into_iter().for_each(|shard| changes.entry(shard).or_default().push(start_ms));
         let selector =
             vec![MatcherText { name: "i".to_owned(), op: "=".to_owned(), value: labels.get("i").to_owned() }];
-        let order = DeleteOrder { id: DeleteId(self.changes), selectors: vec![selector], start_ms, end_ms };
+        let order = DeleteOrder {
+            id: DeleteId(self.changes),
+            selectors: vec![selector],
+            start_ms: TimestampMs(start_ms),
+            end_ms: TimestampMs(end_ms),
+        };
         let index = self.changes as u64;
         let taken = |shard| ShardDelete { shard: ShardId(shard), index, frozen_until_ms: None };
         let shards = vec![taken(1), taken(2)];
-        self.cluster.control.apply(ControlCommand::RequestDelete { order, shards, at_ms: 0 });
+        self.cluster.control.apply(ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(0) });
     }
 
     fn publish(&mut self, shard: u32) {
@@ -240,14 +245,19 @@ impl World {
         let resolution_ms = resolution_ms.unwrap_or(0);
         let meta = BlockMeta { id: outputs[0], range, level, resolution_ms, ..inputs[0].clone() };
         self.blocks.insert(meta.id, (meta.clone(), merged));
-        self.cluster.control.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: 0 });
+        self.cluster.control.apply(ControlCommand::CommitJob {
+            job,
+            epoch,
+            outputs: vec![meta],
+            at_ms: TimestampMs(0),
+        });
     }
 
     /// Adds a block with a sample of long ago.
     fn import(&mut self) {
         let (shard, labels) = self.any_series();
         let start_ms = (self.now_ms - self.below(250_000) as i64).max(0);
-        let range = BlockRange::new(start_ms, start_ms + 1);
+        let range = BlockRange::from_ms(start_ms, start_ms + 1);
         let unit = ImportUnit { source: self.changes.to_string(), range };
         let (node, member_epoch) = self.compactor;
         let claim = ControlCommand::ClaimImport { unit: unit.clone(), outputs: 1, node, member_epoch };
@@ -264,7 +274,7 @@ impl World {
             unit,
             epoch,
             blocks: vec![meta],
-            at_ms: 0,
+            at_ms: TimestampMs(0),
         });
     }
 
@@ -280,7 +290,12 @@ impl World {
         let fence = LeaseFence { lease, epoch };
         let ids = vec![first.id];
         let reason = String::new();
-        self.cluster.control.apply(ControlCommand::TombstoneBlocks { ids, at_ms: 0, reason, fence });
+        self.cluster.control.apply(ControlCommand::TombstoneBlocks {
+            ids,
+            at_ms: TimestampMs(0),
+            reason,
+            fence,
+        });
         self.blocks.remove(&first.id);
     }
 

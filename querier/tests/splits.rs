@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cluster::{ControlCommand, ShardMap};
-use model::{LabelSet, NodeId, ShardId};
+use model::{LabelSet, NodeId, ShardId, TimestampMs};
 use querier::QuerierConfig;
 use support::peer::{PeerPart, TestPeer};
 use support::{TestCluster, block};
@@ -43,7 +43,7 @@ async fn cluster(splits: &[Split], published: &[(u32, i64)]) -> (TestCluster, Ar
         let shard = ShardId(*shard);
         for command in [
             ControlCommand::SplitShard { parent, shard, replicas: vec![NodeId(1), NodeId(2)] },
-            ControlCommand::BeginShard { shard, from_ms: *from_ms },
+            ControlCommand::BeginShard { shard, from_ms: TimestampMs(*from_ms) },
         ] {
             map = cluster.control.shard_map_after(command);
         }
@@ -54,7 +54,7 @@ async fn cluster(splits: &[Split], published: &[(u32, i64)]) -> (TestCluster, Ar
     heads.extend(map.shards.keys().map(|shard| (shard.0, PeerPart::default())));
     for (labels, samples) in series() {
         for sample in samples {
-            let shard = map.router().shard_of(labels.stable_hash(), sample.0).expect("placed").0;
+            let shard = map.router().shard_of(labels.stable_hash(), TimestampMs(sample.0)).expect("placed").0;
             let is_published = until.get(&shard).is_some_and(|until| sample.0 < *until);
             let part = if is_published { &mut blocks } else { &mut heads }.entry(shard).or_default();
             match part.series.last_mut().filter(|(last, _)| *last == labels) {
@@ -77,8 +77,8 @@ async fn cluster(splits: &[Split], published: &[(u32, i64)]) -> (TestCluster, Ar
     cluster.serve("ingester-2", &ingester);
     cluster.add_gateway("gateway-0", &gateway);
     for (shard, until_ms) in until {
-        let from_ms = map.begun_ms(ShardId(shard)).expect("it has begun").max(0);
-        cluster.control.apply(block(u128::from(shard), shard, from_ms, until_ms));
+        let from_ms = map.begun_ms(ShardId(shard)).expect("it has begun").max(TimestampMs(0));
+        cluster.control.apply(block(u128::from(shard), shard, from_ms.0, until_ms));
     }
     cluster.settle().await;
     (cluster, ingester)

@@ -52,8 +52,8 @@ pub(crate) struct GroupAlerts {
     /// The group's alerting rules, by their place in it.
     rules: BTreeMap<usize, RuleId>,
     left: LeftAlerts,
-    slots_committed_ms: i64,
-    annotations_committed_ms: i64,
+    slots_committed_ms: TimestampMs,
+    annotations_committed_ms: TimestampMs,
 }
 
 /// What one worker of a group leaves to the next one in this process.
@@ -84,8 +84,8 @@ impl GroupAlerts {
     ) -> Self {
         let rules = rule_ids(&group.rules);
         let left = LeftAlerts::default();
-        let slots_committed_ms = 0;
-        let annotations_committed_ms = 0;
+        let slots_committed_ms = TimestampMs::ZERO;
+        let annotations_committed_ms = TimestampMs::ZERO;
         Self {
             group,
             session,
@@ -160,7 +160,7 @@ impl GroupAlerts {
 
     async fn take_book(&self, epoch: Epoch) -> Result<(), SessionError> {
         let right = GroupRight { group: self.group.lease(), epoch };
-        self.session.change_alerts(&BookCommand::Take { right, at_ms: TimestampMs::now().0 }).await
+        self.session.change_alerts(&BookCommand::Take { right, at_ms: TimestampMs::now() }).await
     }
 
     /// Evaluates a rule, and commits what came of it.
@@ -170,7 +170,7 @@ impl GroupAlerts {
     pub(crate) async fn evaluate(
         &mut self,
         (index, rule): (usize, &AlertingRule),
-        slot_ms: i64,
+        slot_ms: TimestampMs,
         queriers: &LiveQueriers,
     ) -> Result<AlertEvaluation, RulerError> {
         let result = queriers.instant(&rule.expr, slot_ms - self.group.query_offset_ms).await?;
@@ -213,7 +213,12 @@ impl GroupAlerts {
     }
 
     /// Tells the book what it does not know of a rule's alerts.
-    async fn commit(&mut self, id: RuleId, memory: &SharedMemory, slot_ms: i64) -> Result<(), RulerError> {
+    async fn commit(
+        &mut self,
+        id: RuleId,
+        memory: &SharedMemory,
+        slot_ms: TimestampMs,
+    ) -> Result<(), RulerError> {
         if !self.left.is_in_book {
             if !self.has_book() {
                 return Ok(());
@@ -253,7 +258,7 @@ impl GroupAlerts {
     }
 
     /// Tells whether annotations are due in the book: somebody notifies, and has had those of the last time for long enough.
-    fn has_new_annotations(&self, slot_ms: i64) -> bool {
+    fn has_new_annotations(&self, slot_ms: TimestampMs) -> bool {
         let since_ms = (slot_ms - self.annotations_committed_ms).abs();
         since_ms >= self.settings.times.resend_delay_ms
             && self.session.state().leases.contains_key(NOTIFIER_LEASE)
@@ -261,7 +266,7 @@ impl GroupAlerts {
 
     /// Tells those who notify that alerts are over which the book is about to forget: nobody else would know their labels.
     async fn tell_ends(&self, memory: &SharedMemory) -> Result<(), SessionError> {
-        let at = TimestampMs::now().0;
+        let at = TimestampMs::now();
         let is_notifying = self.session.state().leases.contains_key(NOTIFIER_LEASE);
         let ends: Vec<NotifiedAlert> = {
             let memory = memory.lock();
@@ -269,13 +274,13 @@ impl GroupAlerts {
             let left = memory.leaving(at).into_iter().filter(|end| end.ends_at_ms == at || !is_notifying);
             let source = memory.source();
             let labels = self.external_labels();
-            left.map(|end| NotifiedAlert::of_rule(end, source, &labels, TimestampMs(at))).collect()
+            left.map(|end| NotifiedAlert::of_rule(end, source, &labels, at)).collect()
         };
         if ends.is_empty() {
             return Ok(());
         }
         // Where nobody ever notifies, old ones would pile up.
-        let prune = AlertmanagerCommand::Prune { at: TimestampMs(at) };
+        let prune = AlertmanagerCommand::Prune { at };
         for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
             if let (_, Err(reason)) = self.session.change_notifications(&command).await? {
                 let group = &self.group.name;
@@ -299,7 +304,7 @@ impl GroupAlerts {
     ///
     /// # Errors
     /// As [`GroupAlerts::evaluate`].
-    pub(crate) async fn commit_slots(&mut self, slot_ms: i64) -> Result<(), RulerError> {
+    pub(crate) async fn commit_slots(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
         if self.has_new_annotations(slot_ms) {
             self.annotations_committed_ms = slot_ms;
         }
@@ -345,7 +350,12 @@ impl GroupAlerts {
     }
 
     /// Tells whom it concerns of a rule's alerts.
-    pub(crate) async fn tell(&self, place: (usize, &AlertingRule), at_ms: i64, membership: LiveMembership) {
+    pub(crate) async fn tell(
+        &self,
+        place: (usize, &AlertingRule),
+        at_ms: TimestampMs,
+        membership: LiveMembership,
+    ) {
         self.tell_due(place, membership, |memory, terms, times| memory.notices(at_ms, terms, times)).await;
     }
 
@@ -353,7 +363,7 @@ impl GroupAlerts {
     pub(crate) async fn tell_unanswered(
         &self,
         place: (usize, &AlertingRule),
-        at_ms: i64,
+        at_ms: TimestampMs,
         membership: LiveMembership,
     ) {
         let due = |memory: &mut RuleMemory, terms: &RuleTerms, times: &AlertTimes| {
@@ -375,7 +385,7 @@ impl GroupAlerts {
 
     /// Tells for the last time what fires, because this process has lost the cluster: nobody may be able to go on.
     pub(crate) async fn tell_last_word(&self) {
-        let ends_at_ms = TimestampMs::now().0 + LAST_WORD_HOLDS_MS;
+        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
         for (index, rule) in self.group.rules.iter().enumerate() {
             if let (RuleConfig::Alerting(rule), Some(memory)) = (rule, self.memory(index)) {
                 let notices = memory.lock().last_notices(ends_at_ms);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use alerts::FoundAlert;
 use config::rules::AlertingRule;
 use model::labels::METRIC_NAME;
-use model::{LabelSet, SampleValue};
+use model::{LabelSet, SampleValue, TimestampMs};
 use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryAnswers, TemplateError};
 use tracing::warn;
 
@@ -35,7 +35,7 @@ pub(crate) struct TemplateExpander {
     pub(crate) rule: AlertingRule,
     pub(crate) external_labels: BTreeMap<String, String>,
     pub(crate) external_url: String,
-    pub(crate) slot_ms: i64,
+    pub(crate) slot_ms: TimestampMs,
     pub(crate) metrics: TemplateMetrics,
 }
 
@@ -147,7 +147,7 @@ impl TemplateExpander {
             external_labels: &external,
             external_url: &self.external_url,
             value,
-            now_ms: self.slot_ms,
+            now_ms: self.slot_ms.0,
         };
         let text = |template: &Result<AlertTemplate, TemplateError>| {
             let expanded = template.as_ref().map_err(TemplateError::clone);

@@ -102,12 +102,12 @@ impl GroupEvaluator {
 
     /// Ends what a group leaves whose rules are gone.
     pub(crate) async fn end_all(&self, left: GroupMemory) {
-        self.end(left.series, TimestampMs::now().0 - self.group.query_offset_ms).await;
+        self.end(left.series, TimestampMs::now() - self.group.query_offset_ms).await;
         self.alerts.drop_from_book(&left.alerts).await;
     }
 
     /// Writes staleness markers.
-    async fn end(&self, series: HashSet<LabelSet>, time_ms: i64) {
+    async fn end(&self, series: HashSet<LabelSet>, time_ms: TimestampMs) {
         let markers = series.into_iter().map(|labels| (labels, SampleValue::Float(stale_nan()))).collect();
         // Refused markers are no fault: another rule may write the same series by now.
         if let Err(error) = self.append(markers, time_ms).await {
@@ -125,10 +125,14 @@ impl GroupEvaluator {
     /// Evaluates all rules for one slot, as long as the membership stands.
     ///
     /// Cancel-safe: what is stored stays stored, and storing it again changes nothing.
-    pub(crate) async fn evaluate(&mut self, slot_ms: i64, membership: LiveMembership) -> EvaluationEnd {
+    pub(crate) async fn evaluate(
+        &mut self,
+        slot_ms: TimestampMs,
+        membership: LiveMembership,
+    ) -> EvaluationEnd {
         let group = Arc::clone(&self.group);
         let began = Instant::now();
-        let began_ms = TimestampMs::now().0;
+        let began_ms = TimestampMs::now();
         let mut samples = 0;
         let mut is_whole = true;
         for (index, rule) in group.rules.iter().enumerate() {
@@ -163,7 +167,7 @@ impl GroupEvaluator {
         let took = began.elapsed();
         self.status.note_group(began_ms, took);
         self.metrics.samples.set(samples as i64);
-        self.metrics.last_evaluation.set(began_ms as f64 / 1000.0);
+        self.metrics.last_evaluation.set(began_ms.seconds());
         self.metrics.last_duration.set(took.as_secs_f64());
         self.metrics.group_durations.observe(took.as_secs_f64());
         EvaluationEnd::Whole
@@ -174,11 +178,11 @@ impl GroupEvaluator {
         &mut self,
         index: usize,
         rule: &RuleConfig,
-        slot_ms: i64,
+        slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
         let began = Instant::now();
-        let began_ms = TimestampMs::now().0;
+        let began_ms = TimestampMs::now();
         let (name, result) = match rule {
             RuleConfig::Recording(rule) => (&rule.record, self.record(index, rule, slot_ms).await),
             RuleConfig::Alerting(rule) => (&rule.alert, self.alert(index, rule, slot_ms, membership).await),
@@ -194,7 +198,7 @@ impl GroupEvaluator {
             self.metrics.failures.inc();
             let file = &self.group.file;
             let group = &self.group.name;
-            warn!(file, group, rule = name, slot_ms, error, "evaluating a rule failed");
+            warn!(file, group, rule = name, slot_ms = slot_ms.0, error, "evaluating a rule failed");
         }
         self.status.note_rule(index, began_ms, took, error);
         result
@@ -204,7 +208,7 @@ impl GroupEvaluator {
         &mut self,
         index: usize,
         rule: &RecordingRule,
-        slot_ms: i64,
+        slot_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
         let time_ms = slot_ms - self.group.query_offset_ms;
         let result = self.queriers.instant(&rule.expr, time_ms).await?;
@@ -217,7 +221,7 @@ impl GroupEvaluator {
         &mut self,
         index: usize,
         rule: &AlertingRule,
-        slot_ms: i64,
+        slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
         let evaluation = match self.alerts.evaluate((index, rule), slot_ms, &self.queriers).await {
@@ -245,7 +249,7 @@ impl GroupEvaluator {
         &mut self,
         index: usize,
         series: Vec<(LabelSet, SampleValue)>,
-        time_ms: i64,
+        time_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
         let count = series.len();
         let returned: HashSet<LabelSet> = series.iter().map(|(labels, _)| labels.clone()).collect();
@@ -284,7 +288,7 @@ impl GroupEvaluator {
     async fn append(
         &self,
         series: Vec<(LabelSet, SampleValue)>,
-        time_ms: i64,
+        time_ms: TimestampMs,
     ) -> Result<AppendOutcome, StorageError> {
         if series.is_empty() {
             return Ok(AppendOutcome::default());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::{MemberRole, rendezvous};
 use model::varint::ByteCursor;
-use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue};
+use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::error::{kind_of_status, row_of};
 use proto::query::query_client::QueryClient;
@@ -29,13 +29,13 @@ pub(crate) trait RuleQueries {
     const ADDS_EXTERNAL_LABELS: bool;
 
     /// Evaluates a query at one time.
-    async fn ask(&self, query: &str, time_ms: i64) -> Result<Vec<QuerySample>, RulerError>;
+    async fn ask(&self, query: &str, time_ms: TimestampMs) -> Result<Vec<QuerySample>, RulerError>;
 }
 
 impl RuleQueries for LiveQueriers {
     const ADDS_EXTERNAL_LABELS: bool = true;
 
-    async fn ask(&self, query: &str, time_ms: i64) -> Result<Vec<QuerySample>, RulerError> {
+    async fn ask(&self, query: &str, time_ms: TimestampMs) -> Result<Vec<QuerySample>, RulerError> {
         self.instant(query, time_ms).await
     }
 }
@@ -54,11 +54,15 @@ impl LiveQueriers {
     ///
     /// # Errors
     /// [`RulerError::Query`]: a querier's refusal, or what the last one said when none could answer.
-    pub(crate) async fn instant(&self, query: &str, time_ms: i64) -> Result<Vec<QuerySample>, RulerError> {
+    pub(crate) async fn instant(
+        &self,
+        query: &str,
+        time_ms: TimestampMs,
+    ) -> Result<Vec<QuerySample>, RulerError> {
         let mut last =
             RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
         for address in self.addresses() {
-            let request = InstantRequest { query: query.to_owned(), time_ms };
+            let request = InstantRequest { query: query.to_owned(), time_ms: time_ms.0 };
             let status = match self.ask_one(&address, request).await {
                 Ok(response) => return decode(&address, response),
                 Err(status) => status,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use alerts::{AlertAnnotations, AlertState, RuleMemory, RuleTerms};
 use config::rules::{RuleConfig, RuleFile};
-use model::{LabelSet, SampleValue, stale_nan};
+use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
 use promql::notation::MemoryStorage;
 use promql::{Engine, QueryOptions, QueryValue};
 use service::chain;
@@ -35,12 +35,12 @@ pub struct RehearsalTerms {
 
 /// A rule that could not be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("rule: {rule}, time: {}, err: {reason}", templates::GoDuration(slot_ms.saturating_mul(1_000_000)))]
+#[error("rule: {rule}, time: {}, err: {reason}", templates::GoDuration(slot_ms.0.saturating_mul(1_000_000)))]
 pub struct RuleFailure {
     /// Name of the rule.
     pub rule: String,
     /// When it was evaluated.
-    pub slot_ms: i64,
+    pub slot_ms: TimestampMs,
     /// Why it failed.
     pub reason: String,
 }
@@ -52,7 +52,7 @@ pub struct RuleRehearsal {
     terms: RehearsalTerms,
     groups: Vec<(LoadedGroup, Vec<RuleProgress>)>,
     /// The last slot; what is later than it is not seen.
-    slot_ms: i64,
+    slot_ms: TimestampMs,
 }
 
 /// What is known of a rule between two slots.
@@ -72,7 +72,7 @@ struct MemoryQueries<'a> {
 impl RuleQueries for MemoryQueries<'_> {
     const ADDS_EXTERNAL_LABELS: bool = false;
 
-    async fn ask(&self, query: &str, time_ms: i64) -> Result<Vec<QuerySample>, RulerError> {
+    async fn ask(&self, query: &str, time_ms: TimestampMs) -> Result<Vec<QuerySample>, RulerError> {
         let options = QueryOptions::default();
         let result = self.engine.instant(Arc::clone(&self.data), query, time_ms, &options).await;
         let result =
@@ -118,11 +118,11 @@ impl RuleRehearsal {
         }
         let rank = |group: &LoadedGroup| order.iter().position(|name| *name == group.name).unwrap_or(0);
         groups.sort_by_key(|(group, _)| rank(group));
-        Self { engine, memory, terms, groups, slot_ms: i64::MIN }
+        Self { engine, memory, terms, groups, slot_ms: TimestampMs::MIN }
     }
 
     /// Evaluates all rules at a slot; returns those that failed.
-    pub async fn evaluate(&mut self, slot_ms: i64) -> Vec<RuleFailure> {
+    pub async fn evaluate(&mut self, slot_ms: TimestampMs) -> Vec<RuleFailure> {
         self.slot_ms = slot_ms;
         let Self { engine, memory, terms, groups, .. } = self;
         let mut failures = Vec::new();
@@ -167,7 +167,7 @@ impl RuleProgress {
     async fn evaluate(
         &mut self,
         rule: &RuleConfig,
-        (slot_ms, time_ms): (i64, i64),
+        (slot_ms, time_ms): (TimestampMs, TimestampMs),
         limit: u64,
         terms: &RehearsalTerms,
         queries: &MemoryQueries<'_>,
@@ -205,7 +205,7 @@ impl RuleProgress {
         &mut self,
         memory: &mut MemoryStorage,
         series: Vec<(LabelSet, SampleValue)>,
-        time_ms: i64,
+        time_ms: TimestampMs,
     ) -> Result<(), String> {
         let mut written = HashSet::new();
         let mut outcome = Ok(());

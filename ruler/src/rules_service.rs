@@ -48,7 +48,7 @@ fn group_to_wire(group: GroupStatus) -> WireGroup {
         interval_seconds: group.interval.as_secs_f64(),
         limit: group.limit,
         held: group.held,
-        last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default(),
+        last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),
         rules: group.rules.into_iter().map(rule_to_wire).collect(),
     }
@@ -60,7 +60,7 @@ fn rule_to_wire(status: RuleStatus) -> WireRule {
         query: status.query,
         health: status.health.as_str().to_owned(),
         last_error: status.last_error,
-        last_evaluation_ms: status.last_evaluation_ms.unwrap_or_default(),
+        last_evaluation_ms: status.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: status.evaluation_time.as_secs_f64(),
         ..WireRule::default()
     };
@@ -87,8 +87,8 @@ fn alert_to_wire((labels, alert): &(LabelSet, RuleAlert)) -> WireAlert {
         labels: labels.as_bytes().to_vec().into(),
         annotations: alert.annotations.iter().map(|(name, text)| (name.clone(), text.clone())).collect(),
         firing: alert.stage.state() == AlertState::Firing,
-        active_at_ms: alert.stage.active_at_ms,
-        kept_since_ms: alert.stage.kept_since_ms.unwrap_or_default(),
+        active_at_ms: alert.stage.active_at_ms.0,
+        kept_since_ms: alert.stage.kept_since_ms.unwrap_or_default().0,
         value: alert.value,
     }
 }

@@ -4,7 +4,7 @@
 //! The slots depend on nothing but the group, so that two rulers that hand a group over agree on them. Source: Prometheus
 //! `rules/group.go`, `EvalTimestamp` and the counting of missed iterations.
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 
 /// A group's slots, ms since the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -25,13 +25,13 @@ impl GroupSchedule {
     }
 
     /// Returns the first slot after a time.
-    pub(crate) fn next_after(&self, now_ms: i64) -> i64 {
-        let since = (now_ms - self.offset_ms).rem_euclid(self.interval_ms);
+    pub(crate) fn next_after(&self, now_ms: TimestampMs) -> TimestampMs {
+        let since = (now_ms - self.offset_ms).phase_ms(self.interval_ms);
         now_ms - since + self.interval_ms
     }
 
     /// Returns the newest slot that is due, and how many slots before it, from `slot_ms` on, were missed.
-    pub(crate) fn due(&self, slot_ms: i64, now_ms: i64) -> (i64, u64) {
+    pub(crate) fn due(&self, slot_ms: TimestampMs, now_ms: TimestampMs) -> (TimestampMs, u64) {
         let missed = ((now_ms - slot_ms) / self.interval_ms).max(0);
         (slot_ms + missed * self.interval_ms, missed as u64)
     }
@@ -47,7 +47,7 @@ mod tests {
         for (now, next) in
             [(0, 30), (29, 30), (30, 130), (31, 130), (129, 130), (1000, 1030), (-50, 30), (-170, -70)]
         {
-            assert_eq!(schedule.next_after(now), next, "{now}");
+            assert_eq!(schedule.next_after(TimestampMs(now)), TimestampMs(next), "{now}");
         }
     }
 
@@ -62,7 +62,11 @@ mod tests {
             (100, (130, 0)),
             (-900, (130, 0)),
         ] {
-            assert_eq!(schedule.due(130, now), expected, "{now}");
+            assert_eq!(
+                schedule.due(TimestampMs(130), TimestampMs(now)),
+                (TimestampMs(expected.0), expected.1),
+                "{now}"
+            );
         }
     }
 

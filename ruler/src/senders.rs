@@ -181,7 +181,7 @@ impl AlertSenders {
         generator_url: &Arc<str>,
         right: Option<&Arc<TellRight>>,
     ) {
-        let now_ms = TimestampMs::now().0;
+        let now_ms = TimestampMs::now();
         let mut present = self.present.lock();
         let message = |notice| {
             let mut message = AlertMessage::new(notice, generator_url, right, now_ms);

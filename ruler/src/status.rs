@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use alerts::RuleAlert;
 use config::rules::RuleConfig;
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::load::LoadedGroup;
@@ -44,7 +44,7 @@ pub struct RuleStatus {
     /// Why it failed, empty when it did not.
     pub last_error: String,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
-    pub last_evaluation_ms: Option<i64>,
+    pub last_evaluation_ms: Option<TimestampMs>,
     /// How long it took.
     pub evaluation_time: Duration,
     /// Of an alerting rule those that are pending or firing, by their labels.
@@ -65,7 +65,7 @@ pub struct GroupStatus {
     /// Whether this process evaluates it now.
     pub held: bool,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
-    pub last_evaluation_ms: Option<i64>,
+    pub last_evaluation_ms: Option<TimestampMs>,
     /// How long it took.
     pub evaluation_time: Duration,
     /// In the order of evaluation.
@@ -132,7 +132,13 @@ impl SharedStatus {
         self.0.lock().held = held;
     }
 
-    pub(crate) fn note_rule(&self, index: usize, began_ms: i64, took: Duration, error: Option<String>) {
+    pub(crate) fn note_rule(
+        &self,
+        index: usize,
+        began_ms: TimestampMs,
+        took: Duration,
+        error: Option<String>,
+    ) {
         let mut status = self.0.lock();
         let rule = &mut status.rules[index];
         rule.last_evaluation_ms = Some(began_ms);
@@ -151,7 +157,7 @@ impl SharedStatus {
         self.0.lock().rules.iter_mut().for_each(|rule| rule.alerts = Arc::from([]));
     }
 
-    pub(crate) fn note_group(&self, began_ms: i64, took: Duration) {
+    pub(crate) fn note_group(&self, began_ms: TimestampMs, took: Duration) {
         let mut status = self.0.lock();
         status.last_evaluation_ms = Some(began_ms);
         status.evaluation_time = took;

@@ -195,7 +195,7 @@ impl GroupWorker {
         if !self.begin(held).await {
             return;
         }
-        let mut slot_ms = self.schedule.next_after(TimestampMs::now().0);
+        let mut slot_ms = self.schedule.next_after(TimestampMs::now());
         loop {
             let due = tokio::select! {
                 due = wait_for_slot(self.schedule, slot_ms) => due,
@@ -241,9 +241,9 @@ impl GroupWorker {
 /// Waits for a slot; returns the newest one that is due by then, and how many were missed.
 ///
 /// Follows the wall clock: after a step back, slots begin anew from the new time.
-async fn wait_for_slot(schedule: GroupSchedule, mut slot_ms: i64) -> (i64, u64) {
+async fn wait_for_slot(schedule: GroupSchedule, mut slot_ms: TimestampMs) -> (TimestampMs, u64) {
     loop {
-        let now_ms = TimestampMs::now().0;
+        let now_ms = TimestampMs::now();
         if now_ms >= slot_ms {
             return schedule.due(slot_ms, now_ms);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{SampleValue, stale_nan};
+use model::{SampleValue, TimestampMs, stale_nan};
 use remote_write::{RemoteItem, RemoteValue};
 use scrape::ExpositionFormat;
 use session::{AppendData, HandleSample, SeriesHandle};
@@ -39,7 +39,7 @@ pub(crate) fn remote_items(scraped: &AppendData) -> impl Iterator<Item = RemoteI
         let wide = sample.wide.as_deref();
         let histogram = wide.and_then(|wide| wide.histogram.clone());
         let value = histogram.map_or(SampleValue::Float(sample.value), SampleValue::Histogram);
-        let start_ms = wide.map_or(0, |wide| wide.start_ms);
+        let start_ms = wide.map_or(TimestampMs::ZERO, |wide| wide.start_ms);
         let what = RemoteValue::Sample { time_ms: sample.time_ms, start_ms, value };
         RemoteItem { labels: sample.series.labels(), what }
     });
@@ -75,7 +75,7 @@ impl TargetMemory {
 pub(crate) fn collect(
     answer: Result<ScrapeResponse, ScraperError>,
     target: &ScrapeTarget,
-    time_ms: i64,
+    time_ms: TimestampMs,
     known: &mut TargetMemory,
 ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
     known.series.begin();
@@ -116,6 +116,6 @@ fn read(
 }
 
 /// Returns staleness markers for these series.
-pub(crate) fn markers(series: Vec<SeriesHandle>, time_ms: i64) -> impl Iterator<Item = HandleSample> {
+pub(crate) fn markers(series: Vec<SeriesHandle>, time_ms: TimestampMs) -> impl Iterator<Item = HandleSample> {
     series.into_iter().map(move |series| HandleSample::float(series, time_ms, stale_nan()))
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 use scrape::SampleExemplar;
 use scrape::classic::{ClassicHistogram, ClassicPart};
 use session::SeriesHandle;
@@ -39,8 +39,8 @@ pub(crate) struct HistogramPart {
 pub(crate) struct HistogramAssembly {
     whole: Option<Arc<ConvertedSeries>>,
     parts: ClassicHistogram,
-    time_ms: Option<i64>,
-    start_ms: i64,
+    time_ms: Option<TimestampMs>,
+    start_ms: TimestampMs,
     exemplars: Vec<SampleExemplar>,
 }
 
@@ -49,9 +49,9 @@ pub(crate) struct ConvertedHistogram {
     pub(crate) whole: Arc<ConvertedSeries>,
     pub(crate) histogram: FloatHistogram,
     /// The target's own timestamp, ms.
-    pub(crate) time_ms: Option<i64>,
+    pub(crate) time_ms: Option<TimestampMs>,
     /// Start of counting, ms; 0 if unknown.
-    pub(crate) start_ms: i64,
+    pub(crate) start_ms: TimestampMs,
     /// Exemplars of its buckets that have a timestamp, in time order.
     pub(crate) exemplars: Vec<SampleExemplar>,
 }
@@ -76,8 +76,8 @@ impl HistogramAssembly {
         &mut self,
         part: &HistogramPart,
         value: f64,
-        time_ms: Option<i64>,
-        start_ms: i64,
+        time_ms: Option<TimestampMs>,
+        start_ms: TimestampMs,
         exemplars: Vec<SampleExemplar>,
     ) {
         self.whole.get_or_insert_with(|| part.whole.clone());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::samples::SampleValue;
-use model::{Exemplar, FloatHistogram, LabelSetBuilder, MetricType};
+use model::{Exemplar, FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
 use scrape::classic::{ClassicPart, whole_labels};
 use scrape::{
     ExposedSample, ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, SampleExemplar,
@@ -27,7 +27,7 @@ const LOOK_ENTRIES: u32 = 4096;
 pub(crate) struct BodyReader<'a> {
     target: &'a ScrapeTarget,
     /// The scrape's timestamp, ms.
-    time_ms: i64,
+    time_ms: TimestampMs,
     known: &'a mut TargetMemory,
     pub(crate) collected: AppendData,
     pub(crate) counts: ScrapeCounts,
@@ -37,7 +37,7 @@ pub(crate) struct BodyReader<'a> {
 }
 
 impl<'a> BodyReader<'a> {
-    pub(crate) fn new(target: &'a ScrapeTarget, time_ms: i64, known: &'a mut TargetMemory) -> Self {
+    pub(crate) fn new(target: &'a ScrapeTarget, time_ms: TimestampMs, known: &'a mut TargetMemory) -> Self {
         Self {
             target,
             time_ms,
@@ -229,7 +229,7 @@ impl<'a> BodyReader<'a> {
             SampleValue::Float(value) => (value, None),
             SampleValue::Histogram(histogram) => (0.0, Some(self.within_limits(histogram)?)),
         };
-        let is_wide = start_ms != 0 || histogram.is_some();
+        let is_wide = start_ms != TimestampMs::ZERO || histogram.is_some();
         let wide = is_wide.then(|| Box::new(WideValue { start_ms, histogram }));
         self.collected.samples.push(HandleSample { series, time_ms, value, wide });
         Ok(())

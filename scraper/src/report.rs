@@ -1,7 +1,7 @@
 //! The series that describe each scrape, such as `up`.
 
-use model::LabelSet;
 use model::labels::METRIC_NAME;
+use model::{LabelSet, TimestampMs};
 use session::{HandleSample, SeriesHandle};
 
 use crate::collect::{ScrapeCounts, markers};
@@ -51,7 +51,7 @@ impl ReportSeries {
     pub(crate) fn samples(
         &self,
         target: &ScrapeTarget,
-        time_ms: i64,
+        time_ms: TimestampMs,
         health: TargetHealth,
         duration_seconds: f64,
         counts: ScrapeCounts,
@@ -77,7 +77,7 @@ impl ReportSeries {
     }
 
     /// Returns staleness markers for the report series.
-    pub(crate) fn markers(&self, time_ms: i64) -> impl Iterator<Item = HandleSample> {
+    pub(crate) fn markers(&self, time_ms: TimestampMs) -> impl Iterator<Item = HandleSample> {
         let mut all = vec![&self.up, &self.duration, &self.scraped, &self.kept, &self.added];
         if let Some(extra) = &self.extra {
             all.extend([&extra.timeout, &extra.sample_limit, &extra.body_bytes]);

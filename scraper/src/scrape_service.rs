@@ -106,7 +106,7 @@ impl ScrapeService {
             scrape_url: target.url.to_string(),
             global_url: target.url.to_string(),
             last_error: last.error,
-            last_scrape_ms: last.time_ms,
+            last_scrape_ms: last.time_ms.0,
             last_scrape_duration_seconds: last.duration_seconds,
             health: last.health.as_str().to_owned(),
             scrape_interval: model::time::format_duration_ms(target.interval_ms),

@@ -197,7 +197,7 @@ impl ShardQueues {
 
 #[cfg(test)]
 mod tests {
-    use model::{LabelSet, NodeId};
+    use model::{LabelSet, NodeId, TimestampMs};
     use session::{HandleSample, SeriesHandle};
 
     use super::*;
@@ -217,7 +217,7 @@ mod tests {
     fn push(queues: &mut ShardQueues, map: &ShardMap, time_ms: i64) {
         let report = Arc::new(ScrapeReport::new(status()));
         let series = |n: i32| SeriesHandle::new(LabelSet::from_pairs([("__name__", format!("m{n}"))]));
-        let samples = (0..32).map(|n| HandleSample::float(series(n), time_ms, 0.0)).collect();
+        let samples = (0..32).map(|n| HandleSample::float(series(n), TimestampMs(time_ms), 0.0)).collect();
         queues.follow(map);
         for part in parts_of(map, AppendData { samples, ..AppendData::default() }) {
             let part = WaitingPart { part, scraped: Instant::now(), report: report.clone() };
@@ -228,7 +228,7 @@ mod tests {
     /// Takes the next batch once it has waited long enough; returns its shard and the times of its parts.
     fn take(queues: &mut ShardQueues, map: &ShardMap) -> Option<(u32, Vec<i64>, Vec<WaitingPart>)> {
         let (shard, batch) = queues.take_due(map, Instant::now() + GATHER_TIME)?;
-        let times = batch.iter().map(|part| part.part.data.samples[0].time_ms).collect();
+        let times = batch.iter().map(|part| part.part.data.samples[0].time_ms.0).collect();
         Some((shard.0, times, batch))
     }
 
@@ -263,7 +263,7 @@ mod tests {
                 shard: ShardId(2),
                 replicas: vec![NodeId(1)],
             },
-            cluster::ControlCommand::BeginShard { shard: ShardId(2), from_ms: 10 },
+            cluster::ControlCommand::BeginShard { shard: ShardId(2), from_ms: TimestampMs(10) },
         ];
         commands.into_iter().for_each(|command| drop(state.apply(command)));
         let after = &state.shard_map;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use model::{LabelSet, MetricMetadata};
+use model::{LabelSet, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::populate::{DiscardedTarget, before_relabeling};
@@ -40,7 +40,7 @@ pub(crate) struct LastScrape {
     /// Why the scrape failed, or why samples were not stored; empty if all is well.
     pub(crate) error: String,
     /// Start of the scrape, ms; 0 before the first.
-    pub(crate) time_ms: i64,
+    pub(crate) time_ms: TimestampMs,
     pub(crate) duration_seconds: f64,
 }
 

@@ -63,19 +63,19 @@ impl TargetLoop {
     async fn run(mut self, mut end: oneshot::Receiver<LoopEnd>) {
         let target = self.status.target.clone();
         let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
-        let mut planned = schedule.next_after(TimestampMs::now().0);
+        let mut planned = schedule.next_after(TimestampMs::now());
         let reason = loop {
             tokio::select! {
                 biased;
                 reason = &mut end => break reason,
-                () = tokio::time::sleep(schedule.wait(planned, TimestampMs::now().0)) => {}
+                () = tokio::time::sleep(schedule.wait(planned, TimestampMs::now())) => {}
             }
             if self.shared.session.membership().is_none() {
                 self.shared.metrics.fenced.inc();
-                planned = schedule.following(planned, TimestampMs::now().0);
+                planned = schedule.following(planned, TimestampMs::now());
                 continue;
             }
-            let time_ms = schedule.timestamp(planned, TimestampMs::now().0);
+            let time_ms = schedule.timestamp(planned, TimestampMs::now());
             let started = Instant::now();
             self.observe_interval(&target, started);
             let span = span_of(&target);
@@ -85,7 +85,7 @@ impl TargetLoop {
                 answer = fetch(&mut self.fetcher, &target).instrument(span.clone()) => answer,
             };
             self.finish(answer, &target, time_ms, started).instrument(span).await;
-            planned = schedule.following(planned, TimestampMs::now().0);
+            planned = schedule.following(planned, TimestampMs::now());
         };
         if reason == Ok(LoopEnd::Removed) {
             self.leave_markers();
@@ -103,7 +103,7 @@ impl TargetLoop {
         &mut self,
         answer: Result<ScrapeResponse, ScraperError>,
         target: &Arc<ScrapeTarget>,
-        time_ms: i64,
+        time_ms: TimestampMs,
         started: Instant,
     ) {
         let (mut collected, counts, result) = self.collect(answer, target.clone(), time_ms).await;
@@ -135,7 +135,7 @@ impl TargetLoop {
         &mut self,
         answer: Result<ScrapeResponse, ScraperError>,
         target: Arc<ScrapeTarget>,
-        time_ms: i64,
+        time_ms: TimestampMs,
     ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
         let _turn = self.shared.cpu.acquire().await.expect("the semaphore is never closed");
         let mut known = self.known.take().expect("it is put back after each collection");
@@ -168,7 +168,7 @@ impl TargetLoop {
         if self.last_start.is_none() {
             return;
         }
-        let time_ms = TimestampMs::now().0;
+        let time_ms = TimestampMs::now();
         let samples = markers(known.series.current(), time_ms).chain(self.report.markers(time_ms)).collect();
         self.push(AppendData { samples, ..AppendData::default() });
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use alerts::{AlertStage, BookCommand, GroupBook, RuleBook, RuleId, RuleMemory};
-use model::{Epoch, LabelSet};
+use model::{Epoch, LabelSet, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
 use proto::notifications::notifications_client::NotificationsClient;
@@ -61,7 +61,7 @@ impl AlertHistory {
                 Some(now) if now.active_at_ms != stage.active_at_ms => {
                     return Err(format!("{labels} was active since {}: {now:?}", stage.active_at_ms));
                 }
-                None if evaluated_ms.is_some_and(|slot_ms| burns(seed, labels, slot_ms)) => {
+                None if evaluated_ms.is_some_and(|slot_ms| burns(seed, labels, slot_ms.0)) => {
                     return Err(format!("{labels} ended at {evaluated_ms:?}, when its series was there"));
                 }
                 _ => {}
@@ -73,8 +73,10 @@ impl AlertHistory {
     /// Records what may be told from now on.
     fn commit(&mut self, group: &GroupBook) {
         let alerts = group.rules().values().flat_map(|rule| &rule.alerts);
-        let notices = alerts.filter_map(|(labels, alert)| RuleBook::notice(labels, alert, NO_END));
-        self.committed.extend(notices.map(|notice| (notice.labels, notice.starts_at_ms, notice.ends_at_ms)));
+        let notices =
+            alerts.filter_map(|(labels, alert)| RuleBook::notice(labels, alert, TimestampMs(NO_END)));
+        self.committed
+            .extend(notices.map(|notice| (notice.labels, notice.starts_at_ms.0, notice.ends_at_ms.0)));
     }
 
     /// Compares a replica's copy with those of others at the same entry of the log.

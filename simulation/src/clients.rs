@@ -150,7 +150,10 @@ async fn write_sample(
     sample: (i64, f64),
 ) -> bool {
     for _ in 0..ATTEMPTS_MAX {
-        let write = SeriesWrite { samples: vec![sample], ..SeriesWrite::new(labels_of(series)) };
+        let write = SeriesWrite {
+            samples: vec![(TimestampMs(sample.0), sample.1)],
+            ..SeriesWrite::new(labels_of(series))
+        };
         let request = WriteRequest { series: vec![write], metadata: Vec::new() };
         let answer = writer.append(request).await;
         environment.trace.note(
@@ -233,8 +236,12 @@ async fn read_shard(
     let known = leaders.get(&shard).filter(|_| consistency == Consistency::Leader).cloned();
     let any = || state.grpc_address(*random.pick(&replicas)).unwrap_or_default().to_owned();
     let address = known.unwrap_or_else(any);
-    let scope =
-        ShardScope { shard: shard.0, from_ms, consistency: consistency.into(), ..ShardScope::default() };
+    let scope = ShardScope {
+        shard: shard.0,
+        from_ms: from_ms.0,
+        consistency: consistency.into(),
+        ..ShardScope::default()
+    };
     let answer = timeout(READ_TIMEOUT, select(session, &address, scope)).await;
     let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the reader gave up")));
     match answer {
@@ -244,7 +251,7 @@ async fn read_shard(
             }
             let samples: usize = found.values().map(Vec::len).sum();
             environment.trace.note("read", &[shard.0.into(), samples as u64], &[]);
-            let checked = environment.history.lock().read(shard, (from_ms, i64::MAX), began, &found);
+            let checked = environment.history.lock().read(shard, (from_ms.0, i64::MAX), began, &found);
             if let Err(violation) = checked {
                 environment.violations.record("a read has all that was there, and nothing else", &violation);
             }
@@ -349,7 +356,7 @@ pub(crate) fn decode<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Result<Vec<(
     for chunk in chunks {
         let mut decoded = Samples::default();
         chunk::decode(chunk, &mut decoded).map_err(|error| error.to_string())?;
-        samples.extend(decoded.timestamps.iter().copied().zip(decoded.floats.iter().copied()));
+        samples.extend(decoded.timestamps.iter().map(|time| time.0).zip(decoded.floats.iter().copied()));
     }
     // Late samples lie in chunks of their own.
     samples.sort_by_key(|(time_ms, _)| *time_ms);

@@ -15,7 +15,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use cluster::{ControlState, ShardMap};
-use model::{BlockRange, ShardId};
+use model::{BlockRange, ShardId, TimestampMs};
 
 use crate::clients::labels_of;
 
@@ -136,7 +136,7 @@ impl SampleHistory {
             self.kept += 1;
         }
         // Blocks already cover that time.
-        let shard = self.shards.1.router().shard_of(*hash, time_ms);
+        let shard = self.shards.1.router().shard_of(*hash, TimestampMs(time_ms));
         let published = shard.and_then(|shard| self.published.get(&shard));
         if published.is_some_and(|until_ms| time_ms < *until_ms) && !written.in_block {
             return Err(HistoryViolation::Lost { series, time_ms });
@@ -162,7 +162,9 @@ impl SampleHistory {
             let found = found.get(series).map(Vec::as_slice).unwrap_or_default();
             let must = samples.range(from_ms..end_ms.max(from_ms));
             let must = must.filter(|(_, written)| written.kept.is_some_and(|kept| kept < began));
-            for (time_ms, _) in must.filter(|(time_ms, _)| router.shard_of(*hash, **time_ms) == Some(shard)) {
+            for (time_ms, _) in
+                must.filter(|(time_ms, _)| router.shard_of(*hash, TimestampMs(**time_ms)) == Some(shard))
+            {
                 if found.binary_search_by_key(time_ms, |(found_ms, _)| *found_ms).is_err() {
                     return Err(HistoryViolation::Lost { series: *series, time_ms: *time_ms });
                 }
@@ -189,7 +191,7 @@ impl SampleHistory {
             let phantom = || HistoryViolation::Phantom { series, time_ms };
             let WrittenSeries { hash, samples } = self.series.get_mut(&series).ok_or_else(phantom)?;
             let written = samples.get_mut(&time_ms).ok_or_else(phantom)?;
-            let owner = router.shard_of(*hash, time_ms);
+            let owner = router.shard_of(*hash, TimestampMs(time_ms));
             if owner != Some(shard) {
                 return Err(HistoryViolation::Elsewhere { series, time_ms, found: shard, owner });
             }
@@ -228,7 +230,9 @@ impl SampleHistory {
         let began = self.now();
         let from_ms = self.published.get(&shard).copied().unwrap_or(i64::MIN);
         for (series, found) in contents {
-            if let Some((time_ms, _)) = found.iter().find(|(time_ms, _)| !range.contains(*time_ms)) {
+            if let Some((time_ms, _)) =
+                found.iter().find(|(time_ms, _)| !range.contains(TimestampMs(*time_ms)))
+            {
                 return Err(HistoryViolation::Phantom { series: *series, time_ms: *time_ms });
             }
         }
@@ -305,7 +309,7 @@ mod tests {
             shard: ShardId(2),
             replicas: Vec::new(),
         });
-        state.apply(ControlCommand::BeginShard { shard: ShardId(2), from_ms: 20 });
+        state.apply(ControlCommand::BeginShard { shard: ShardId(2), from_ms: TimestampMs(20) });
         history.see(&state);
         let began = history.now();
         let mut read = |shard, found: &[(i64, f64)]| {
@@ -347,7 +351,7 @@ mod tests {
         let publish = |start_ms, found: &[(i64, f64)]| {
             let mut history = written();
             let contents = BTreeMap::from([(1, found.to_vec())]);
-            let published = history.publish(ShardId(1), BlockRange::new(start_ms, 25), &contents);
+            let published = history.publish(ShardId(1), BlockRange::from_ms(start_ms, 25), &contents);
             published.map(|()| history)
         };
         let mut history = publish(0, &[(10, 1.0), (20, 2.0)]).expect("it is whole");

@@ -120,7 +120,7 @@ impl Appender for ResultStore {
             let slots = series.samples.iter().filter(|(_, value)| !is_stale(*value));
             for (slot_ms, _) in slots.filter(|_| labels.metric_name() == STATE_METRIC) {
                 let rule = labels.get("alertname");
-                let evaluated = self.environment.alerts.lock().evaluate(rule, *slot_ms, self.process);
+                let evaluated = self.environment.alerts.lock().evaluate(rule, slot_ms.0, self.process);
                 if let Err(how) = evaluated {
                     self.environment.violations.record("one ruler evaluates a rule at a slot", &how);
                 }

@@ -118,7 +118,7 @@ impl MergeBench {
 
     /// Cuts and publishes one window of a shard, as its leader would.
     async fn publish(&mut self, shard: u32, window: i64) -> BlockMeta {
-        let range = BlockRange::new(window * WINDOW_MS, (window + 1) * WINDOW_MS);
+        let range = BlockRange::from_ms(window * WINDOW_MS, (window + 1) * WINDOW_MS);
         let spec = BlockSpec {
             id: BlockId((range.end.0 as u128) << 80 | u128::from(shard)),
             shard: ShardId(shard),
@@ -137,8 +137,9 @@ impl MergeBench {
                 let pod_name = pod.to_string();
                 let labels = [("__name__", "up"), ("shard", shard.as_str()), ("pod", pod_name.as_str())];
                 let mut samples = Samples::default();
-                (0..40)
-                    .for_each(|at| samples.push(range.start.0 + at * 15_000 + pod, (at * pod) as f64 * 0.1));
+                (0..40).for_each(|at| {
+                    samples.push(TimestampMs(range.start.0 + at * 15_000 + pod), (at * pod) as f64 * 0.1)
+                });
                 (LabelSet::from_pairs(labels), samples)
             })
             .collect();
@@ -150,7 +151,7 @@ impl MergeBench {
         for (labels, samples) in series {
             let bits = samples.floats.iter().map(|value| value.to_bits());
             self.published
-                .extend(samples.timestamps.iter().map(|time| (labels.to_string(), *time)).zip(bits));
+                .extend(samples.timestamps.iter().map(|time| (labels.to_string(), time.0)).zip(bits));
         }
         built.meta
     }
@@ -163,9 +164,10 @@ impl MergeBench {
             let reader = BlockReader::open(reader, meta.clone()).await.expect("an active block opens");
             for series in reader.select(&[], TimeRange::ALL, usize::MAX).await.expect("undamaged") {
                 let mut samples = Samples::default();
-                chunk::read_merged(&series.chunks, i64::MIN, i64::MAX, &mut samples).expect("undamaged");
+                chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
+                    .expect("undamaged");
                 for (time, value) in samples.timestamps.into_iter().zip(samples.floats) {
-                    let twin = seen.insert((series.labels.to_string(), time), value.to_bits());
+                    let twin = seen.insert((series.labels.to_string(), time.0), value.to_bits());
                     assert_eq!(twin, None, "{} at {time} in {}", series.labels, meta.id);
                 }
             }
@@ -521,11 +523,16 @@ async fn a_connection_cut_after_the_upload_doubles_nothing() {
 fn delete(bench: &MergeBench, id: u128, pod: &str, start_ms: i64, end_ms: i64) {
     let matcher = cluster::MatcherText { name: "pod".into(), op: "=~".into(), value: pod.into() };
     let selectors = vec![vec![matcher]];
-    let order = cluster::DeleteOrder { id: cluster::DeleteId(id), selectors, start_ms, end_ms };
+    let order = cluster::DeleteOrder {
+        id: cluster::DeleteId(id),
+        selectors,
+        start_ms: TimestampMs(start_ms),
+        end_ms: TimestampMs(end_ms),
+    };
     let shards: Vec<cluster::ShardDelete> = (0..9)
         .map(|shard| cluster::ShardDelete { shard: ShardId(shard), index: 1000, frozen_until_ms: None })
         .collect();
-    let command = ControlCommand::RequestDelete { order, shards, at_ms: 1 };
+    let command = ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(1) };
     assert_eq!(bench.control.apply(command), ControlResponse::Done);
 }
 
@@ -582,10 +589,10 @@ async fn slots_are_not_made_again_and_again_of_what_is_deleted() {
         state.catalogue.iter().next().map(|entry| entry.without_samples.clone()).unwrap_or_default()
     };
     let state = bench.control.wait(|state| !of_first(state).is_empty()).await;
-    assert_eq!(of_first(&state), [BlockRange::new(0, WINDOW_MS)]);
+    assert_eq!(of_first(&state), [BlockRange::from_ms(0, WINDOW_MS)]);
     bench.control.wait(|state| state.catalogue.orphans().next().is_none()).await;
     assert_eq!(bench.active(), [(1, 0, 0, 1), (1, 0, 20, 21)]);
-    assert_eq!(of_first(&bench.control.state()), [BlockRange::new(0, WINDOW_MS)], "once");
+    assert_eq!(of_first(&bench.control.state()), [BlockRange::from_ms(0, WINDOW_MS)], "once");
     assert_eq!(merger.failures.get(), 0);
     stop(context).await;
 }

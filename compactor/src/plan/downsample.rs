@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRange, TimeRanges};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRange, TimeRanges, TimestampMs};
 
 use super::RetentionRules;
 
@@ -54,10 +54,10 @@ pub fn downsamplings(
     };
     let steps =
         [(0, FIVE_MINUTES_MS, rules.five_minutes_after_ms), (FIVE_MINUTES_MS, HOUR_MS, rules.hour_after_ms)];
-    let newest_ms = catalogue.iter().map(|entry| entry.meta.range.end.0).max().unwrap_or(i64::MIN);
+    let newest_ms = catalogue.iter().map(|entry| entry.meta.range.end).max().unwrap_or(TimestampMs::MIN);
     let is_kept = |meta: &BlockMeta, resolution_ms: i64| {
         let kept_ms = retention.of_resolution(resolution_ms);
-        kept_ms.is_none_or(|kept_ms| meta.range.end.0.saturating_add(kept_ms) > newest_ms)
+        kept_ms.is_none_or(|kept_ms| meta.range.end.saturating_add(kept_ms) > newest_ms)
     };
     let shards = ShardBlocks::all(catalogue);
     let mut found: Vec<(BlockRange, JobOrder)> = Vec::new();
@@ -67,7 +67,7 @@ pub fn downsamplings(
         else {
             continue;
         };
-        let is_old = meta.range.end.0.saturating_add(*after_ms) <= catalogue.published_until_ms(meta.shard);
+        let is_old = meta.range.end.saturating_add(*after_ms) <= catalogue.published_until_ms(meta.shard);
         let shard = &shards[&meta.shard];
         // Slots that retention deletes at once are still made if slots of an hour need them.
         let is_wanted = is_kept(meta, *resolution_ms)
@@ -99,15 +99,15 @@ impl<'a> ShardBlocks<'a> {
         for meta in catalogue.active() {
             let shard = shards.entry(meta.shard).or_default();
             shard.blocks.push(meta);
-            shard.longest_ms = shard.longest_ms.max(meta.range.end.0.saturating_sub(meta.range.start.0));
+            shard.longest_ms = shard.longest_ms.max(meta.range.end.ms_since(meta.range.start));
         }
         shards.values_mut().for_each(|shard| shard.blocks.sort_by_key(|meta| meta.range.start));
         shards
     }
 
     fn overlapping(&self, range: BlockRange) -> impl Iterator<Item = &'a BlockMeta> {
-        let from_ms = range.start.0.saturating_sub(self.longest_ms);
-        let from = self.blocks.partition_point(|meta| meta.range.start.0 < from_ms);
+        let from_ms = range.start.saturating_sub(self.longest_ms);
+        let from = self.blocks.partition_point(|meta| meta.range.start < from_ms);
         let later = self.blocks[from..].iter().take_while(move |meta| meta.range.start < range.end);
         later.copied().filter(move |meta| meta.range.overlaps(&range.closed()))
     }
@@ -136,19 +136,19 @@ fn first_left(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -
     };
     let there = shard.overlapping(meta.range).filter(is_there).map(|other| other.range);
     let whole_slots = |range: BlockRange| {
-        let end_ms = range.end.0.saturating_add(resolution_ms - 1).div_euclid(resolution_ms);
-        let start_ms = range.start.0.div_euclid(resolution_ms);
-        TimeRange::new(start_ms.saturating_mul(resolution_ms), end_ms.saturating_mul(resolution_ms) - 1)
+        let end_ms = range.end.saturating_add(resolution_ms - 1).align_down(resolution_ms);
+        let start_ms = range.start.align_down(resolution_ms);
+        TimeRange::new(start_ms, end_ms - 1)
     };
     let held: TimeRanges = there.chain(entry.without_samples.iter().copied()).map(whole_slots).collect();
-    let mut start_ms = meta.range.start.0;
+    let mut start_ms = meta.range.start;
     for range in held.as_slice() {
-        if start_ms < range.start.0 {
-            return Some(BlockRange::new(start_ms, range.start.0));
+        if start_ms < range.start {
+            return Some(BlockRange::new(start_ms, range.start));
         }
-        start_ms = start_ms.max(range.end.0.saturating_add(1));
+        start_ms = start_ms.max(range.end.saturating_add(1));
     }
-    (start_ms < meta.range.end.0).then(|| BlockRange::new(start_ms, meta.range.end.0))
+    (start_ms < meta.range.end).then(|| BlockRange::new(start_ms, meta.range.end))
 }
 
 #[cfg(test)]
@@ -192,7 +192,7 @@ mod tests {
             resolution_ms,
             ..block(0, range.start.0, range.end.0)
         };
-        let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: 0 };
+        let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: TimestampMs(0) };
         assert_eq!(state.apply(commit), ControlResponse::Done);
         outputs[0]
     }
@@ -260,7 +260,7 @@ mod tests {
         let (node, member_epoch) = join(&mut state, "worker");
         let claimed = state.apply(ControlCommand::ClaimJob { order, node, member_epoch });
         let ControlResponse::Claimed { job, epoch, .. } = claimed else { panic!("{claimed:?}") };
-        state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: 0 });
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: TimestampMs(0) });
         assert_eq!(planned(&state, RULES), [(0, 2, 4)]);
     }
 

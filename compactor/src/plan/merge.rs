@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use block::SplitLimits;
 use cluster::{BlockEntry, BlockState, Catalogue, JobOrder, job};
-use model::{BlockId, BlockMeta, BlockRange, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 
 use super::RetentionRules;
 
@@ -54,7 +54,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
     let mut found = Vec::new();
     for ((shard, resolution_ms), blocks) in kinds {
         // A window of slots is complete if there are slots until its end and nothing in it is still to be downsampled.
-        let newest_ms = blocks.iter().map(|meta| meta.range.end.0).max().unwrap_or(i64::MIN);
+        let newest_ms = blocks.iter().map(|meta| meta.range.end).max().unwrap_or(TimestampMs::MIN);
         let until_ms = if resolution_ms == 0 { catalogue.published_until_ms(shard) } else { newest_ms };
         let retention_ms = rules.retention.of_resolution(resolution_ms);
         let taken = busy.clone();
@@ -67,7 +67,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
 struct PlannedMerge {
     order: JobOrder,
     overlap: bool,
-    start_ms: i64,
+    start_ms: TimestampMs,
 }
 
 /// The blocks of one shard and resolution.
@@ -77,7 +77,7 @@ struct MergePlanner<'a> {
     /// Retention of the resolution; `None` keeps samples for ever.
     retention_ms: Option<i64>,
     /// End of the shard's newest block of the resolution.
-    until_ms: i64,
+    until_ms: TimestampMs,
     /// Blocks in a job, or in an earlier merge of this plan.
     taken: BTreeSet<BlockId>,
     /// Sorted by range.
@@ -115,8 +115,8 @@ impl<'a> MergePlanner<'a> {
     fn windows(&self, length_ms: i64) -> Vec<Vec<&'a BlockMeta>> {
         let mut windows: BTreeMap<BlockRange, Vec<&'a BlockMeta>> = BTreeMap::new();
         for meta in &self.blocks {
-            let window = BlockRange::window_of(meta.range.start.0, length_ms);
-            if meta.range.end <= window.end && window.end.0 <= self.until_ms {
+            let window = BlockRange::window_of(meta.range.start, length_ms);
+            if meta.range.end <= window.end && window.end <= self.until_ms {
                 windows.entry(window).or_default().push(meta);
             }
         }
@@ -146,7 +146,7 @@ impl<'a> MergePlanner<'a> {
         let mut inputs: Vec<BlockId> = blocks.iter().map(|meta| meta.id).collect();
         inputs.sort_unstable();
         self.taken.extend(&inputs);
-        let start_ms = blocks[0].range.start.0;
+        let start_ms = blocks[0].range.start;
         let sum = |of: fn(&BlockMeta) -> u64| blocks.iter().map(|meta| of(meta)).fold(0, u64::saturating_add);
         // The maximum number of outputs; unused names are dropped.
         let limits = SplitLimits { parts: job::JOB_OUTPUTS_MAX, ..self.rules.split };

@@ -1,7 +1,7 @@
 //! Plans retention: selects blocks to delete, as a pure function of the catalogue and the time.
 
 use cluster::{BlockEntry, BlockState, Catalogue};
-use model::BlockId;
+use model::{BlockId, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS, can_be_reduced};
 
@@ -60,8 +60,8 @@ impl RetentionRules {
 /// replaces `now_ms`. As in Prometheus (`tsdb/db.go`, `BeyondTimeRetention`), age is thus measured against the data: a
 /// clock that runs ahead cannot delete too much, and a cluster without writes keeps its last samples. By size
 /// (`BeyondSizeRetention`): the oldest of the remaining blocks.
-pub fn expired(catalogue: &Catalogue, now_ms: i64, rules: RetentionRules) -> ExpiredBlocks {
-    let Some(newest_ms) = catalogue.iter().map(|entry| entry.meta.range.end.0).max() else {
+pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules) -> ExpiredBlocks {
+    let Some(newest_ms) = catalogue.iter().map(|entry| entry.meta.range.end).max() else {
         return ExpiredBlocks::default();
     };
     let until_ms = now_ms.min(newest_ms);
@@ -73,7 +73,7 @@ pub fn expired(catalogue: &Catalogue, now_ms: i64, rules: RetentionRules) -> Exp
     for entry in blocks {
         let meta = &entry.meta;
         let retention_ms = rules.of_resolution(meta.resolution_ms);
-        let is_old = |ms: i64| meta.range.end.0 <= until_ms.saturating_sub(ms);
+        let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
         let is_awaited = || {
             rules.is_reduced_first(meta.resolution_ms)
                 && can_be_reduced(meta)

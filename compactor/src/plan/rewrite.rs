@@ -48,7 +48,7 @@ mod tests {
     use cluster::{
         ControlCommand, ControlResponse, ControlState, DeleteAssessment, DeleteOrder, ShardDelete,
     };
-    use model::BlockMeta;
+    use model::{BlockMeta, TimestampMs};
 
     use super::*;
     use crate::plan::tests::{block, empty_state};
@@ -67,10 +67,15 @@ mod tests {
     }
 
     fn delete(state: &mut ControlState, id: u128, found: &[(u128, u64)]) {
-        let order = DeleteOrder { id: DeleteId(id), selectors: Vec::new(), start_ms: 0, end_ms: 100 };
+        let order = DeleteOrder {
+            id: DeleteId(id),
+            selectors: Vec::new(),
+            start_ms: TimestampMs(0),
+            end_ms: TimestampMs(100),
+        };
         let shards: Vec<ShardDelete> = Vec::new();
         assert_eq!(
-            state.apply(ControlCommand::RequestDelete { order, shards, at_ms: id as i64 }),
+            state.apply(ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(id as i64) }),
             ControlResponse::Done
         );
         let found = found.iter().map(|(block, samples)| DeleteAssessment {
@@ -104,7 +109,7 @@ mod tests {
         let mut state = state(1000);
         delete(&mut state, 1, &[(1, 1), (2, 0)]);
         assert_eq!(planned(&state, &[]), [0u128; 0]);
-        state.apply(ControlCommand::CleanDeletes { at_ms: 1 });
+        state.apply(ControlCommand::CleanDeletes { at_ms: TimestampMs(1) });
         assert_eq!(planned(&state, &[]), [1, 3], "also where it is not known how much");
         delete(&mut state, 2, &[(1, 0), (2, 1), (3, 0)]);
         assert_eq!(planned(&state, &[]), [1, 3], "what comes later is not meant");

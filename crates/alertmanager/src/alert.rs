@@ -80,12 +80,12 @@ impl PostedAlert {
                 labels.set(name, value);
             }
         }
-        let starts_at = TimestampMs(notice.starts_at_ms);
+        let starts_at = notice.starts_at_ms;
         Self {
             labels: labels.build(),
             annotations: notice.annotations,
             starts_at,
-            ends_at: TimestampMs(notice.ends_at_ms),
+            ends_at: notice.ends_at_ms,
             has_default_end: false,
             generator_url: source.to_owned(),
             // All notifiers must see the same, so it counts when it happened and not when it was heard of.
@@ -176,7 +176,7 @@ impl PostedAlert {
             && joined.annotations == self.annotations
             && joined.generator_url == self.generator_url
             && joined.is_resolved(now) == self.is_resolved(now);
-        let left = |alert: &Self| alert.ends_at.0.saturating_sub(now.0);
+        let left = |alert: &Self| alert.ends_at.ms_since(now);
         !is_same || (!joined.is_resolved(now) && left(self) <= left(&joined) / 2)
     }
 }

@@ -160,7 +160,7 @@ impl SilenceDraft {
     /// Tells whether a silence may be changed to another one while it keeps its id, so that what it hid can still be told
     /// from its history.
     pub(crate) fn can_become(&self, other: &Self, now: TimestampMs) -> bool {
-        let is_same_second = self.starts_at.0.div_euclid(1000) == other.starts_at.0.div_euclid(1000);
+        let is_same_second = self.starts_at.whole_seconds() == other.starts_at.whole_seconds();
         self.matcher_sets == other.matcher_sets
             && match self.state(now) {
                 SilenceState::Active => is_same_second && other.ends_at >= now,

@@ -262,11 +262,11 @@ impl AlertmanagerState {
 }
 
 fn is_old(silence: &StoredSilence, at: TimestampMs) -> bool {
-    silence.draft.ends_at.0.saturating_add(SILENCE_KEPT_MS) <= at.0
+    silence.draft.ends_at.saturating_add(SILENCE_KEPT_MS) <= at
 }
 
 fn is_abandoned(alert: &PostedAlert, at: TimestampMs) -> bool {
-    alert.known_end().0.saturating_add(RESOLVED_KEPT_MS) <= at.0
+    alert.known_end().saturating_add(RESOLVED_KEPT_MS) <= at
 }
 
 fn alerts_of(entry: &LogEntry) -> usize {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::LabelSet;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
+use model::{LabelSet, TimestampMs};
 
 /// Texts for whoever is told, by name. A text may be empty.
 pub type AlertAnnotations = Arc<BTreeMap<String, String>>;
@@ -41,18 +41,18 @@ impl AlertState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlertStage {
     /// Since when its series is there. Later than that after an outage, which does not count towards `for`.
-    pub active_at_ms: i64,
+    pub active_at_ms: TimestampMs,
     /// When it began to fire.
-    pub fired_at_ms: Option<i64>,
+    pub fired_at_ms: Option<TimestampMs>,
     /// Since when it fires only because of the rule's `keep_firing_for`.
-    pub kept_since_ms: Option<i64>,
+    pub kept_since_ms: Option<TimestampMs>,
     /// When it was over.
-    pub resolved_at_ms: Option<i64>,
+    pub resolved_at_ms: Option<TimestampMs>,
 }
 
 impl AlertStage {
     /// Returns the stage of an alert whose series has just come.
-    pub fn begun(at_ms: i64) -> Self {
+    pub fn begun(at_ms: TimestampMs) -> Self {
         Self { active_at_ms: at_ms, fired_at_ms: None, kept_since_ms: None, resolved_at_ms: None }
     }
 
@@ -76,7 +76,7 @@ pub struct RuleAlert {
     /// As of that value.
     pub annotations: AlertAnnotations,
     /// When it was last given to the senders; `None` when this process has not done that.
-    pub sent_at_ms: Option<i64>,
+    pub sent_at_ms: Option<TimestampMs>,
 }
 
 impl RuleAlert {
@@ -101,8 +101,8 @@ impl RuleAlert {
         let times = [(FIRED, fired_at_ms), (KEPT_FIRING, kept_since_ms), (RESOLVED, resolved_at_ms)];
         let given = times.into_iter().filter_map(|(flag, time)| Some((flag, time?)));
         let mut out = vec![given.clone().map(|(flag, _)| flag).sum()];
-        push_signed(&mut out, active_at_ms);
-        given.for_each(|(_, time)| push_signed(&mut out, time));
+        push_signed(&mut out, active_at_ms.0);
+        given.for_each(|(_, time)| push_signed(&mut out, time.0));
         out.extend_from_slice(&self.value.to_bits().to_le_bytes());
         out
     }
@@ -117,8 +117,9 @@ impl RuleAlert {
         if flags & !(FIRED | KEPT_FIRING | RESOLVED) != 0 {
             return Err(cursor.malformed("an alert has unknown times"));
         }
-        let active_at_ms = cursor.signed()?;
-        let mut time = |flag| if flags & flag == 0 { Ok(None) } else { cursor.signed().map(Some) };
+        let active_at_ms = TimestampMs(cursor.signed()?);
+        let mut time =
+            |flag| if flags & flag == 0 { Ok(None) } else { cursor.signed().map(TimestampMs).map(Some) };
         let stage = AlertStage {
             active_at_ms,
             fired_at_ms: time(FIRED)?,
@@ -151,7 +152,11 @@ mod tests {
 
     fn alert(summary: &str) -> RuleAlert {
         let annotations = [("summary", summary), ("z", "")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-        let stage = AlertStage { fired_at_ms: Some(300), resolved_at_ms: Some(-1), ..AlertStage::begun(1) };
+        let stage = AlertStage {
+            fired_at_ms: Some(TimestampMs(300)),
+            resolved_at_ms: Some(TimestampMs(-1)),
+            ..AlertStage::begun(TimestampMs(1))
+        };
         RuleAlert { stage, value: 1.5, annotations: Arc::new(annotations.into()), sent_at_ms: None }
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use model::{Epoch, LabelSet};
+use model::{Epoch, LabelSet, TimestampMs};
 
 use crate::command::{BookCommand, GroupRight, PART_BYTES, RuleChange, RuleId, put_bytes};
 
@@ -51,7 +51,7 @@ pub struct AlertBookState {
 pub struct GroupBook {
     epoch: Epoch,
     /// The newest time that a command of the group told.
-    touched_ms: i64,
+    touched_ms: TimestampMs,
     /// Those with alerts.
     rules: BTreeMap<RuleId, RuleBook>,
 }
@@ -60,9 +60,9 @@ pub struct GroupBook {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleBook {
     /// The last slot at which its query was answered.
-    pub evaluated_ms: i64,
+    pub evaluated_ms: TimestampMs,
     /// Slot of the last change; see [`RuleChange::settled_ms`].
-    pub settled_ms: i64,
+    pub settled_ms: TimestampMs,
     /// Where people see the rule's expression; empty when nobody said.
     pub source: Arc<str>,
     /// By their labels, in their stored form.
@@ -107,7 +107,7 @@ impl AlertBookState {
         self.alerts
     }
 
-    fn take(&mut self, right: GroupRight, at_ms: i64) -> Result<(), BookError> {
+    fn take(&mut self, right: GroupRight, at_ms: TimestampMs) -> Result<(), BookError> {
         if let Some(known) = self.groups.get_mut(&right.group) {
             if known.epoch > right.epoch {
                 return Err(fenced(&right));
@@ -184,13 +184,13 @@ impl AlertBookState {
         alerts: usize,
         bytes: usize,
         for_group: &str,
-        at_ms: i64,
+        at_ms: TimestampMs,
     ) -> Result<(), BookError> {
         let fits = |book: &Self| book.alerts + alerts <= ALERTS_MAX && book.bytes + bytes <= BYTES_MAX;
         if fits(self) {
             return Ok(());
         }
-        let is_abandoned = |group: &GroupBook| at_ms.saturating_sub(group.touched_ms) > ABANDONED_MS;
+        let is_abandoned = |group: &GroupBook| at_ms.ms_since(group.touched_ms) > ABANDONED_MS;
         let abandoned = self.groups.iter().filter(|(name, group)| *name != for_group && is_abandoned(group));
         for name in abandoned.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let gone = self.groups.remove(&name);
@@ -219,7 +219,7 @@ impl GroupBook {
 
     /// Returns the newest time that a command of the group told: whoever has the group tells one at least each minute while it has
     /// alerts.
-    pub fn touched_ms(&self) -> i64 {
+    pub fn touched_ms(&self) -> TimestampMs {
         self.touched_ms
     }
 
@@ -288,14 +288,14 @@ mod tests {
 
     fn change(rule: &str, at_ms: i64, put: std::ops::Range<usize>, removed: &[usize]) -> RuleChange {
         let labels = |number: usize| LabelSet::from_pairs([("i", number.to_string())]);
-        let stage = AlertStage::begun(at_ms);
+        let stage = AlertStage::begun(TimestampMs(at_ms));
         let alert =
             RuleAlert { stage, value: 0.0, annotations: AlertAnnotations::default(), sent_at_ms: None };
         let alert: Arc<[u8]> = alert.encode().into();
         RuleChange {
             rule: RuleId::new(rule, [], 0),
-            evaluated_ms: at_ms,
-            settled_ms: 0,
+            evaluated_ms: TimestampMs(at_ms),
+            settled_ms: TimestampMs(0),
             source: format!("http://norn/{at_ms}").into(),
             removed: removed.iter().map(|number| labels(*number)).collect(),
             put: put.map(|number| (labels(number), Arc::clone(&alert))).collect(),
@@ -330,12 +330,12 @@ mod tests {
         let new = right("g", 2);
         let fenced = |right: &GroupRight| Err(super::fenced(right));
         assert_eq!(put(&mut book, &old, change("a", 1, 0..1, &[])), fenced(&old), "nobody took it");
-        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: 1 }), Ok(()));
+        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }), Ok(()));
         assert_eq!(put(&mut book, &old, change("a", 1, 0..2, &[])), Ok(()));
-        assert_eq!(book.apply(BookCommand::Take { right: new.clone(), at_ms: 1 }), Ok(()));
+        assert_eq!(book.apply(BookCommand::Take { right: new.clone(), at_ms: TimestampMs(1) }), Ok(()));
         let before = book.clone();
         assert_eq!(put(&mut book, &old, change("a", 2, 0..0, &[0])), fenced(&old));
-        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: 1 }), fenced(&old));
+        assert_eq!(book.apply(BookCommand::Take { right: old.clone(), at_ms: TimestampMs(1) }), fenced(&old));
         assert_eq!(book.apply(BookCommand::Drop { right: old.clone() }), fenced(&old));
         assert_eq!(book, before);
         assert_eq!((book.alerts(), copy(&book)), (2, book.clone()));
@@ -352,7 +352,7 @@ mod tests {
         let mut book = AlertBookState::default();
         for (epoch, group) in ["a", "b", "empty"].into_iter().enumerate() {
             let right = right(group, epoch as u64);
-            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: 7 }), Ok(()));
+            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(7) }), Ok(()));
             for rule in ["x", "y", "z"].into_iter().filter(|_| group != "empty") {
                 assert_eq!(put(&mut book, &right, change(rule, 9, 0..3000, &[])), Ok(()));
             }
@@ -366,7 +366,7 @@ mod tests {
         let a = right("a", 1);
         let b = right("b", 2);
         for right in [&a, &b] {
-            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: 0 }), Ok(()));
+            assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
         }
         assert_eq!(put(&mut book, &a, change("x", 0, 0..ALERTS_MAX, &[])), Ok(()));
         assert_eq!(put(&mut book, &b, change("x", 0, 0..1, &[])), Err(BookError::Full));

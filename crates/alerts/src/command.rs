@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
-use model::{Epoch, LabelSet};
+use model::{Epoch, LabelSet, TimestampMs};
 
 use crate::alert::{RuleAlert, read_labels};
 
@@ -52,9 +52,9 @@ pub struct RuleChange {
     /// Id of the rule.
     pub rule: RuleId,
     /// The last slot at which its query was answered.
-    pub evaluated_ms: i64,
+    pub evaluated_ms: TimestampMs,
     /// Until which slot an alert whose series is absent stays as it is, since there was an outage.
-    pub settled_ms: i64,
+    pub settled_ms: TimestampMs,
     /// Where people see the rule's expression; empty: as before.
     pub source: Arc<str>,
     /// Alerts that are forgotten.
@@ -97,8 +97,8 @@ impl RuleChange {
 
     fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.rule.0.to_le_bytes());
-        push_signed(out, self.evaluated_ms);
-        push_signed(out, self.settled_ms);
+        push_signed(out, self.evaluated_ms.0);
+        push_signed(out, self.settled_ms.0);
         push_bytes(out, self.source.as_bytes());
         push_unsigned(out, self.removed.len() as u64);
         for labels in &self.removed {
@@ -113,8 +113,8 @@ impl RuleChange {
 
     fn read(cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
         let rule = RuleId(cursor.word()?);
-        let evaluated_ms = cursor.signed()?;
-        let settled_ms = cursor.signed()?;
+        let evaluated_ms = TimestampMs(cursor.signed()?);
+        let settled_ms = TimestampMs(cursor.signed()?);
         let source = Arc::from(cursor.text()?);
         let removed = (0..cursor.count(1)?).map(|_| read_labels(cursor)).collect::<Result<_, _>>()?;
         let mut put = Vec::new();
@@ -147,7 +147,7 @@ pub enum BookCommand {
         /// Which, and under which lease.
         right: GroupRight,
         /// The proposer's wall clock.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Changes alerts of a group that was taken. Again, it changes nothing.
     Change {
@@ -183,7 +183,7 @@ impl BookCommand {
         push_bytes(&mut out, group.as_bytes());
         push_unsigned(&mut out, epoch.0);
         match self {
-            Self::Take { at_ms, .. } => push_signed(&mut out, *at_ms),
+            Self::Take { at_ms, .. } => push_signed(&mut out, at_ms.0),
             Self::Change { rules, .. } => {
                 push_unsigned(&mut out, rules.len() as u64);
                 rules.iter().for_each(|rule| rule.write(&mut out));
@@ -218,7 +218,7 @@ impl BookCommand {
         let kind = cursor.byte()?;
         let right = GroupRight { group: cursor.text()?.to_owned(), epoch: Epoch(cursor.unsigned()?) };
         let command = match kind {
-            TAKE => Self::Take { right, at_ms: cursor.signed()? },
+            TAKE => Self::Take { right, at_ms: TimestampMs(cursor.signed()?) },
             CHANGE => {
                 // A rule without alerts takes 13 bytes.
                 let count = cursor.count(13)?;
@@ -239,7 +239,7 @@ mod tests {
     use crate::alert::{AlertAnnotations, AlertStage};
 
     fn put(name: &str) -> (LabelSet, Arc<[u8]>) {
-        let stage = AlertStage::begun(1);
+        let stage = AlertStage::begun(TimestampMs(1));
         let alert =
             RuleAlert { stage, value: 0.0, annotations: AlertAnnotations::default(), sent_at_ms: None };
         (LabelSet::from_pairs([("a", name)]), alert.encode().into())
@@ -248,14 +248,14 @@ mod tests {
     #[test]
     fn bytes_never_change() {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(300) };
-        let take = BookCommand::Take { right: right.clone(), at_ms: 1 };
+        let take = BookCommand::Take { right: right.clone(), at_ms: TimestampMs(1) };
         assert_eq!(take.encode(), b"\x01\x01\x01g\xac\x02\x02");
         assert_eq!(BookCommand::Drop { right: right.clone() }.encode(), b"\x01\x03\x01g\xac\x02");
         let removed = vec![LabelSet::from_pairs([("a", "y")])];
         let rule = RuleChange {
             rule: RuleId(7),
-            evaluated_ms: 2,
-            settled_ms: 0,
+            evaluated_ms: TimestampMs(2),
+            settled_ms: TimestampMs(0),
             source: Arc::from("u"),
             removed,
             put: vec![put("x")],
@@ -286,8 +286,8 @@ mod tests {
         let removed: Vec<LabelSet> = many.iter().map(|(labels, _)| labels.clone()).collect();
         let whole = RuleChange {
             rule: RuleId(1),
-            evaluated_ms: i64::MAX,
-            settled_ms: i64::MIN,
+            evaluated_ms: TimestampMs::MAX,
+            settled_ms: TimestampMs::MIN,
             source: "u".repeat(1000).into(),
             removed,
             put: many,

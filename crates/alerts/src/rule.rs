@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use model::LabelSet;
 use model::labels::METRIC_NAME;
+use model::{LabelSet, TimestampMs};
 
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 use crate::book::RuleBook;
@@ -84,9 +84,9 @@ pub struct AlertNotice {
     /// As of its last value.
     pub annotations: AlertAnnotations,
     /// When it began to fire.
-    pub starts_at_ms: i64,
+    pub starts_at_ms: TimestampMs,
     /// When it was over, or will be unless something else is said before.
-    pub ends_at_ms: i64,
+    pub ends_at_ms: TimestampMs,
 }
 
 /// One rule's alerts, and what the book knows of them.
@@ -94,9 +94,9 @@ pub struct AlertNotice {
 pub struct RuleMemory {
     alerts: BTreeMap<LabelSet, RuleAlert>,
     /// The last slot at which the query was answered.
-    evaluated_ms: Option<i64>,
+    evaluated_ms: Option<TimestampMs>,
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
-    settled_ms: i64,
+    settled_ms: TimestampMs,
     in_book: BTreeMap<LabelSet, BookedAlert>,
     /// Where people see the rule's expression, as the book has it.
     source: Arc<str>,
@@ -140,7 +140,7 @@ impl RuleMemory {
     pub fn evaluate(
         &mut self,
         found: Vec<FoundAlert>,
-        slot_ms: i64,
+        slot_ms: TimestampMs,
         terms: &RuleTerms,
         times: &AlertTimes,
     ) -> Result<(), RuleError> {
@@ -186,7 +186,7 @@ impl RuleMemory {
     }
 
     /// Sees to it that the time since the last answer does not count when it was so long that data may be missing.
-    fn mind_outage(&mut self, slot_ms: i64, terms: &RuleTerms, times: &AlertTimes) {
+    fn mind_outage(&mut self, slot_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) {
         let Some(evaluated_ms) = self.evaluated_ms.filter(|_| !self.alerts.is_empty()) else { return };
         let away_ms = slot_ms - evaluated_ms - terms.interval_ms;
         if away_ms < times.lookback_ms {
@@ -270,7 +270,7 @@ impl RuleMemory {
 
     /// Returns the alerts that fired as the book has them, and will be gone from it or pending again with the next change. One that
     /// has no end yet, since its rule is gone or fails, ends at `at_ms`.
-    pub fn leaving(&self, at_ms: i64) -> Vec<AlertNotice> {
+    pub fn leaving(&self, at_ms: TimestampMs) -> Vec<AlertNotice> {
         let fires_no_more =
             |labels: &LabelSet| self.alerts.get(labels).is_none_or(|alert| alert.stage.fired_at_ms.is_none());
         let left = self.in_book.iter().filter(|(labels, _)| fires_no_more(labels));
@@ -307,7 +307,7 @@ impl RuleMemory {
             let for_state = named.set(METRIC_NAME, "ALERTS_FOR_STATE").build();
             let state = alert.stage.state().as_str();
             let alerts = named.set(METRIC_NAME, "ALERTS").set(STATE_LABEL, state).build();
-            [(alerts, 1.0), (for_state, alert.stage.active_at_ms.div_euclid(1000) as f64)]
+            [(alerts, 1.0), (for_state, alert.stage.active_at_ms.whole_seconds() as f64)]
         };
         self.active().flat_map(both).collect()
     }
@@ -324,7 +324,7 @@ impl RuleMemory {
     }
 
     /// Returns what is to be told at a time, and takes it as told.
-    pub fn notices(&mut self, at_ms: i64, terms: &RuleTerms, times: &AlertTimes) -> Vec<AlertNotice> {
+    pub fn notices(&mut self, at_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) -> Vec<AlertNotice> {
         let ends_at_ms = at_ms + 4 * terms.interval_ms.max(times.resend_delay_ms);
         let mut notices = Vec::new();
         let in_book = self.withholds_news.then_some(&self.in_book);
@@ -346,7 +346,7 @@ impl RuleMemory {
     /// Returns what is told while the query is not answered: the last state, for as long as an outage may be.
     pub fn notices_unanswered(
         &mut self,
-        at_ms: i64,
+        at_ms: TimestampMs,
         terms: &RuleTerms,
         times: &AlertTimes,
     ) -> Vec<AlertNotice> {
@@ -358,7 +358,7 @@ impl RuleMemory {
     }
 
     /// Returns the firing alerts for whoever will hear nothing more from here until `ends_at_ms`.
-    pub fn last_notices(&self, ends_at_ms: i64) -> Vec<AlertNotice> {
+    pub fn last_notices(&self, ends_at_ms: TimestampMs) -> Vec<AlertNotice> {
         let in_book = self.withholds_news.then_some(&self.in_book);
         let firing = self.active().filter(|(labels, alert)| may_tell(in_book, labels, alert));
         firing.filter_map(|(labels, alert)| notice(labels, alert, ends_at_ms)).collect()
@@ -368,7 +368,7 @@ impl RuleMemory {
 impl RuleBook {
     /// Returns what there is to tell of one of the rule's alerts, as the book has it; `None` of a pending one. One that fires ends at
     /// `ends_at_ms`, unless something else is said before.
-    pub fn notice(labels: &LabelSet, stored: &[u8], ends_at_ms: i64) -> Option<AlertNotice> {
+    pub fn notice(labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
         let alert = RuleAlert::decode(stored).expect("the book holds only alerts that were decoded once");
         notice(labels, &alert, ends_at_ms)
     }
@@ -380,7 +380,12 @@ fn may_tell(in_book: Option<&BTreeMap<LabelSet, BookedAlert>>, labels: &LabelSet
 }
 
 /// Tells whether an alert whose series is absent is remembered, and how.
-fn continues_absent(stage: &mut AlertStage, slot_ms: i64, terms: &RuleTerms, is_settling: bool) -> bool {
+fn continues_absent(
+    stage: &mut AlertStage,
+    slot_ms: TimestampMs,
+    terms: &RuleTerms,
+    is_settling: bool,
+) -> bool {
     match stage.state() {
         AlertState::Resolved => {
             stage.resolved_at_ms.is_some_and(|resolved_ms| slot_ms - resolved_ms < RESOLVED_KEPT_MS)
@@ -401,7 +406,7 @@ fn continues_absent(stage: &mut AlertStage, slot_ms: i64, terms: &RuleTerms, is_
 }
 
 /// Lets an alert whose series is there go on.
-fn advance_present(stage: &mut AlertStage, slot_ms: i64, for_ms: i64) {
+fn advance_present(stage: &mut AlertStage, slot_ms: TimestampMs, for_ms: i64) {
     stage.kept_since_ms = None;
     let is_due = slot_ms - stage.active_at_ms >= for_ms;
     match stage.fired_at_ms {
@@ -413,7 +418,7 @@ fn advance_present(stage: &mut AlertStage, slot_ms: i64, for_ms: i64) {
 }
 
 /// Returns what is told of an alert; `None` of a pending one.
-fn notice(labels: &LabelSet, alert: &RuleAlert, ends_at_ms: i64) -> Option<AlertNotice> {
+fn notice(labels: &LabelSet, alert: &RuleAlert, ends_at_ms: TimestampMs) -> Option<AlertNotice> {
     Some(AlertNotice {
         labels: labels.clone(),
         annotations: Arc::clone(&alert.annotations),

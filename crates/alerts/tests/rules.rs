@@ -7,7 +7,7 @@ use alerts::{
     AlertAnnotations, AlertBookState, AlertNotice, AlertState, AlertTimes, BookCommand, FoundAlert,
     GroupRight, RuleError, RuleId, RuleMemory, RuleTerms,
 };
-use model::{Epoch, LabelSet};
+use model::{Epoch, LabelSet, TimestampMs};
 use proptest::prelude::*;
 
 const MINUTE: i64 = 60_000;
@@ -45,15 +45,15 @@ fn states(script: &str, terms: RuleTerms) -> String {
         let at_ms = minute * MINUTE;
         let notices = match now {
             '?' => return '?',
-            'e' => memory.notices_unanswered(at_ms, &terms, &TIMES),
+            'e' => memory.notices_unanswered(TimestampMs(at_ms), &terms, &TIMES),
             _ => {
                 let result = if now == 'x' { vec![found("a", minute as f64)] } else { Vec::new() };
-                assert_eq!(memory.evaluate(result, at_ms, &terms, &TIMES), Ok(()));
-                memory.notices(at_ms, &terms, &TIMES)
+                assert_eq!(memory.evaluate(result, TimestampMs(at_ms), &terms, &TIMES), Ok(()));
+                memory.notices(TimestampMs(at_ms), &terms, &TIMES)
             }
         };
         let active = memory.active().next().map(|(_, alert)| alert.stage.state());
-        let is_over = notices.first().is_some_and(|notice| notice.ends_at_ms <= at_ms);
+        let is_over = notices.first().is_some_and(|notice| notice.ends_at_ms <= TimestampMs(at_ms));
         match (active, notices.len()) {
             (Some(AlertState::Pending), 0) => 'p',
             (Some(AlertState::Firing), 0) => 'f',
@@ -109,7 +109,12 @@ fn an_unanswered_query_is_made_up_for_as_long_as_an_outage_may_be() {
 fn raising_for_makes_a_firing_alert_pending_again() {
     let mut memory = RuleMemory::default();
     let mut state = |minute: i64, for_minutes| {
-        let result = memory.evaluate(vec![found("a", 1.0)], minute * MINUTE, &terms(for_minutes, 0), &TIMES);
+        let result = memory.evaluate(
+            vec![found("a", 1.0)],
+            TimestampMs(minute * MINUTE),
+            &terms(for_minutes, 0),
+            &TIMES,
+        );
         assert_eq!(result, Ok(()));
         memory.active().next().map(|(_, alert)| alert.stage.state())
     };
@@ -123,24 +128,27 @@ fn raising_for_makes_a_firing_alert_pending_again() {
 fn notices_have_prometheus_s_times() {
     let mut memory = RuleMemory::default();
     let terms = RuleTerms { interval_ms: 2 * MINUTE, ..terms(0, 0) };
-    memory.evaluate(vec![found("a", 7.0)], 1000, &terms, &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 7.0)], TimestampMs(1000), &terms, &TIMES).expect("one series");
     let notice = |ends_at_ms| AlertNotice {
         labels: labels("a"),
         annotations: found("a", 7.0).annotations,
-        starts_at_ms: 1000,
+        starts_at_ms: TimestampMs(1000),
         ends_at_ms,
     };
-    assert_eq!(memory.notices(1000, &terms, &TIMES), [notice(1000 + 8 * MINUTE)]);
-    assert_eq!(memory.notices(1000 + MINUTE - 1, &terms, &TIMES), []);
-    assert_eq!(memory.notices(1000 + MINUTE, &terms, &TIMES), [notice(1000 + 9 * MINUTE)]);
-    assert_eq!(memory.last_notices(99), [notice(99)]);
-    memory.evaluate(Vec::new(), 1001 + MINUTE, &terms, &TIMES).expect("nothing");
+    assert_eq!(memory.notices(TimestampMs(1000), &terms, &TIMES), [notice(TimestampMs(1000 + 8 * MINUTE))]);
+    assert_eq!(memory.notices(TimestampMs(1000 + MINUTE - 1), &terms, &TIMES), []);
     assert_eq!(
-        memory.notices(1001 + MINUTE, &terms, &TIMES),
-        [notice(1001 + MINUTE)],
+        memory.notices(TimestampMs(1000 + MINUTE), &terms, &TIMES),
+        [notice(TimestampMs(1000 + 9 * MINUTE))]
+    );
+    assert_eq!(memory.last_notices(TimestampMs(99)), [notice(TimestampMs(99))]);
+    memory.evaluate(Vec::new(), TimestampMs(1001 + MINUTE), &terms, &TIMES).expect("nothing");
+    assert_eq!(
+        memory.notices(TimestampMs(1001 + MINUTE), &terms, &TIMES),
+        [notice(TimestampMs(1001 + MINUTE))],
         "at once when it is over"
     );
-    assert_eq!(memory.last_notices(99), []);
+    assert_eq!(memory.last_notices(TimestampMs(99)), []);
 }
 
 /// The timelines of the compliance tests for alert generators (prometheus/compliance, `alert_generator/cases`): samples each 15
@@ -172,11 +180,11 @@ fn the_timelines_of_the_compliance_tests() {
         for at_s in (0..3600).step_by(30) {
             let is_active = active.iter().any(|(from, to)| (*from..*to).contains(&at_s));
             let result = if is_active { vec![found("a", 11.0)] } else { Vec::new() };
-            memory.evaluate(result, at_s * 1000, &terms, &TIMES).expect("one series");
-            let notices = memory.notices(at_s * 1000, &terms, &TIMES);
+            memory.evaluate(result, TimestampMs(at_s * 1000), &terms, &TIMES).expect("one series");
+            let notices = memory.notices(TimestampMs(at_s * 1000), &terms, &TIMES);
             told.extend(notices.iter().map(|notice| {
-                let is_over = notice.ends_at_ms <= at_s * 1000;
-                assert!(is_over || notice.ends_at_ms == (at_s + 240) * 1000, "{name} at {at_s}");
+                let is_over = notice.ends_at_ms <= TimestampMs(at_s * 1000);
+                assert!(is_over || notice.ends_at_ms == TimestampMs((at_s + 240) * 1000), "{name} at {at_s}");
                 (if is_over { 'R' } else { 'F' }, at_s)
             }));
         }
@@ -192,7 +200,7 @@ fn the_book_gets_annotations_that_changed_when_somebody_notifies() {
     let mut memory = RuleMemory::default();
     let id = RuleId::new("A", [], 0);
     let mut evaluate = |minute: i64, found: Vec<FoundAlert>| {
-        memory.evaluate(found, minute * MINUTE, &terms(0, 0), &TIMES).expect("they differ");
+        memory.evaluate(found, TimestampMs(minute * MINUTE), &terms(0, 0), &TIMES).expect("they differ");
         let put = |change: Option<alerts::RuleChange>| change.map_or(0, |change| change.put.len());
         let counts = (put(memory.changes(id)), put(memory.changes_and_annotations(id)));
         if let Some(change) = memory.changes_and_annotations(id) {
@@ -213,18 +221,20 @@ fn alerts_that_leave_the_book_have_an_end() {
         let change = memory.changes(id).expect("something changed");
         memory.note_committed(&change);
     };
-    memory.evaluate(vec![found("a", 1.0), found("b", 1.0)], 0, &terms(0, 0), &TIMES).expect("they differ");
-    assert_eq!(memory.leaving(7), [], "the book never had them");
+    memory
+        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(0), &terms(0, 0), &TIMES)
+        .expect("they differ");
+    assert_eq!(memory.leaving(TimestampMs(7)), [], "the book never had them");
     commit(&mut memory);
-    memory.evaluate(vec![found("a", 1.0)], MINUTE, &terms(0, 0), &TIMES).expect("one");
-    assert_eq!(memory.leaving(2 * MINUTE), [], "the book tells the end itself");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(MINUTE), &terms(0, 0), &TIMES).expect("one");
+    assert_eq!(memory.leaving(TimestampMs(2 * MINUTE)), [], "the book tells the end itself");
     commit(&mut memory);
     memory.clear();
     let left: Vec<_> =
-        memory.leaving(2 * MINUTE).into_iter().map(|end| (end.labels, end.ends_at_ms)).collect();
-    assert_eq!(left, [(labels("a"), 2 * MINUTE), (labels("b"), MINUTE)]);
+        memory.leaving(TimestampMs(2 * MINUTE)).into_iter().map(|end| (end.labels, end.ends_at_ms)).collect();
+    assert_eq!(left, [(labels("a"), TimestampMs(2 * MINUTE)), (labels("b"), TimestampMs(MINUTE))]);
     commit(&mut memory);
-    assert_eq!(memory.leaving(3 * MINUTE), []);
+    assert_eq!(memory.leaving(TimestampMs(3 * MINUTE)), []);
 }
 
 #[test]
@@ -234,18 +244,22 @@ fn what_may_not_be_committed_is_told_to_nobody() {
     let terms = terms(0, 0);
     let starts =
         |notices: Vec<AlertNotice>| notices.into_iter().map(|notice| notice.labels).collect::<Vec<_>>();
-    memory.evaluate(vec![found("a", 1.0)], 0, &terms, &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms, &TIMES).expect("one series");
     memory.note_committed(&memory.changes(id).expect("it is new"));
-    memory.evaluate(vec![found("a", 1.0), found("b", 1.0)], MINUTE, &terms, &TIMES).expect("they differ");
+    memory
+        .evaluate(vec![found("a", 1.0), found("b", 1.0)], TimestampMs(MINUTE), &terms, &TIMES)
+        .expect("they differ");
     memory.withhold_news();
-    assert_eq!(starts(memory.last_notices(2 * MINUTE)), [labels("a")]);
-    assert_eq!(starts(memory.notices_unanswered(2 * MINUTE, &terms, &TIMES)), [labels("a")]);
+    assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a")]);
+    assert_eq!(starts(memory.notices_unanswered(TimestampMs(2 * MINUTE), &terms, &TIMES)), [labels("a")]);
     memory.note_committed(&memory.changes(id).expect("one is new"));
-    assert_eq!(starts(memory.last_notices(2 * MINUTE)), [labels("a"), labels("b")]);
-    memory.evaluate(vec![found("a", 1.0), found("c", 1.0)], 2 * MINUTE, &terms, &TIMES).expect("they differ");
+    assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a"), labels("b")]);
+    memory
+        .evaluate(vec![found("a", 1.0), found("c", 1.0)], TimestampMs(2 * MINUTE), &terms, &TIMES)
+        .expect("they differ");
     memory.release_news();
     assert_eq!(
-        starts(memory.last_notices(3 * MINUTE)),
+        starts(memory.last_notices(TimestampMs(3 * MINUTE))),
         [labels("a"), labels("c")],
         "a full book takes nothing"
     );
@@ -254,7 +268,7 @@ fn what_may_not_be_committed_is_told_to_nobody() {
 #[test]
 fn series_tell_of_the_state() {
     let mut memory = RuleMemory::default();
-    memory.evaluate(vec![found("a", 7.0)], 61_999, &terms(1, 0), &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 7.0)], TimestampMs(61_999), &terms(1, 0), &TIMES).expect("one series");
     let series: Vec<_> =
         memory.series().into_iter().map(|(labels, value)| (labels.to_string(), value)).collect();
     let expected = [
@@ -268,13 +282,16 @@ fn series_tell_of_the_state() {
 fn a_bad_result_tells_nobody() {
     let mut memory = RuleMemory::default();
     let limited = RuleTerms { limit: 1, ..terms(0, 0) };
-    memory.evaluate(vec![found("a", 1.0)], 0, &limited, &TIMES).expect("one series");
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &limited, &TIMES).expect("one series");
     let before = memory.clone();
-    let same = memory.evaluate(vec![found("b", 1.0), found("b", 2.0)], MINUTE, &limited, &TIMES);
+    let same = memory.evaluate(vec![found("b", 1.0), found("b", 2.0)], TimestampMs(MINUTE), &limited, &TIMES);
     assert_eq!((same, &memory), (Err(RuleError::SameLabelset), &before), "nothing changes");
-    let many = memory.evaluate(vec![found("a", 1.0), found("b", 2.0)], MINUTE, &limited, &TIMES);
+    let many = memory.evaluate(vec![found("a", 1.0), found("b", 2.0)], TimestampMs(MINUTE), &limited, &TIMES);
     assert_eq!(many, Err(RuleError::Limit { limit: 1, alerts: 2 }));
-    assert_eq!((memory.active().count(), memory.notices(MINUTE, &limited, &TIMES)), (0, Vec::new()));
+    assert_eq!(
+        (memory.active().count(), memory.notices(TimestampMs(MINUTE), &limited, &TIMES)),
+        (0, Vec::new())
+    );
 }
 
 /// A ruler's memory of one rule with the cluster's book beside it.
@@ -288,7 +305,7 @@ impl TestRuler {
     fn take(book: &mut AlertBookState, epoch: u64) -> Self {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(epoch) };
         let rule = RuleId::new("A", [], 0);
-        assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: 0 }), Ok(()));
+        assert_eq!(book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(0) }), Ok(()));
         let group = book.group("g").expect("it was taken");
         let memory = group.rules().get(&rule).map(RuleMemory::from_book).unwrap_or_default();
         Self { memory, right, rule }
@@ -302,7 +319,7 @@ impl TestRuler {
         at_ms: i64,
         terms: &RuleTerms,
     ) -> Seen {
-        self.memory.evaluate(result, at_ms, terms, &TIMES).expect("no alert twice, no limit");
+        self.memory.evaluate(result, TimestampMs(at_ms), terms, &TIMES).expect("no alert twice, no limit");
         for part in self.memory.changes(self.rule).into_iter().flat_map(|change| change.split("g")) {
             let command = BookCommand::Change { right: self.right.clone(), rules: vec![part.clone()] };
             let command = BookCommand::decode(&command.encode()).expect("what was encoded");
@@ -311,7 +328,11 @@ impl TestRuler {
         }
         assert_eq!(self.memory.changes(self.rule), None, "the book knows all");
         let alerts = self.memory.active().map(|(labels, alert)| (labels.clone(), alert.stage));
-        let told = self.memory.last_notices(0).into_iter().map(|notice| (notice.labels, notice.starts_at_ms));
+        let told = self
+            .memory
+            .last_notices(TimestampMs(0))
+            .into_iter()
+            .map(|notice| (notice.labels, notice.starts_at_ms.0));
         (alerts.collect(), told.collect(), self.memory.series())
     }
 }
@@ -357,7 +378,7 @@ fn annotations_are_shared() {
     let annotations = AlertAnnotations::default();
     let alert = FoundAlert { labels: labels("a"), annotations: Arc::clone(&annotations), value: 1.0 };
     let mut memory = RuleMemory::default();
-    memory.evaluate(vec![alert], 0, &terms(0, 0), &TIMES).expect("one series");
-    let told = memory.notices(0, &terms(0, 0), &TIMES);
+    memory.evaluate(vec![alert], TimestampMs(0), &terms(0, 0), &TIMES).expect("one series");
+    let told = memory.notices(TimestampMs(0), &terms(0, 0), &TIMES);
     assert!(Arc::ptr_eq(&told[0].annotations, &annotations), "a storm does not copy texts");
 }

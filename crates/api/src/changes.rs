@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
 
 use crate::ApiError;
@@ -41,9 +41,9 @@ struct Moved {
 }
 
 impl Moved {
-    fn read(series: MatrixSeries, before_ms: i64) -> Self {
+    fn read(series: MatrixSeries, before_ms: TimestampMs) -> Self {
         let of_histograms = series.histograms.iter().map(|(time_ms, histogram)| (*time_ms, histogram.count));
-        let points: Vec<(i64, f64)> = series.points.iter().copied().chain(of_histograms).collect();
+        let points: Vec<(TimestampMs, f64)> = series.points.iter().copied().chain(of_histograms).collect();
         let at = |is_before: bool| {
             points.iter().find(|(time_ms, _)| (*time_ms == before_ms) == is_before).map(|(_, value)| *value)
         };

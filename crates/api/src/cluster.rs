@@ -142,7 +142,7 @@ fn write_cluster(json: &mut JsonWriter, status: &ClusterStatus) {
                 json.count("shard", shard.shard);
                 json.count("slots", shard.slots);
                 if let Some(until_ms) = shard.published_until_ms {
-                    json.count("publishedUntil", until_ms);
+                    json.count("publishedUntil", until_ms.0);
                 }
                 json.count("blocks", shard.blocks);
                 json.count("blockBytes", shard.block_bytes);

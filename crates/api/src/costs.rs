@@ -4,6 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TimestampMs;
+
 /// How many queries that ended are remembered.
 const ENDED_MAX: usize = 10_000;
 
@@ -11,7 +13,7 @@ const ENDED_MAX: usize = 10_000;
 #[derive(Clone, Debug)]
 pub(crate) struct EndedQuery {
     pub(crate) text: Arc<str>,
-    pub(crate) ended_ms: i64,
+    pub(crate) ended_ms: TimestampMs,
     pub(crate) queued: Duration,
     pub(crate) evaluated: Duration,
     pub(crate) samples_read: u64,
@@ -39,7 +41,7 @@ pub struct QueryCost {
     /// The most bytes that one of them held at a time.
     pub peak_bytes: u64,
     /// When the last one ended, ms since the epoch.
-    pub last_ms: i64,
+    pub last_ms: TimestampMs,
 }
 
 /// The queries that ended last, the newest at the end.
@@ -78,7 +80,7 @@ impl QueryCost {
             queued: Duration::ZERO,
             samples_read: 0,
             peak_bytes: 0,
-            last_ms: i64::MIN,
+            last_ms: TimestampMs::MIN,
         }
     }
 
@@ -101,7 +103,7 @@ mod tests {
     fn query(text: &str, seconds: u64, peak_bytes: u64) -> EndedQuery {
         EndedQuery {
             text: text.into(),
-            ended_ms: seconds as i64,
+            ended_ms: TimestampMs(seconds as i64),
             queued: Duration::from_secs(1),
             evaluated: Duration::from_secs(seconds),
             samples_read: 10,
@@ -119,7 +121,7 @@ mod tests {
         assert_eq!(seconds, [("b", 5), ("a", 4)], "the dearest first");
         let b = &costs[0];
         assert_eq!((b.count, b.failed, b.slowest.as_secs(), b.queued.as_secs()), (2, 1, 3, 2));
-        assert_eq!((b.samples_read, b.peak_bytes, b.last_ms), (20, 7, 3));
+        assert_eq!((b.samples_read, b.peak_bytes, b.last_ms.0), (20, 7, 3));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::{
     EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
 };
@@ -49,8 +50,8 @@ pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<Ans
 async fn explain_only(
     served: &QueryApi,
     query: &str,
-    time_ms: i64,
-    range: Option<(i64, i64, i64)>,
+    time_ms: TimestampMs,
+    range: Option<(TimestampMs, TimestampMs, i64)>,
     options: &QueryOptions,
 ) -> Result<QueryExplanation, ApiError> {
     let engine = served.queries.engine();
@@ -100,7 +101,7 @@ fn write_node(json: &mut Members<'_>, query: &str, id: usize, node: &ExplainedNo
     json.count("to", to);
     json.member("children").array(&node.children, |json, child| json.integer(*child as i64));
     json.member("start").timestamp(node.start_ms);
-    json.member("step").timestamp(node.step_ms);
+    json.member("step").span(node.step_ms);
     json.count("steps", node.steps);
     json.member("stepInvariant").boolean(node.is_step_invariant);
     json.text("evaluatedBy", evaluated_by(node.by));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::labels::{METRIC_NAME, quote};
 use model::time::format_duration_ms;
-use model::{MatchOp, Matcher, TimeRange};
+use model::{MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{NodeId, NodeKind, ValueType};
 use promql::function::FunctionSpec;
 use promql::{Expr, QueryError, QueryOptions, QueryValue};
@@ -41,14 +41,14 @@ struct Hint {
     /// What would have a result.
     query: String,
     /// When it would, if not at the time that was asked for.
-    time_ms: Option<i64>,
+    time_ms: Option<TimestampMs>,
 }
 
 /// A query without a result.
 struct Riddle<'a> {
     served: &'a QueryApi,
     expr: Expr,
-    time_ms: i64,
+    time_ms: TimestampMs,
     options: QueryOptions,
     reach: Reach,
 }
@@ -227,7 +227,7 @@ impl Riddle<'_> {
     }
 
     /// Returns when a selector last had samples, in steps; `None` when that is too long ago.
-    async fn last_seen(&self, selector: &str) -> Result<Option<i64>, ApiError> {
+    async fn last_seen(&self, selector: &str) -> Result<Option<TimestampMs>, ApiError> {
         let steps = Steps { start_ms: self.time_ms - PAST_MS, end_ms: self.time_ms, step_ms: PAST_STEP_MS };
         let query = format!("count({selector})");
         let run = async |data, options: QueryOptions| {

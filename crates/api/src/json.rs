@@ -8,7 +8,7 @@ mod result;
 
 use std::time::Duration;
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 
 pub(crate) use result::write_value;
 
@@ -87,18 +87,23 @@ impl JsonWriter {
     }
 
     /// Writes milliseconds as seconds with the decimals that are needed, as Prometheus does for scalars and strings.
-    pub(crate) fn seconds(&mut self, time_ms: i64) {
+    pub(crate) fn seconds(&mut self, time_ms: TimestampMs) {
         self.timestamp(time_ms);
-        if time_ms % 1000 != 0 {
+        if time_ms.phase_ms(1000) != 0 {
             let zeros = self.bytes.iter().rev().take_while(|byte| **byte == b'0').count();
             self.bytes.truncate(self.bytes.len() - zeros);
         }
     }
 
     /// Writes milliseconds as seconds with three decimals or none, as Prometheus does for all other results.
-    pub(crate) fn timestamp(&mut self, time_ms: i64) {
-        let ms = time_ms.unsigned_abs();
-        float::push_unsigned(&mut self.bytes, time_ms < 0, ms / 1000);
+    pub(crate) fn timestamp(&mut self, time_ms: TimestampMs) {
+        self.span(time_ms.0);
+    }
+
+    /// Writes a span of time as [`Self::timestamp`] writes a time.
+    pub(crate) fn span(&mut self, span_ms: i64) {
+        let ms = span_ms.unsigned_abs();
+        float::push_unsigned(&mut self.bytes, span_ms < 0, ms / 1000);
         let fraction = (ms % 1000) as u32;
         if fraction != 0 {
             let digit = |value: u32| b'0' + (value % 10) as u8;
@@ -108,7 +113,7 @@ impl JsonWriter {
     }
 
     /// Writes a sample as `[seconds,"value"]`.
-    pub(crate) fn point(&mut self, time_ms: i64, value: f64) {
+    pub(crate) fn point(&mut self, time_ms: TimestampMs, value: f64) {
         self.bytes.push(b'[');
         self.timestamp(time_ms);
         self.bytes.push(b',');
@@ -227,10 +232,10 @@ mod tests {
             (-500, "-0.500"),
             (i64::MIN, "-9223372036854775.808"),
         ] {
-            assert_eq!(written(|json| json.timestamp(ms)), text);
+            assert_eq!(written(|json| json.timestamp(TimestampMs(ms))), text);
         }
         for (ms, text) in [(1000, "1"), (1500, "1.5"), (-20, "-0.02"), (10_001, "10.001"), (0, "0")] {
-            assert_eq!(written(|json| json.seconds(ms)), text);
+            assert_eq!(written(|json| json.seconds(TimestampMs(ms))), text);
         }
     }
 

@@ -6,7 +6,7 @@
 use axum::RequestExt;
 use axum::extract::{Path, Request};
 use http::HeaderMap;
-use model::{Matcher, TimeRange};
+use model::{Matcher, TimeRange, TimestampMs};
 use promql::{ParserOptions, QUERY_BYTES_MAX};
 
 use crate::{ApiError, form};
@@ -14,9 +14,10 @@ use crate::{ApiError, form};
 pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Prometheus's own bounds of time, which Go cannot parse, as texts and in ms.
-const MIN_TIME: (&str, i64) = ("-292273086-05-16T16:47:06Z", (i64::MIN / 1000 + 62_135_596_801) * 1000);
-const MAX_TIME: (&str, i64) =
-    ("292277025-08-18T07:12:54.999999999Z", (i64::MAX / 1000 - 62_135_596_801) * 1000 + 999);
+const MIN_TIME: (&str, TimestampMs) =
+    ("-292273086-05-16T16:47:06Z", TimestampMs((i64::MIN / 1000 + 62_135_596_801) * 1000));
+const MAX_TIME: (&str, TimestampMs) =
+    ("292277025-08-18T07:12:54.999999999Z", TimestampMs((i64::MAX / 1000 - 62_135_596_801) * 1000 + 999));
 
 /// All parameters of a request, those of the body first.
 #[derive(Debug, Default)]
@@ -52,12 +53,16 @@ impl Params {
     }
 
     /// Returns a time that must be given, in ms.
-    pub(crate) fn time(&self, name: &'static str) -> Result<i64, ApiError> {
+    pub(crate) fn time(&self, name: &'static str) -> Result<TimestampMs, ApiError> {
         parse_time(self.get(name)).map_err(|reason| ApiError::parameter(name, reason))
     }
 
     /// Returns a time in ms, `default_ms` when it is not given.
-    pub(crate) fn time_or(&self, name: &'static str, default_ms: i64) -> Result<i64, ApiError> {
+    pub(crate) fn time_or(
+        &self,
+        name: &'static str,
+        default_ms: TimestampMs,
+    ) -> Result<TimestampMs, ApiError> {
         if self.get(name).is_empty() {
             return Ok(default_ms);
         }
@@ -123,13 +128,13 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 }
 
 /// Parses a time: Unix seconds with a fraction, or RFC 3339. Returns ms within Prometheus's bounds.
-pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
     if let Some(seconds) = text.parse::<f64>().ok().filter(|seconds| seconds.is_finite()) {
         // The roundings are Go's, so that the same text means the same millisecond.
         let whole = (seconds.trunc() as i64).saturating_mul(1000);
         let fraction = (seconds.fract() * 1000.0).round() / 1000.0;
         let fraction_ms = ((fraction * 1e9) as i64).div_euclid(1_000_000);
-        return Ok(whole.saturating_add(fraction_ms).clamp(MIN_TIME.1, MAX_TIME.1));
+        return Ok(TimestampMs(whole).saturating_add(fraction_ms).clamp(MIN_TIME.1, MAX_TIME.1));
     }
     if let Some(bound) = [MIN_TIME, MAX_TIME].iter().find(|bound| bound.0 == text) {
         return Ok(bound.1);
@@ -137,7 +142,7 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     let parsed: Result<jiff::Timestamp, _> = text.parse();
     let parsed =
         parsed.map_err(|_| format!("cannot parse {} to a valid timestamp", model::labels::quote(text)))?;
-    Ok(parsed.as_nanosecond().div_euclid(1_000_000) as i64)
+    Ok(TimestampMs(parsed.as_nanosecond().div_euclid(1_000_000) as i64))
 }
 
 /// Parses a duration: seconds with a fraction, or Prometheus's form (`5m`). Returns nanoseconds, which may be negative.
@@ -169,14 +174,14 @@ mod tests {
             ("0.57", 570),
             ("1e3", 1_000_000),
             ("1780000000000", 1_780_000_000_000_000),
-            ("1e300", MAX_TIME.1),
+            ("1e300", MAX_TIME.1.0),
             ("2015-06-03T13:21:58.555Z", 1_433_337_718_555),
             ("2015-06-03T14:21:58.555+01:00", 1_433_337_718_555),
             ("1969-12-31T23:59:59.9995Z", -1),
-            (MIN_TIME.0, MIN_TIME.1),
-            (MAX_TIME.0, MAX_TIME.1),
+            (MIN_TIME.0, MIN_TIME.1.0),
+            (MAX_TIME.0, MAX_TIME.1.0),
         ] {
-            assert_eq!(parse_time(text), Ok(ms), "{text}");
+            assert_eq!(parse_time(text), Ok(TimestampMs(ms)), "{text}");
         }
         for text in ["", "x", "30s", "NaN", "inf", "2015-06-03"] {
             assert_eq!(parse_time(text), Err(format!("cannot parse {text:?} to a valid timestamp")));

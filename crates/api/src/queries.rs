@@ -13,6 +13,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TimestampMs;
 use model::time::format_duration_ms;
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
@@ -41,7 +42,7 @@ pub struct ActiveQuery {
     /// Its text, cut when it is long.
     pub text: Arc<str>,
     /// When it came, ms since the epoch.
-    pub started_ms: i64,
+    pub started_ms: TimestampMs,
     /// How long ago that was.
     pub age: Duration,
     /// Whether it still waits for its turn.
@@ -54,7 +55,7 @@ pub struct ActiveQuery {
 
 struct Entry {
     text: Arc<str>,
-    started_ms: i64,
+    started_ms: TimestampMs,
     began: Instant,
     is_waiting: bool,
     control: QueryControl,
@@ -83,7 +84,7 @@ pub struct QueryPorts {
     /// What queries may take.
     pub limits: QueryLimits,
     /// The wall clock, ms since the epoch.
-    pub now_ms: fn() -> i64,
+    pub now_ms: fn() -> TimestampMs,
 }
 
 /// See the module.
@@ -99,15 +100,15 @@ pub struct Queries {
 /// Makes the span of a query, for whoever collects spans.
 fn span_of(asked: Asked<'_>) -> Span {
     let Asked { text, steps } = asked;
-    let steps = steps.unwrap_or(Steps { start_ms: 0, end_ms: 0, step_ms: 0 });
+    let steps = steps.unwrap_or(Steps { start_ms: TimestampMs::ZERO, end_ms: TimestampMs::ZERO, step_ms: 0 });
     let name = if steps.step_ms == 0 { "promqlInstantQuery" } else { "promqlRangeQuery" };
     info_span!(
         target: "spans",
         "query",
         otel.name = name,
         query = text,
-        start = steps.start_ms,
-        end = steps.end_ms,
+        start = steps.start_ms.0,
+        end = steps.end_ms.0,
         step = steps.step_ms,
         error = field::Empty,
     )
@@ -159,7 +160,7 @@ impl Queries {
     }
 
     /// Returns the wall clock, ms since the epoch.
-    pub(crate) fn now_ms(&self) -> i64 {
+    pub(crate) fn now_ms(&self) -> TimestampMs {
         (self.ports.now_ms)()
     }
 

@@ -6,6 +6,7 @@ mod options;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TimestampMs;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
 use storage::StorageError;
 
@@ -19,7 +20,7 @@ use cost::When;
 pub(crate) use options::options;
 
 /// The first step of a query and the distance of its steps, ms.
-type Grid = (i64, i64);
+type Grid = (TimestampMs, i64);
 
 /// Which statistics go with a result.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +75,7 @@ pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<Answe
 }
 
 /// Returns the first step, the last possible one and their distance, in ms.
-pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(i64, i64, i64), ApiError> {
+pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(TimestampMs, TimestampMs, i64), ApiError> {
     let start_ms = params.time("start")?;
     let end_ms = params.time("end")?;
     if end_ms < start_ms {
@@ -87,7 +88,7 @@ pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(i64, i64, i64),
         let reason = "zero or negative query resolution step widths are not accepted. Try a positive integer";
         return Err(ApiError::parameter("step", reason));
     }
-    if (i128::from(end_ms) - i128::from(start_ms)) / i128::from(step_ms) > i128::from(points_max) {
+    if (i128::from(end_ms.0) - i128::from(start_ms.0)) / i128::from(step_ms) > i128::from(points_max) {
         let reason = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
         return Err(ApiError::BadData(reason.replace("11,000", &thousands(points_max))));
     }

@@ -144,7 +144,7 @@ fn select_request(query: &ReadQuery) -> Result<SelectRequest, String> {
     let parts = query.matchers.iter().map(|wire| (op(wire), wire.name.as_str(), wire.value.as_str()));
     Ok(SelectRequest {
         matchers: Matcher::selector(parts).map_err(|error| error.to_string())?,
-        range: TimeRange::new(query.start_timestamp_ms, query.end_timestamp_ms),
+        range: TimeRange::from_ms(query.start_timestamp_ms, query.end_timestamp_ms),
         wanted: WantedSamples::All,
         // Samples as they are; where only slots are left, the last one of each.
         aggregate: SlotAggregate::Last,
@@ -170,8 +170,8 @@ fn encode_series(
     let mut wire = TimeSeries { labels: encode_labels(&series.labels), ..TimeSeries::default() };
     for (at, timestamp) in samples.timestamps.iter().enumerate() {
         match samples.histogram(at) {
-            None => wire.samples.push(Sample { value: samples.floats[at], timestamp: *timestamp }),
-            Some(histogram) => wire.histograms.push(histogram_to_prometheus(*timestamp, histogram)),
+            None => wire.samples.push(Sample { value: samples.floats[at], timestamp: timestamp.0 }),
+            Some(histogram) => wire.histograms.push(histogram_to_prometheus(timestamp.0, histogram)),
         }
     }
     Ok(Some(wire))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::Matcher;
+use model::{Matcher, TimestampMs};
 
 use crate::ApiError;
 use crate::endpoint::Answer;
@@ -233,7 +233,7 @@ fn exponential(value: f64) -> String {
     format!("{digits}e{sign}{:0>2}", exponent.trim_start_matches('-'))
 }
 
-fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: i64) {
+fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: TimestampMs) {
     json.member("evaluationTime").number(seconds);
     json.text("lastEvaluation", &rfc3339(last_ms));
 }

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::TimestampMs;
+
 use crate::ApiError;
 use crate::endpoint::{Answer, INLINE_WEIGHT_MAX};
 use crate::json::{JsonWriter, Members};
@@ -19,10 +21,10 @@ struct Store<'a> {
     /// What is wrong with it.
     fault: Option<&'a str>,
     labels: Vec<&'a BTreeMap<String, String>>,
-    min_ms: i64,
-    max_ms: i64,
+    min_ms: TimestampMs,
+    max_ms: TimestampMs,
     /// For other clusters: what Thanos does not tell, and the time, ms.
-    other: Option<(&'a OtherCluster, i64)>,
+    other: Option<(&'a OtherCluster, TimestampMs)>,
 }
 
 pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
@@ -35,7 +37,7 @@ pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<Answer, A
         blocks.retain(|block| block.tombstoned.is_none());
         let own = || vec![&status.external_labels];
         let ranges = || blocks.iter().map(|block| &block.meta.range);
-        let bounds = ranges().map(|range| range.start.0).min().zip(ranges().map(|range| range.end.0).max());
+        let bounds = ranges().map(|range| range.start).min().zip(ranges().map(|range| range.end).max());
         let bucket = bounds.map(|(min_ms, max_ms)| Store {
             name: "object storage",
             fault: None,
@@ -60,26 +62,32 @@ pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<Answer, A
 
 fn ingesters(status: &ClusterStatus) -> impl Iterator<Item = Store<'_>> {
     // Heads begin where blocks end.
-    let begins = status.shards.iter().map(|shard| shard.published_until_ms.unwrap_or(0));
-    let min_ms = begins.min().unwrap_or(0);
+    let begins = status.shards.iter().map(|shard| shard.published_until_ms.unwrap_or(TimestampMs::ZERO));
+    let min_ms = begins.min().unwrap_or(TimestampMs::ZERO);
     let members = status.members.iter().filter(|member| member.role == "ingester");
     members.map(move |member| Store {
         name: &member.grpc_address,
         fault: (!member.live).then_some("its lease ran out"),
         labels: vec![&status.external_labels],
         min_ms,
-        max_ms: i64::MAX,
+        max_ms: TimestampMs::MAX,
         other: None,
     })
 }
 
-fn other(cluster: &OtherCluster, now_ms: i64) -> Store<'_> {
+fn other(cluster: &OtherCluster, now_ms: TimestampMs) -> Store<'_> {
     Store {
         name: &cluster.name,
         fault: Some(cluster.fault.as_str()).filter(|fault| !fault.is_empty()),
         labels: cluster.clusters.iter().map(|read| &read.labels).collect(),
-        min_ms: cluster.clusters.iter().map(|read| read.start_ms).min().flatten().unwrap_or(0),
-        max_ms: i64::MAX,
+        min_ms: cluster
+            .clusters
+            .iter()
+            .map(|read| read.start_ms)
+            .min()
+            .flatten()
+            .unwrap_or(TimestampMs::ZERO),
+        max_ms: TimestampMs::MAX,
         other: Some((cluster, now_ms)),
     }
 }
@@ -95,8 +103,8 @@ fn write(json: &mut JsonWriter, store: &Store<'_>, checked: &str) {
         json.member("labelSets").array(&store.labels, |json, labels| {
             json.text_map(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         });
-        json.member("minTime").integer(store.min_ms);
-        json.member("maxTime").integer(store.max_ms);
+        json.member("minTime").integer(store.min_ms.0);
+        json.member("maxTime").integer(store.max_ms.0);
         if let Some((other, now_ms)) = store.other {
             write_other(json, other, now_ms);
         }
@@ -104,9 +112,9 @@ fn write(json: &mut JsonWriter, store: &Store<'_>, checked: &str) {
 }
 
 /// Writes what Thanos does not tell.
-fn write_other(json: &mut Members<'_>, other: &OtherCluster, now_ms: i64) {
+fn write_other(json: &mut Members<'_>, other: &OtherCluster, now_ms: TimestampMs) {
     if let Some(silent_for) = other.silent_for {
-        let seen_ms = now_ms.saturating_sub_unsigned(silent_for.as_millis() as u64);
+        let seen_ms = now_ms.saturating_sub(silent_for.as_millis() as i64);
         json.text("lastSeen", &rfc3339(seen_ms));
     }
     if let Some(round_trip) = other.round_trip {
@@ -121,7 +129,7 @@ fn write_other(json: &mut Members<'_>, other: &OtherCluster, now_ms: i64) {
             let labels = read.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
             json.member("labels").text_map(labels);
             if let Some(start_ms) = read.start_ms {
-                json.member("minTime").integer(start_ms);
+                json.member("minTime").integer(start_ms.0);
             }
         });
     });

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::ErrorKind;
+use model::{ErrorKind, TimestampMs};
 
 use crate::ApiError;
 use crate::endpoint::Answer;
@@ -202,6 +202,6 @@ fn write_labels(json: &mut JsonWriter, labels: &BTreeMap<String, String>) {
 }
 
 /// Prints a time as RFC 3339 with the digits it has.
-pub(crate) fn rfc3339(time_ms: i64) -> String {
-    jiff::Timestamp::from_millisecond(time_ms).map_or_else(|_| NEVER.to_owned(), |time| time.to_string())
+pub(crate) fn rfc3339(time_ms: TimestampMs) -> String {
+    jiff::Timestamp::from_millisecond(time_ms.0).map_or_else(|_| NEVER.to_owned(), |time| time.to_string())
 }

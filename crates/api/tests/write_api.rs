@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use axum::body::Body;
 use http::{Request, header};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
-use model::{ErrorKind, LabelSet};
+use model::{ErrorKind, LabelSet, TimestampMs};
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tower::ServiceExt;
 
@@ -54,13 +54,13 @@ impl PushedGroups for OneGroup {
         _: OtherFamilies,
     ) -> Result<(), StorageError> {
         *self.0.lock().expect("no panic") =
-            Some(PushedGroup { labels, families, pushed_ms: 1, failed_ms: 0 });
+            Some(PushedGroup { labels, families, pushed_ms: TimestampMs(1), failed_ms: TimestampMs(0) });
         Ok(())
     }
 
     async fn note_failure(&self, labels: GroupLabels) -> Result<(), StorageError> {
         *self.0.lock().expect("no panic") =
-            Some(PushedGroup { labels, failed_ms: 2, ..PushedGroup::default() });
+            Some(PushedGroup { labels, failed_ms: TimestampMs(2), ..PushedGroup::default() });
         Ok(())
     }
 
@@ -135,7 +135,7 @@ async fn samples_arrive_and_nothing_is_said() {
         let requests = kept.requests.lock().expect("no panic");
         let labels = requests[0].series[0].labels.decode().unwrap();
         assert_eq!(labels, LabelSet::from_pairs([("__name__", "up"), ("job", "a")]));
-        assert_eq!(requests[0].series[0].samples, [(7, 1.5)]);
+        assert_eq!(requests[0].series[0].samples, [(TimestampMs(7), 1.5)]);
     }
 }
 
@@ -311,7 +311,7 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
     let expected = LabelSet::from_pairs([("__name__", "orders_total"), ("job", "shop"), ("pay_by", "card")]);
     assert_eq!(
         (series.labels.decode().unwrap(), &*series.samples, &*series.starts),
-        (expected, &[(7, 3.0)][..], &[(7, 2)][..])
+        (expected, &[(TimestampMs(7), 3.0)][..], &[(TimestampMs(7), TimestampMs(2))][..])
     );
     let (status, _, text) = ask(router.clone(), "POST", path, json, body(1).into()).await;
     let reason = r#"invalid temporality and type combination for metric \"orders\""#;
@@ -398,7 +398,7 @@ async fn groups_are_pushed_shown_and_deleted() {
     let (status, text) = send("POST", b"done 1 7\n").await;
     let reason = "pushed metrics are invalid or inconsistent with existing metrics: pushed metrics must not have timestamps\n";
     assert_eq!((status, text.as_str()), (400, reason));
-    assert_eq!(groups.groups().await.expect("they are here")[0].failed_ms, 2);
+    assert_eq!(groups.groups().await.expect("they are here")[0].failed_ms, TimestampMs(2));
     assert_eq!(send("POST", b"done one\n").await.0, 400);
     assert_eq!(send("DELETE", b"").await, (202, String::new()));
     assert!(groups.groups().await.expect("they are here").is_empty());

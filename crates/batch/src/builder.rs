@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::varint::{push_bytes, push_signed, push_unsigned};
-use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, TimestampMs};
 
 use crate::reader::{
     RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_WIDE, WIDE_HISTOGRAM,
@@ -24,19 +24,19 @@ pub struct BatchBuilder {
     last_ref: u64,
     last_declared: u32,
     times: Vec<u8>,
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
     times_differ: bool,
     values: Vec<u8>,
     /// What samples have beyond a float.
     wide: Vec<u8>,
     /// The position after the last sample in `wide`.
     wide_end: usize,
-    last_start_ms: i64,
+    last_start_ms: TimestampMs,
     exemplars: Vec<u8>,
     /// Of the exemplar pushed last.
     exemplar_series: Option<LabelSet>,
-    exemplar_ms: i64,
+    exemplar_ms: TimestampMs,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -68,7 +68,7 @@ impl BatchBuilder {
     }
 
     /// Appends a sample of a series that the shard knows by its ref.
-    pub fn push_ref(&mut self, series: SeriesRef, time_ms: i64, value: f64) {
+    pub fn push_ref(&mut self, series: SeriesRef, time_ms: TimestampMs, value: f64) {
         let delta = series.0.wrapping_sub(self.last_ref) as i64;
         self.last_ref = series.0;
         self.push(RUN_REF, delta, time_ms, value);
@@ -78,7 +78,7 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// When `index` was not returned by [`BatchBuilder::declare`] of this builder.
-    pub fn push_declared(&mut self, index: u32, time_ms: i64, value: f64) {
+    pub fn push_declared(&mut self, index: u32, time_ms: TimestampMs, value: f64) {
         assert!(u64::from(index) < self.declared.count, "a sample's series is declared before it");
         let delta = i64::from(index) - i64::from(self.last_declared);
         self.last_declared = index;
@@ -90,9 +90,9 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// When there is no sample, and when the histogram is not [`FloatHistogram::is_storable`].
-    pub fn widen_last(&mut self, start_ms: i64, histogram: Option<&FloatHistogram>) {
-        let form =
-            if start_ms == 0 { 0 } else { WIDE_START } | if histogram.is_some() { WIDE_HISTOGRAM } else { 0 };
+    pub fn widen_last(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+        let form = if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
+            | if histogram.is_some() { WIDE_HISTOGRAM } else { 0 };
         if form == 0 {
             return;
         }
@@ -100,8 +100,8 @@ impl BatchBuilder {
         push_unsigned(&mut self.wide, (position - self.wide_end) as u64);
         self.wide_end = position + 1;
         self.wide.push(form);
-        if start_ms != 0 {
-            push_signed(&mut self.wide, start_ms.wrapping_sub(self.last_start_ms));
+        if start_ms != TimestampMs::ZERO {
+            push_signed(&mut self.wide, start_ms.wrapping_delta(self.last_start_ms));
             self.last_start_ms = start_ms;
         }
         if let Some(histogram) = histogram {
@@ -109,7 +109,7 @@ impl BatchBuilder {
         }
     }
 
-    fn push(&mut self, kind: u64, delta: i64, time_ms: i64, value: f64) {
+    fn push(&mut self, kind: u64, delta: i64, time_ms: TimestampMs, value: f64) {
         if self.run.kind != kind {
             self.end_run();
             self.run.kind = kind;
@@ -119,7 +119,7 @@ impl BatchBuilder {
         if self.values.is_empty() {
             self.first_ms = time_ms;
         }
-        push_signed(&mut self.times, time_ms.wrapping_sub(self.last_ms));
+        push_signed(&mut self.times, time_ms.wrapping_delta(self.last_ms));
         self.last_ms = time_ms;
         self.times_differ |= time_ms != self.first_ms;
         self.values.extend_from_slice(&value.to_bits().to_le_bytes());
@@ -151,7 +151,7 @@ impl BatchBuilder {
         assert!(!series.is_empty(), "an exemplar is of a series with labels");
         let is_same = self.exemplar_series.as_ref() == Some(series);
         push_bytes(&mut self.exemplars, if is_same { &[] } else { series.as_bytes() });
-        push_signed(&mut self.exemplars, exemplar.time_ms.wrapping_sub(self.exemplar_ms));
+        push_signed(&mut self.exemplars, exemplar.time_ms.wrapping_delta(self.exemplar_ms));
         self.exemplars.extend_from_slice(&exemplar.value.to_bits().to_le_bytes());
         push_bytes(&mut self.exemplars, exemplar.labels.as_bytes());
         self.exemplar_series = Some(series.clone());
@@ -216,7 +216,7 @@ impl BatchBuilder {
             out.extend_from_slice(&self.times);
         } else {
             out.push(TIMES_EQUAL);
-            push_signed(&mut out, self.first_ms);
+            push_signed(&mut out, self.first_ms.0);
         }
         out.extend_from_slice(&self.values);
         Bytes::from(out)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::varint::ByteCursor;
-use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef, TimestampMs};
 
 use crate::BatchError;
 
@@ -62,7 +62,7 @@ pub struct BatchSample {
     /// The series, by reference or by position in the batch.
     pub series: SeriesSlot,
     /// Its time in ms.
-    pub time_ms: i64,
+    pub time_ms: TimestampMs,
     /// Its value, bit for bit as the writer pushed it.
     pub value: f64,
 }
@@ -73,7 +73,7 @@ pub struct WideSample {
     /// Its position among the samples.
     pub position: u32,
     /// When its counter started (ms), 0 if unknown.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// The value, or `None` when the sample's float is the value.
     pub histogram: Option<Arc<FloatHistogram>>,
 }
@@ -177,7 +177,7 @@ fn read_metadata(cursor: &mut ByteCursor<'_>) -> Result<MetricMetadata, BatchErr
 
 fn read_exemplars(mut column: ByteCursor<'_>) -> Result<Vec<BatchExemplar>, BatchError> {
     let mut exemplars = Vec::<BatchExemplar>::new();
-    let mut time_ms = 0i64;
+    let mut time_ms = TimestampMs::ZERO;
     while !column.is_at_end() {
         let labels = |bytes, column: &ByteCursor<'_>| {
             LabelSet::from_bytes(bytes).map_err(|_| column.malformed("labels of an exemplar are invalid"))
@@ -220,11 +220,11 @@ fn read_samples(
     let mut times = cursor.column(times_bytes)?;
     let values = cursor.take(samples * VALUE_BYTES)?;
     if times_are_equal {
-        let time_ms = times.signed()?;
+        let time_ms = TimestampMs(times.signed()?);
         times.finish()?;
         Ok((read_rows(&runs, slots, declared, values, || Ok(time_ms))?, wide))
     } else {
-        let mut time_ms = 0i64;
+        let mut time_ms = TimestampMs::ZERO;
         let rows = read_rows(&runs, slots, declared, values, || {
             time_ms = time_ms.wrapping_add(times.signed()?);
             Ok(time_ms)
@@ -237,7 +237,7 @@ fn read_samples(
 fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSample>, BatchError> {
     let mut wide = Vec::new();
     let mut next = 0u64;
-    let mut last_start_ms = 0i64;
+    let mut last_start_ms = TimestampMs::ZERO;
     while !column.is_at_end() {
         let position = next.checked_add(column.unsigned()?).filter(|position| *position < samples as u64);
         let position = position.ok_or_else(|| column.malformed("a histogram lies past the last sample"))?;
@@ -246,7 +246,7 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
         if form == 0 || form > WIDE_START | WIDE_HISTOGRAM {
             return Err(column.malformed("the form of a sample is unknown").into());
         }
-        let mut start_ms = 0;
+        let mut start_ms = TimestampMs::ZERO;
         if form & WIDE_START != 0 {
             last_start_ms = last_start_ms.wrapping_add(column.signed()?);
             start_ms = last_start_ms;
@@ -266,7 +266,7 @@ fn read_rows(
     mut slots: ByteCursor<'_>,
     declared: usize,
     values: &[u8],
-    mut next_time: impl FnMut() -> Result<i64, BatchError>,
+    mut next_time: impl FnMut() -> Result<TimestampMs, BatchError>,
 ) -> Result<Vec<BatchSample>, BatchError> {
     let mut rows = Vec::with_capacity(values.len() / VALUE_BYTES);
     let mut values = values.chunks_exact(VALUE_BYTES);

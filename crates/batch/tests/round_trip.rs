@@ -7,7 +7,7 @@ use batch::{
     RefusalKind, SeriesSlot, WideSample,
 };
 use model::histogram::HistogramSpan;
-use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef, TimestampMs};
 use proptest::prelude::*;
 
 #[derive(Clone, Debug, Default)]
@@ -76,10 +76,10 @@ fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
         let some = (0..).zip(all).filter_map(|(position, one)| Some((position, one?)));
         let wide = some.map(|(position, (start_ms, histogram))| WideSample {
             position,
-            start_ms,
+            start_ms: TimestampMs(start_ms),
             histogram: histogram.map(Arc::new),
         });
-        wide.filter(|wide| wide.start_ms != 0 || wide.histogram.is_some()).collect()
+        wide.filter(|wide| wide.start_ms != TimestampMs(0) || wide.histogram.is_some()).collect()
     })
 }
 
@@ -88,7 +88,7 @@ fn exemplars() -> impl Strategy<Value = Vec<BatchExemplar>> {
     let one =
         (series, labels(), any::<i64>(), -9i32..9).prop_map(|(name, labels, time_ms, value)| BatchExemplar {
             series: LabelSet::from_pairs([("__name__", name)]),
-            exemplar: Exemplar { labels, value: f64::from(value), time_ms },
+            exemplar: Exemplar { labels, value: f64::from(value), time_ms: TimestampMs(time_ms) },
         });
     prop_oneof![Just(Vec::new()), prop::collection::vec(one, 0..6)]
 }
@@ -122,7 +122,7 @@ fn narrow_content() -> impl Strategy<Value = BatchContent> {
                 .into_iter()
                 .map(|(is_ref, series, index, time_ms, value)| BatchSample {
                     series: slot(is_ref, series, index),
-                    time_ms: equal.unwrap_or(time_ms),
+                    time_ms: TimestampMs(equal.unwrap_or(time_ms)),
                     value: f64::from_bits(value),
                 })
                 .collect();
@@ -132,7 +132,7 @@ fn narrow_content() -> impl Strategy<Value = BatchContent> {
 }
 
 fn rows(samples: &[BatchSample]) -> Vec<(SeriesSlot, i64, u64)> {
-    samples.iter().map(|sample| (sample.series, sample.time_ms, sample.value.to_bits())).collect()
+    samples.iter().map(|sample| (sample.series, sample.time_ms.0, sample.value.to_bits())).collect()
 }
 
 fn outcome() -> impl Strategy<Value = BatchOutcome> {
@@ -236,9 +236,9 @@ fn golden_bytes() {
         declared: vec![labels],
         metadata: vec![family],
         samples: vec![
-            sample(SeriesSlot::Declared(0), 1000, 1.0),
-            sample(SeriesSlot::Ref(SeriesRef(300)), 1000, -0.0),
-            sample(SeriesSlot::Ref(SeriesRef(301)), 1000, 2.5),
+            sample(SeriesSlot::Declared(0), TimestampMs(1000), 1.0),
+            sample(SeriesSlot::Ref(SeriesRef(300)), TimestampMs(1000), -0.0),
+            sample(SeriesSlot::Ref(SeriesRef(301)), TimestampMs(1000), 2.5),
         ],
         ..BatchContent::default()
     };
@@ -247,7 +247,7 @@ fn golden_bytes() {
         "01010103020415085f5f6e616d655f5f027570036a6f62046e6f646502757002016800030400d8040200d00f000000000000f03f00000000000000800000000000000440"
     );
     let mut later = content;
-    later.samples[2].time_ms = 1015;
+    later.samples[2].time_ms = TimestampMs(1015);
     assert_eq!(
         hex(&later.encode()),
         "01010103020415085f5f6e616d655f5f027570036a6f62046e6f646502757002016800030400d8040201d00f001e000000000000f03f00000000000000800000000000000440"
@@ -261,8 +261,8 @@ fn golden_bytes() {
         ..FloatHistogram::default()
     };
     later.wide = vec![
-        WideSample { position: 0, start_ms: 500, histogram: None },
-        WideSample { position: 2, start_ms: 600, histogram: Some(Arc::new(histogram)) },
+        WideSample { position: 0, start_ms: TimestampMs(500), histogram: None },
+        WideSample { position: 2, start_ms: TimestampMs(600), histogram: Some(Arc::new(histogram)) },
     ];
     assert_eq!(
         hex(&later.encode()),
@@ -273,7 +273,7 @@ fn golden_bytes() {
         exemplar: Exemplar { labels: LabelSet::from_pairs(labels.iter().copied()), value: 1.5, time_ms },
     };
     let few = BatchContent {
-        exemplars: vec![exemplar(&[("t", "9")], 1000), exemplar(&[], 1001)],
+        exemplars: vec![exemplar(&[("t", "9")], TimestampMs(1000)), exemplar(&[], TimestampMs(1001))],
         ..BatchContent::default()
     };
     assert_eq!(

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use chunk::ChunkError;
 use model::{
     BlockId, BlockMeta, BlockRange, LabelSet, MetricMetadata, ObjectMeta, Samples, ShardId, SortRange,
-    TimeRange,
+    TimeRange, TimestampMs,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -93,7 +93,7 @@ impl SeriesInput for BlockInput<'_> {
 /// outside of the block's range are left out.
 impl SeriesInput for BlockSeries {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
-        chunk::read_merged(&self.chunks, range.start.0, range.end.0, out)
+        chunk::read_merged(&self.chunks, range.start, range.end, out)
     }
 
     fn into_labels(self) -> LabelSet {
@@ -163,7 +163,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
         return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()));
     }
     let facts: Vec<SeriesRow> = rows.iter().map(|row| facts[*row as usize]).collect();
-    let windows = [spec.range.start.0, spec.range.end.0];
+    let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
     rows.iter().for_each(|row| hash.push(&table.label_set(*row as usize)));
     let identity = identity(spec, &windows, &facts, hash.finish());
@@ -191,7 +191,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
 /// Returns the description of the block that both files carry, from the facts of all its rows.
 pub(crate) fn identity<'a>(
     spec: &'a BlockSpec,
-    windows: &'a [i64],
+    windows: &'a [TimestampMs],
     facts: &[SeriesRow],
     rows_xxh3: u128,
 ) -> BlockIdentity<'a> {
@@ -298,7 +298,7 @@ impl<V: ValueStore> EncodedSeries<V> {
             }
             labels_of.push(&labels);
             facts.push(facts_of(&samples));
-            let value = encode_value(spec.range.start.0, &samples);
+            let value = encode_value(spec.range.start, &samples);
             values_bytes += value.len();
             values.push(value).map_err(not_spooled)?;
         }
@@ -366,7 +366,7 @@ pub(crate) fn kinds(samples: &Samples) -> i32 {
             _ => layout::KIND_HISTOGRAM,
         };
     }
-    let has_starts = samples.start_timestamps.iter().any(|start_ms| *start_ms != 0);
+    let has_starts = samples.start_timestamps.iter().any(|start_ms| *start_ms != TimestampMs::ZERO);
     kinds | if has_starts { layout::KIND_START } else { 0 }
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn entry(
     Ok(BlockMeta {
         id: layout::lookup(entries, layout::KV_BLOCK)?.parse()?,
         shard: ShardId(number(entries, layout::KV_SHARD)?),
-        range: BlockRange::new(number(entries, layout::KV_MINT)?, number(entries, layout::KV_MAXT)?),
+        range: BlockRange::from_ms(number(entries, layout::KV_MINT)?, number(entries, layout::KV_MAXT)?),
         level: number(entries, layout::KV_LEVEL)?,
         cut_index: number(entries, layout::KV_CUT_INDEX)?,
         series: stats.series,

@@ -4,7 +4,7 @@
 //! Each function takes any bytes and returns; what is decoded is used as a reader would use it.
 
 use model::varint::ByteCursor;
-use model::{MatchOp, Matcher, Samples, TimeRange};
+use model::{MatchOp, Matcher, Samples, TimeRange, TimestampMs};
 use parquet::file::metadata::KeyValue;
 
 use crate::chunks::{decode_value, join_value};
@@ -22,8 +22,8 @@ const ROWS_MAX: u32 = 1000;
 pub fn value(body: &[u8]) {
     let mut bytes = body.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());
-    let Ok(chunks) = decode_value(0, &bytes, &TimeRange::ALL) else { return };
-    let again = decode_value(0, &join_value(0, &chunks), &TimeRange::ALL);
+    let Ok(chunks) = decode_value(TimestampMs::ZERO, &bytes, &TimeRange::ALL) else { return };
+    let again = decode_value(TimestampMs::ZERO, &join_value(TimestampMs::ZERO, &chunks), &TimeRange::ALL);
     assert_eq!(again.as_ref(), Ok(&chunks), "what was written is read");
     for chunk in chunks {
         let mut samples = Samples::default();
@@ -92,8 +92,11 @@ mod tests {
     use crate::order::LabelTable;
 
     fn good_value() -> Vec<u8> {
-        let chunks = [chunk::encode(&[5, 9, 17], &[1.0, 2.5, -0.0]), chunk::encode(&[20], &[f64::NAN])];
-        let value = join_value(3, &chunks);
+        let chunks = [
+            chunk::encode(&[TimestampMs(5), TimestampMs(9), TimestampMs(17)], &[1.0, 2.5, -0.0]),
+            chunk::encode(&[TimestampMs(20)], &[f64::NAN]),
+        ];
+        let value = join_value(TimestampMs(3), &chunks);
         value[..value.len() - 4].to_vec()
     }
 

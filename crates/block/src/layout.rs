@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{BlockId, BlockRange, ShardId, SortRange};
+use model::{BlockId, BlockRange, ShardId, SortRange, TimestampMs};
 use parquet::file::metadata::KeyValue;
 use serde::{Deserialize, Serialize};
 
@@ -148,10 +148,10 @@ const WINDOW_SLOTS: u64 = 512;
 const MERGED_WINDOWS_MAX: u64 = 14;
 
 /// Returns the bounds of the windows of a downsampled block, whose range is one of whole slots.
-pub(crate) fn slot_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<i64> {
-    let start = range.start.0;
-    let end = range.end.0;
-    let slots = (end.saturating_sub(start) / resolution_ms.max(1)).max(1) as u64;
+pub(crate) fn slot_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<TimestampMs> {
+    let start = range.start;
+    let end = range.end;
+    let slots = (end.ms_since(start) / resolution_ms.max(1)).max(1) as u64;
     let windows = (slots / WINDOW_SLOTS).clamp(1, MERGED_WINDOWS_MAX);
     bounds(start, end, (slots.div_ceil(windows) as i64).saturating_mul(resolution_ms))
 }
@@ -160,20 +160,20 @@ pub(crate) fn slot_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<i64>
 ///
 /// A block as cut has one. Merged ones have two, four or fourteen of equal length: for the default block duration 4 hours
 /// of a block of 8, 6 hours of a day, a day of a fortnight; so a query for an hour does not read a fortnight.
-pub(crate) fn windows_of(range: BlockRange, level: u8) -> Vec<i64> {
+pub(crate) fn windows_of(range: BlockRange, level: u8) -> Vec<TimestampMs> {
     let windows = match level {
         0 => 1,
         1 => 2,
         2 => 4,
         _ => MERGED_WINDOWS_MAX,
     };
-    let start = range.start.0;
-    let end = range.end.0;
-    bounds(start, end, (end.saturating_sub(start).max(1) as u64).div_ceil(windows) as i64)
+    let start = range.start;
+    let end = range.end;
+    bounds(start, end, (end.ms_since(start).max(1) as u64).div_ceil(windows) as i64)
 }
 
 /// Cuts a range into windows of a length; the last may be shorter.
-fn bounds(start: i64, end: i64, length: i64) -> Vec<i64> {
+fn bounds(start: TimestampMs, end: TimestampMs, length: i64) -> Vec<TimestampMs> {
     let starts = (0i64..).map(|window| start.saturating_add(length.saturating_mul(window)));
     starts.take_while(|bound| *bound < end).chain([end]).collect()
 }
@@ -191,7 +191,7 @@ pub(crate) struct BlockIdentity<'a> {
     pub(crate) sort_range: &'a SortRange,
     pub(crate) external_labels: &'a BTreeMap<String, String>,
     /// Bounds of the windows, see [`windows_of`].
-    pub(crate) windows: &'a [i64],
+    pub(crate) windows: &'a [TimestampMs],
     pub(crate) stats: BlockStats,
     pub(crate) rows_xxh3: u128,
 }
@@ -263,7 +263,12 @@ mod tests {
     #[test]
     fn windows_cover_the_range() {
         let check = |range: (i64, i64), level, expected: &[i64]| {
-            assert_eq!(windows_of(BlockRange::new(range.0, range.1), level), expected, "{range:?} {level}");
+            let expected: Vec<_> = expected.iter().copied().map(TimestampMs).collect();
+            assert_eq!(
+                windows_of(BlockRange::from_ms(range.0, range.1), level),
+                expected,
+                "{range:?} {level}"
+            );
         };
         check((-10, 90), 0, &[-10, 90]);
         check((-10, 90), 1, &[-10, 40, 90]);
@@ -271,11 +276,11 @@ mod tests {
         check((0, 7), 2, &[0, 2, 4, 6, 7]);
         check((0, 3), 2, &[0, 1, 2, 3]);
         check((0, 1), 3, &[0, 1]);
-        assert_eq!(windows_of(BlockRange::new(0, 14 * 24), 9).len(), 15);
-        let slots = |count: i64| slot_windows_of(BlockRange::new(-600, count * 60 - 600), 60);
-        assert_eq!(slots(288), [-600, 288 * 60 - 600]);
+        assert_eq!(windows_of(BlockRange::from_ms(0, 14 * 24), 9).len(), 15);
+        let slots = |count: i64| slot_windows_of(BlockRange::from_ms(-600, count * 60 - 600), 60);
+        assert_eq!(slots(288), [-600, 288 * 60 - 600].map(TimestampMs));
         assert_eq!(slots(1023).len(), 2);
-        assert_eq!(slots(1025), [-600, 513 * 60 - 600, 1025 * 60 - 600]);
+        assert_eq!(slots(1025), [-600, 513 * 60 - 600, 1025 * 60 - 600].map(TimestampMs));
         assert_eq!(slots(14 * 288).len() - 1, 7);
         assert_eq!(slots(100_000).len() - 1, 14);
     }

@@ -264,7 +264,7 @@ async fn read_batch(
 
 #[cfg(test)]
 mod tests {
-    use model::{LabelSet, Samples, ShardId};
+    use model::{LabelSet, Samples, ShardId, TimestampMs};
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
 
@@ -276,7 +276,7 @@ mod tests {
         let spec = BlockSpec {
             id: BlockId(number as u128),
             shard: ShardId(1),
-            range: BlockRange::new(number * 1000, number * 1000 + 1000),
+            range: BlockRange::from_ms(number * 1000, number * 1000 + 1000),
             level: 0,
             cut_index: 1,
             parents: Vec::new(),
@@ -290,7 +290,7 @@ mod tests {
             let many = at.to_string();
             let (a, b) = if number % 2 == 0 { (&few, &many) } else { (&many, &few) };
             let mut samples = Samples::default();
-            (0..20).for_each(|i| samples.push(number * 1000 + i * 40, (at * i) as f64));
+            (0..20).for_each(|i| samples.push(TimestampMs(number * 1000 + i * 40), (at * i) as f64));
             (LabelSet::from_pairs([("__name__", "m"), ("a", a.as_str()), ("b", b.as_str())]), samples)
         };
         let series: Vec<(LabelSet, Samples)> = (0..50).map(series).collect();

@@ -460,7 +460,7 @@ impl OpenBlock {
         if window.start < range.start || range.end < window.end {
             let SeriesFile { first_ms, last_ms, .. } = &self.series;
             let is_outside =
-                |row: &u32| first_ms[*row as usize] > range.end.0 || range.start.0 > last_ms[*row as usize];
+                |row: &u32| first_ms[*row as usize] > range.end || range.start > last_ms[*row as usize];
             // Most series last as long as their block: few are to be removed, and going through numbers is faster than through a set.
             let outside: Vec<u32> = if rows.len() * SPARSE_ROWS < first_ms.len() as u64 {
                 rows.iter().filter(is_outside).collect()
@@ -509,7 +509,7 @@ impl OpenBlock {
         let values = self.pages.decode_page(page, bytes)?;
         for row in wanted {
             let value = &values[(row - page.rows.start) as usize];
-            let start_ms = self.pages.window(page).start.0;
+            let start_ms = self.pages.window(page).start;
             let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
                 let place = ObjectPlace::Value { column: self.pages.column_name(page), row: *row };
                 BlockError::corrupt(&self.meta.chunks_object.key, place, e)

@@ -9,7 +9,7 @@ mod totals;
 mod view;
 
 use bytes::Bytes;
-use model::{BlockRange, SampleValue, Samples};
+use model::{BlockRange, SampleValue, Samples, TimestampMs};
 
 use crate::chunks::{join_value, seal_chunks};
 use crate::layout::ColumnContent;
@@ -49,7 +49,7 @@ impl SlotColumns {
     }
 
     /// Encodes the values of all columns in the windows between `bounds`, in the order of the file.
-    pub(crate) fn values(&self, bounds: &[i64]) -> Vec<Bytes> {
+    pub(crate) fn values(&self, bounds: &[TimestampMs]) -> Vec<Bytes> {
         let values = self.columns().into_iter().flat_map(|column| {
             bounds.windows(2).map(|bounds| value(column, BlockRange::new(bounds[0], bounds[1])))
         });
@@ -59,19 +59,19 @@ impl SlotColumns {
 
 /// Encodes what a column has in a window.
 fn value(column: &Samples, window: BlockRange) -> Bytes {
-    let before = |time_ms: i64| column.timestamps.partition_point(|time| *time < time_ms);
-    let within = before(window.start.0)..before(window.end.0);
+    let before = |time_ms: TimestampMs| column.timestamps.partition_point(|time| *time < time_ms);
+    let within = before(window.start)..before(window.end);
     if within.is_empty() {
-        return join_value(window.start.0, &[]);
+        return join_value(window.start, &[]);
     }
     let mut samples = Samples::default();
     samples.extend_from(column, within);
-    join_value(window.start.0, &seal_chunks(&samples))
+    join_value(window.start, &seal_chunks(&samples))
 }
 
 /// Returns the last millisecond of the slot that a time lies in.
-pub(crate) fn slot_end(time_ms: i64, resolution_ms: i64) -> i64 {
-    time_ms - time_ms.rem_euclid(resolution_ms) + (resolution_ms - 1)
+pub(crate) fn slot_end(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
+    time_ms - time_ms.phase_ms(resolution_ms) + (resolution_ms - 1)
 }
 
 /// Makes slots of raw samples.

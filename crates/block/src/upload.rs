@@ -213,7 +213,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use model::{BlockRange, LabelSet, Samples, ShardId};
+    use model::{BlockRange, LabelSet, Samples, ShardId, TimestampMs};
     use object_store::memory::InMemory;
 
     use super::*;
@@ -225,7 +225,7 @@ mod tests {
         let spec = BlockSpec {
             id: BlockId(1),
             shard: ShardId(1),
-            range: BlockRange::new(0, 100_000),
+            range: BlockRange::from_ms(0, 100_000),
             level: 0,
             cut_index: 1,
             parents: Vec::new(),
@@ -236,7 +236,7 @@ mod tests {
         };
         let labels = LabelSet::from_pairs([("__name__", "m")]);
         let mut samples = Samples::default();
-        (0..90_000).step_by(150).for_each(|time| samples.push(time, f64::sqrt(time as f64)));
+        (0..90_000).step_by(150).for_each(|time| samples.push(TimestampMs(time), f64::sqrt(time as f64)));
         let built = build(&spec, [BlockInput { labels: &labels, samples: &samples }]).expect("valid");
         upload(&*store, &built).await.expect("an empty store takes it");
         let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));

@@ -108,7 +108,7 @@ fn questions() -> [(Vec<Matcher>, TimeRange); 3] {
     [
         (vec![], TimeRange::ALL),
         (vec![Matcher::equal("__name__", "metric_3")], TimeRange::ALL),
-        (vec![], TimeRange::new(9_000_000, 9_060_000)),
+        (vec![], TimeRange::from_ms(9_000_000, 9_060_000)),
     ]
 }
 
@@ -122,7 +122,7 @@ proptest! {
         cut in prop::option::weighted(0.1, (any::<bool>(), any::<prop::sample::Index>())),
     ) {
         static BLOCK: std::sync::LazyLock<(Vec<PlainSeries>, BuiltBlock)> = std::sync::LazyLock::new(|| {
-            let series = cluster_series(5, 20, BlockRange::new(7_200_000, 9_600_000));
+            let series = cluster_series(5, 20, BlockRange::from_ms(7_200_000, 9_600_000));
             let built = build_plain(&spec(HOURS_2), &series).expect("valid input");
             (series, built)
         });

@@ -10,6 +10,7 @@ use block::{
 };
 use model::{
     BlockId, BlockMeta, BlockRange, ErrorKind, Matcher, Samples, SlotAggregate, SortRange, TimeRange,
+    TimestampMs,
 };
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
@@ -50,7 +51,7 @@ impl TestStore {
 
     /// Stores a block as cut, of two hours.
     async fn raw(&self, number: i64) -> BlockMeta {
-        let range = BlockRange::new(number * 2 * HOUR_MS, (number + 1) * 2 * HOUR_MS);
+        let range = BlockRange::from_ms(number * 2 * HOUR_MS, (number + 1) * 2 * HOUR_MS);
         let spec = BlockSpec { id: BlockId(number as u128 + 1), ..spec(range) };
         let built = build_plain(&spec, &series(range)).expect("valid");
         upload(&*self.0, &built).await.expect("the name is free");
@@ -104,9 +105,10 @@ impl TestStore {
         let selected = selected.expect("undamaged").series;
         let plain = |series: block::BlockSeries| {
             let mut samples = Samples::default();
-            chunk::read_merged(&series.chunks, i64::MIN, i64::MAX, &mut samples).expect("undamaged");
+            chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
+                .expect("undamaged");
             let point =
-                |at: usize| (samples.timestamps[at], samples.floats[at].to_bits(), samples.hidden(at));
+                |at: usize| (samples.timestamps[at].0, samples.floats[at].to_bits(), samples.hidden(at));
             (series.labels.to_string(), (0..samples.len()).map(point).collect())
         };
         selected.into_iter().map(plain).collect()
@@ -188,7 +190,7 @@ async fn a_query_reads_the_columns_that_it_needs() {
     assert_eq!(drops(&shown(&resets[0].1)), 239 / 43);
     let reader = store.open(&made).await.expect("undamaged");
     let by_name = [Matcher::equal("__name__", "gauge")];
-    let selected = reader.select(&by_name, TimeRange::new(0, HOUR_MS - 2), 10).await.expect("undamaged");
+    let selected = reader.select(&by_name, TimeRange::from_ms(0, HOUR_MS - 2), 10).await.expect("undamaged");
     assert!(selected.is_empty(), "no slot ends there");
 }
 
@@ -205,7 +207,7 @@ async fn what_makes_no_whole_slots_is_refused() {
         assert!(matches!(refused, BlockError::Unlike { .. }), "{refused}");
     }
     let outside =
-        DownsampleSpec { resolution_ms: HOUR_MS, window: BlockRange::new(2 * HOUR_MS, 4 * HOUR_MS) };
+        DownsampleSpec { resolution_ms: HOUR_MS, window: BlockRange::from_ms(2 * HOUR_MS, 4 * HOUR_MS) };
     let readers = store.readers(&[&raw]).await;
     let made =
         downsample(&output(12, 1), outside, readers, Arc::new(NoDeletions), &std::env::temp_dir()).await;

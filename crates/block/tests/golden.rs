@@ -118,7 +118,7 @@ fn other_readers_find_labels_and_times_in_row_order() {
 
 #[test]
 fn labels_without_a_column_are_in_the_overflow_column() {
-    let mut series = cluster_series(1, 1, BlockRange::new(7_200_000, 7_215_000));
+    let mut series = cluster_series(1, 1, BlockRange::from_ms(7_200_000, 7_215_000));
     let many: Vec<(String, String)> = (0..600).map(|i| (format!("label_{i:03}"), format!("v{i}"))).collect();
     series[0].labels = LabelSet::from_pairs(many);
     let file = open(&build_plain(&spec(RANGE), &series).expect("valid input").series_bytes);

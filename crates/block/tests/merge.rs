@@ -12,7 +12,7 @@ use block::{
 use model::histogram::HistogramSpan;
 use model::{
     BlockId, BlockMeta, BlockRange, ErrorKind, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata,
-    Samples, SortRange, TimeRange, TimeRanges,
+    Samples, SortRange, TimeRange, TimeRanges, TimestampMs,
 };
 use object_store::memory::InMemory;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload, path::Path};
@@ -88,7 +88,7 @@ fn blocks() -> impl Strategy<Value = Vec<(BlockRange, Vec<PlainSeries>)>> {
 type Shape = (LabelSet, usize, i64, u64, bool);
 
 fn plain_block((window, length, series): (i64, i64, Vec<Shape>)) -> (BlockRange, Vec<PlainSeries>) {
-    let range = BlockRange::new(window * WINDOW_MS, (window + length) * WINDOW_MS);
+    let range = BlockRange::from_ms(window * WINDOW_MS, (window + length) * WINDOW_MS);
     let mut plain: BTreeMap<LabelSet, PlainSeries> = BTreeMap::new();
     for (labels, samples, start, seed, odd) in series {
         let time = |i: usize| range.start.0 + start + i as i64 * 1000;
@@ -98,8 +98,10 @@ fn plain_block((window, length, series): (i64, i64, Vec<Shape>)) -> (BlockRange,
             2 if odd => (-0.0f64).to_bits(),
             other => (other as f64 * 0.25).to_bits(),
         };
-        let samples =
-            (0..samples).map(|i| (time(i), bits(i))).filter(|(time, _)| range.contains(*time)).collect();
+        let samples = (0..samples)
+            .map(|i| (time(i), bits(i)))
+            .filter(|(time, _)| range.contains(TimestampMs(*time)))
+            .collect();
         plain.insert(labels.clone(), PlainSeries { labels, samples });
     }
     (range, plain.into_values().filter(|series| !series.samples.is_empty()).collect())
@@ -126,7 +128,7 @@ fn deleted() -> impl Strategy<Value = TestDeletions> {
     let range = (0..5 * WINDOW_MS, 0..3 * WINDOW_MS);
     let delete = (0..4u128, value, range);
     let delete =
-        delete.prop_map(|(block, a, (start, length))| (block, a, TimeRange::new(start, start + length)));
+        delete.prop_map(|(block, a, (start, length))| (block, a, TimeRange::from_ms(start, start + length)));
     prop::collection::vec(delete, 0..6).prop_map(TestDeletions)
 }
 
@@ -135,7 +137,7 @@ impl TestDeletions {
         let left = |number: usize, series: &PlainSeries| {
             let erased = self.erased(BlockId(number as u128 + 1), &series.labels);
             let mut series = series.clone();
-            series.samples.retain(|(time_ms, _)| !erased.contains(*time_ms));
+            series.samples.retain(|(time_ms, _)| !erased.contains(TimestampMs(*time_ms)));
             (!series.samples.is_empty()).then_some(series)
         };
         let block = |(number, (range, series)): (usize, &(BlockRange, Vec<PlainSeries>))| {
@@ -183,7 +185,7 @@ async fn check(blocks: Vec<(BlockRange, Vec<PlainSeries>)>, level: u8, deleted: 
     );
     assert_eq!(select_plain(&reader, &[], TimeRange::ALL).await.expect("undamaged"), expected);
     let matchers = [Matcher::new(MatchOp::NotEqual, "a", "x").expect("valid")];
-    let range = TimeRange::new(WINDOW_MS / 3, WINDOW_MS * 2);
+    let range = TimeRange::from_ms(WINDOW_MS / 3, WINDOW_MS * 2);
     let selected = select_plain(&reader, &matchers, range).await.expect("undamaged");
     assert_eq!(selected, scan(&expected, &matchers, range));
     let families: Vec<String> = reader.metadata().iter().map(|entry| entry.family.clone()).collect();
@@ -285,13 +287,13 @@ async fn merging_in_steps_and_at_once_give_the_same_samples() {
 
 #[tokio::test]
 async fn what_is_erased_is_not_listed_and_is_counted() {
-    let range = BlockRange::new(0, WINDOW_MS);
+    let range = BlockRange::from_ms(0, WINDOW_MS);
     let series = |a: &'static str| (labels(&[("__name__", "m"), ("a", a)]), 100, 1, 3, false);
     let series = plain_block((0, 1, vec![series("x"), series("y")])).1;
     let built = build_plain(&input_spec(0, range), &series).expect("valid");
     let store = TestStore::of(std::slice::from_ref(&built)).await;
     let reader = store.open(&built.meta).await.expect("undamaged");
-    let of = |a: &'static str, start, end| TestDeletions(vec![(0, a, TimeRange::new(start, end))]);
+    let of = |a: &'static str, start, end| TestDeletions(vec![(0, a, TimeRange::from_ms(start, end))]);
     let listed = |erase: &TestDeletions, range: TimeRange| -> Vec<String> {
         let listed = reader.series(&[], &range, None, erase).expect("undamaged");
         listed.iter().map(|labels| labels.get("a").to_owned()).collect()
@@ -300,7 +302,7 @@ async fn what_is_erased_is_not_listed_and_is_counted() {
     for (erase, range, expected, counted) in [
         (of("x", 0, 99_001), TimeRange::ALL, &["y"][..], 100),
         (of("x", 0, 99_000), TimeRange::ALL, &["x", "y"], 100),
-        (of("x", 0, 49_500), TimeRange::new(0, 49_000), &["y"], 50),
+        (of("x", 0, 49_500), TimeRange::from_ms(0, 49_000), &["y"], 50),
         (of("z", 0, 99_001), TimeRange::ALL, &["x", "y"], 0),
         (of("x", 99_002, 200_000), TimeRange::ALL, &["x", "y"], 0),
         (of("x", 99_001, 99_001), TimeRange::ALL, &["x", "y"], 1),
@@ -312,7 +314,7 @@ async fn what_is_erased_is_not_listed_and_is_counted() {
 
 #[tokio::test]
 async fn a_query_reads_only_the_windows_it_needs() {
-    let day = BlockRange::new(0, 8 * 3_600_000);
+    let day = BlockRange::from_ms(0, 8 * 3_600_000);
     let series = cluster_series(2, 40, day);
     let built = build_plain(&input_spec(0, day), &series).expect("valid");
     let store = TestStore::of(std::slice::from_ref(&built)).await;
@@ -327,7 +329,7 @@ async fn a_query_reads_only_the_windows_it_needs() {
     let block = BlockReader::open(reader.clone(), merged.meta.clone()).await.expect("undamaged");
     let bytes = async |start_ms: i64, end_ms: i64| {
         reader.take_reads();
-        let range = TimeRange::new(start_ms, end_ms);
+        let range = TimeRange::from_ms(start_ms, end_ms);
         let selected = select_plain(&block, &[], range).await.expect("undamaged");
         assert_eq!(selected, scan(&series, &[], range));
         reader.take_reads().iter().map(|(_, range)| range.end - range.start).sum::<u64>()
@@ -352,8 +354,8 @@ async fn histograms_and_start_timestamps_survive() {
                 positive_buckets: vec![at as f64, 1.0, 2.0],
                 ..FloatHistogram::default()
             };
-            samples.push_histogram(from + at * 1000, Arc::new(histogram));
-            samples.start_last(from);
+            samples.push_histogram(TimestampMs(from + at * 1000), Arc::new(histogram));
+            samples.start_last(TimestampMs(from));
         }
         samples
     };
@@ -363,7 +365,7 @@ async fn histograms_and_start_timestamps_survive() {
         .iter()
         .zip(0..)
         .map(|(samples, n)| {
-            let range = BlockRange::new(n * WINDOW_MS, (n + 1) * WINDOW_MS);
+            let range = BlockRange::from_ms(n * WINDOW_MS, (n + 1) * WINDOW_MS);
             block::build(&input_spec(n as u128, range), [BlockInput { labels: &name, samples }])
                 .expect("valid")
         })
@@ -380,7 +382,7 @@ async fn histograms_and_start_timestamps_survive() {
         .expect("undamaged");
     assert_eq!(series[0].chunks.iter().map(|chunk| chunk.samples).collect::<Vec<_>>(), [100, 100]);
     let mut back = Samples::default();
-    chunk::read_merged(&series[0].chunks, i64::MIN, i64::MAX, &mut back).expect("undamaged");
+    chunk::read_merged(&series[0].chunks, TimestampMs::MIN, TimestampMs::MAX, &mut back).expect("undamaged");
     let mut expected = Samples::default();
     parts.iter().for_each(|part| expected.extend_from(part, 0..part.len()));
     assert_eq!(back, expected);

@@ -54,7 +54,7 @@ fn ranges() -> impl Strategy<Value = TimeRange> {
     prop_oneof![
         Just(TimeRange::ALL),
         (RANGE.0 - 500..RANGE.1 + 500, -10i64..20_000)
-            .prop_map(|(start, length)| TimeRange::new(start, start + length)),
+            .prop_map(|(start, length)| TimeRange::from_ms(start, start + length)),
     ]
 }
 
@@ -67,7 +67,7 @@ proptest! {
 
     #[test]
     fn select_answers_like_a_scan(series in series(), matchers in matchers(), range in ranges()) {
-        let built = build_plain(&spec(BlockRange::new(RANGE.0, RANGE.1)), &series).expect("valid input");
+        let built = build_plain(&spec(BlockRange::from_ms(RANGE.0, RANGE.1)), &series).expect("valid input");
         let answer = runtime().block_on(async {
             select_plain(&open(&built).await, &matchers, range).await.expect("undamaged")
         });
@@ -80,7 +80,7 @@ proptest! {
         selectors in prop::collection::vec(matchers(), 0..3),
         range in prop_oneof![Just(TimeRange::ALL), ranges()],
     ) {
-        let built = build_plain(&spec(BlockRange::new(RANGE.0, RANGE.1)), &series).expect("valid input");
+        let built = build_plain(&spec(BlockRange::from_ms(RANGE.0, RANGE.1)), &series).expect("valid input");
         let reader = runtime().block_on(open(&built));
         let matches = |s: &&PlainSeries| selectors.is_empty()
             || selectors.iter().any(|matchers| matchers.iter().all(|m| m.matches(s.labels.get(&m.name))));
@@ -102,7 +102,7 @@ proptest! {
 
     #[test]
     fn the_order_of_the_input_does_not_show(series in series()) {
-        let spec = spec(BlockRange::new(RANGE.0, RANGE.1));
+        let spec = spec(BlockRange::from_ms(RANGE.0, RANGE.1));
         let mut reversed = series.clone();
         reversed.reverse();
         prop_assert_eq!(build_plain(&spec, &series).expect("valid"), build_plain(&spec, &reversed).expect("valid"));

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use block::{BlockError, BlockInput, BlockReader, BlockSeries, BuiltBlock, SelectLimits};
 use bytes::Bytes;
 use model::histogram::HistogramSpan;
-use model::{BlockRange, ErrorKind, FloatHistogram, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
+use model::{
+    BlockRange, ErrorKind, FloatHistogram, MatchOp, Matcher, Samples, SlotAggregate, TimeRange, TimestampMs,
+};
 use storage::{MemoryPool, QueryMemory};
 use support::{
     MemoryReader, PlainSeries, build_plain, cluster_series, labels, open, scan, select_plain, spec,
@@ -70,7 +72,9 @@ async fn many_pages_come_back_in_label_order() {
             matcher(MatchOp::NotRegex, "__name__", "metric_1.*"),
         ],
     ] {
-        for range in [TimeRange::ALL, TimeRange::new(9_000_000, 9_060_000), TimeRange::new(0, 7_200_000)] {
+        for range in
+            [TimeRange::ALL, TimeRange::from_ms(9_000_000, 9_060_000), TimeRange::from_ms(0, 7_200_000)]
+        {
             let answer = select_plain(&reader, &matchers, range).await.expect("undamaged");
             assert!(answer == scan(&series, &matchers, range), "{matchers:?} {range:?}");
         }
@@ -192,14 +196,14 @@ async fn series_without_samples_are_left_out() {
 
 #[tokio::test]
 async fn encoded_series_are_read_over_the_range_of_the_block() {
-    let times: Vec<i64> = (7_100_000..14_500_000).step_by(15_000).collect();
-    let values: Vec<f64> = times.iter().map(|t| *t as f64).collect();
+    let times: Vec<TimestampMs> = (7_100_000..14_500_000).step_by(15_000).map(TimestampMs).collect();
+    let values: Vec<f64> = times.iter().map(|t| t.0 as f64).collect();
     let early = chunk::encode(&times[..300], &values[..300]);
     let late = chunk::encode(&times[200..], &values[200..]);
     let input = BlockSeries { labels: labels(&[("__name__", "m")]), chunks: vec![late, early] };
     let built = block::build(&spec(HOURS_2), [input]).expect("valid input");
-    let samples = times.iter().map(|t| (*t, (*t as f64).to_bits()));
-    let samples = samples.filter(|(t, _)| HOURS_2.contains(*t)).collect();
+    let samples = times.iter().map(|t| (t.0, (t.0 as f64).to_bits()));
+    let samples = samples.filter(|(t, _)| HOURS_2.contains(TimestampMs(*t))).collect();
     let expected = PlainSeries { labels: labels(&[("__name__", "m")]), samples };
     assert_eq!(read_all(&built).await.expect("undamaged"), [expected]);
 }
@@ -219,12 +223,14 @@ async fn histograms_and_start_timestamps_come_back() {
             ..FloatHistogram::default()
         };
         match at {
-            0..100 => samples.push(time_ms, f64::from(at)),
-            1499 => samples
-                .push_histogram(time_ms, Arc::new(FloatHistogram { sum: 0.5, ..FloatHistogram::default() })),
-            _ => samples.push_histogram(time_ms, Arc::new(histogram)),
+            0..100 => samples.push(TimestampMs(time_ms), f64::from(at)),
+            1499 => samples.push_histogram(
+                TimestampMs(time_ms),
+                Arc::new(FloatHistogram { sum: 0.5, ..FloatHistogram::default() }),
+            ),
+            _ => samples.push_histogram(TimestampMs(time_ms), Arc::new(histogram)),
         }
-        samples.start_last(if at > 50 { 7_000_000 } else { 0 });
+        samples.start_last(if at > 50 { TimestampMs(7_000_000) } else { TimestampMs(0) });
     }
     let labels = labels(&[("__name__", "m")]);
     let built =
@@ -235,13 +241,13 @@ async fn histograms_and_start_timestamps_come_back() {
     let counts: Vec<u32> = series[0].chunks.iter().map(|chunk| chunk.samples).collect();
     assert_eq!(counts, [100, 300, 300, 350, 350, 99, 1], "a chunk ends where the kind or the layout changes");
     let mut back = Samples::default();
-    chunk::read_merged(&series[0].chunks, i64::MIN, i64::MAX, &mut back).expect("undamaged");
+    chunk::read_merged(&series[0].chunks, TimestampMs::MIN, TimestampMs::MAX, &mut back).expect("undamaged");
     assert_eq!(back, samples);
 }
 
 #[test]
 fn a_damaged_series_is_refused_by_name() {
-    let mut chunk = chunk::encode(&[7_200_001], &[1.0]);
+    let mut chunk = chunk::encode(&[TimestampMs(7_200_001)], &[1.0]);
     chunk.data = Bytes::from_static(b"damaged");
     let input = BlockSeries { labels: labels(&[("__name__", "m")]), chunks: vec![chunk] };
     let error = block::build(&spec(HOURS_2), [input]).expect_err("the chunk's checksum is wrong");
@@ -256,7 +262,7 @@ async fn read_all(built: &BuiltBlock) -> Result<Vec<PlainSeries>, BlockError> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn every_flipped_byte_of_both_objects_is_an_error_or_does_not_matter() {
-    let series = cluster_series(3, 4, BlockRange::new(7_200_000, 7_500_000));
+    let series = cluster_series(3, 4, BlockRange::from_ms(7_200_000, 7_500_000));
     let built = build_plain(&spec(HOURS_2), &series).expect("valid input");
     let expected = scan(&series, &[], TimeRange::ALL);
     assert!(read_all(&built).await.expect("undamaged") == expected);

@@ -63,7 +63,7 @@ async fn a_block_describes_itself_as_the_catalogue_does() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn every_flipped_byte_is_found() {
-    let built = build_plain(&spec(HOURS_2), &cluster_series(2, 3, BlockRange::new(7_200_000, 7_300_000)));
+    let built = build_plain(&spec(HOURS_2), &cluster_series(2, 3, BlockRange::from_ms(7_200_000, 7_300_000)));
     let built = built.expect("valid input");
     let flipped = |bytes: &Bytes, position: usize| {
         let mut damaged = bytes.to_vec();

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use chunk::{OpenRun, decode, encode_run, runs};
 use model::histogram::HistogramSpan;
-use model::{FloatHistogram, Samples};
+use model::{FloatHistogram, Samples, TimestampMs};
 
 const CHUNKS: usize = 200;
 const SAMPLES: usize = 480;
@@ -39,7 +39,7 @@ fn floats(seed: u64, jitter_ms: u64, mut value: impl FnMut(&mut RandomNumbers, u
     let mut samples = Samples::default();
     for at in 0..SAMPLES {
         let time_ms = 1_700_000_000_000 + at as i64 * 15_000 + random.below(jitter_ms + 1) as i64;
-        samples.push(time_ms, value(&mut random, at));
+        samples.push(TimestampMs(time_ms), value(&mut random, at));
     }
     samples
 }
@@ -65,7 +65,7 @@ fn histograms(seed: u64) -> Samples {
             positive_buckets: counts.clone(),
             ..FloatHistogram::default()
         };
-        samples.push_histogram(1_700_000_000_000 + at * 15_000, Arc::new(histogram));
+        samples.push_histogram(TimestampMs(1_700_000_000_000 + at * 15_000), Arc::new(histogram));
     }
     samples
 }
@@ -90,7 +90,7 @@ fn series(kind: &str, seed: u64) -> Samples {
         }),
         "counter with start" => {
             let mut samples = series("counter", seed);
-            samples.start_timestamps = vec![1_699_999_000_000; SAMPLES];
+            samples.start_timestamps = vec![TimestampMs(1_699_999_000_000); SAMPLES];
             samples
         }
         _ => histograms(seed),
@@ -182,7 +182,13 @@ fn main() {
     for kind in kinds {
         let all: Vec<Samples> = (0..CHUNKS as u64).map(|seed| series(kind, seed)).collect();
         let back = gorilla::decode(&gorilla::encode(&all[0].timestamps, &all[0].floats));
-        assert!(back.into_iter().eq(all[0].timestamps.iter().copied().zip(all[0].floats.iter().copied())));
+        assert!(
+            back.into_iter().eq(all[0]
+                .timestamps
+                .iter()
+                .map(|time| time.0)
+                .zip(all[0].floats.iter().copied()))
+        );
         row(kind, "gorilla", &all, gorilla, |data| {
             black_box(gorilla::decode(data).len());
         });

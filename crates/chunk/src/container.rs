@@ -1,8 +1,8 @@
 //! The container of all encodings: `[encoding: u8][payload][crc32c: u32 LE]`, and the two entry points over it.
 
 use bytes::Bytes;
-use model::Samples;
 use model::varint::ByteCursor;
+use model::{Samples, TimestampMs};
 
 use crate::bits::BitReader;
 use crate::{ChunkError, OpenChunk, hidden, open, sealed, wide};
@@ -15,9 +15,9 @@ pub const CHUNK_SAMPLES_MAX: usize = 65_536;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedChunk {
     /// The first sample's time in ms. When it is later than that, the samples before it are hidden: no reader yields them.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// The last sample's time in ms, inclusive.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// How many samples it holds, at least 1, hidden ones included.
     pub samples: u32,
     /// The container, checksum included.
@@ -26,7 +26,7 @@ pub struct EncodedChunk {
 
 impl EncodedChunk {
     /// Hides samples before a time, which must not be later than its last sample: the bytes stay as they are.
-    pub fn visible_from(self, start_ms: i64) -> Self {
+    pub fn visible_from(self, start_ms: TimestampMs) -> Self {
         debug_assert!(start_ms <= self.end_ms, "a chunk has a visible sample");
         Self { start_ms: self.start_ms.max(start_ms), ..self }
     }
@@ -53,7 +53,7 @@ pub(crate) enum ChunkEncoding {
 /// # Panics
 /// When there is no sample or more than [`CHUNK_SAMPLES_MAX`], when the columns differ in length, or when timestamps
 /// are not strictly ascending.
-pub fn encode(timestamps: &[i64], values: &[f64]) -> EncodedChunk {
+pub fn encode(timestamps: &[TimestampMs], values: &[f64]) -> EncodedChunk {
     assert_eq!(timestamps.len(), values.len(), "there is one value a timestamp");
     assert!((1..=CHUNK_SAMPLES_MAX).contains(&timestamps.len()), "a chunk holds 1 to 65536 samples");
     assert!(timestamps.is_sorted_by(|a, b| a < b), "samples of a chunk are strictly ascending in time");

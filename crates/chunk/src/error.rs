@@ -1,5 +1,6 @@
 //! The one error of this crate: bytes that are not a chunk.
 
+use model::TimestampMs;
 use model::varint::ReadError;
 
 /// Why bytes cannot be read as a chunk. Offsets count from the first byte of the chunk.
@@ -39,9 +40,9 @@ pub enum ChunkError {
         /// How many samples the chunk holds.
         samples: usize,
         /// The first timestamp found.
-        start_ms: i64,
+        start_ms: TimestampMs,
         /// The last timestamp found.
-        end_ms: i64,
+        end_ms: TimestampMs,
     },
 }
 

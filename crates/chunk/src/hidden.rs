@@ -30,7 +30,7 @@ pub(crate) fn read_samples(body: &[u8], out: &mut Samples) -> Result<(), ChunkEr
     }
     let before = out.len();
     decode(shown, out)?;
-    let mut hidden = Vec::new();
+    let mut hidden: Vec<i64> = Vec::new();
     ints::read(&mut cursor, out.len() - before, &mut hidden)?;
     let range = cursor.malformed("more is hidden than 32 bits hold");
     cursor.finish()?;
@@ -43,13 +43,15 @@ pub(crate) fn read_samples(body: &[u8], out: &mut Samples) -> Result<(), ChunkEr
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
     use crate::{encode_run, read_merged};
 
     fn samples() -> Samples {
         let mut samples = Samples::default();
         for (time_ms, hidden) in [(10, 19), (20, 0), (30, u32::MAX)] {
-            samples.push(time_ms, time_ms as f64);
+            samples.push(TimestampMs(time_ms), time_ms as f64);
             samples.hide_last(hidden);
         }
         samples
@@ -60,15 +62,21 @@ mod tests {
         let chunk = encode_run(&samples(), 0..3);
         assert_eq!(chunk.data[0], ChunkEncoding::Hidden as u8);
         let mut read = Samples::default();
-        read.push(1, 1.0);
+        read.push(TimestampMs(1), 1.0);
         decode(&chunk.data, &mut read).expect("undamaged");
         assert_eq!(read.hidden, [0, 19, 0, u32::MAX]);
         assert_eq!(encode_run(&samples(), 1..2).data[0], ChunkEncoding::Sealed as u8);
         let mut read = Samples::default();
-        read_merged(&[chunk, crate::encode(&[40], &[4.0])], 20, 40, &mut read).expect("undamaged");
+        read_merged(
+            &[chunk, crate::encode(&[TimestampMs(40)], &[4.0])],
+            TimestampMs(20),
+            TimestampMs(40),
+            &mut read,
+        )
+        .expect("undamaged");
         assert_eq!(
             (read.timestamps.as_slice(), read.hidden.as_slice()),
-            (&[20, 30, 40][..], &[0, u32::MAX, 0][..])
+            (&[20, 30, 40].map(TimestampMs)[..], &[0, u32::MAX, 0][..])
         );
     }
 

@@ -4,6 +4,7 @@
 //! multiples of a page size and steady rates both become small codes. One equal remainder is stored once. Blocks of 64
 //! codes are packed at the width that costs least; codes too wide for it are patched. All arithmetic wraps.
 
+use model::TimestampMs;
 use model::varint::{ByteCursor, push_signed, push_unsigned, unsigned_len, unzigzag, zigzag};
 
 use crate::ChunkError;
@@ -22,9 +23,35 @@ const ORDER_MAX: u8 = 2;
 const WIDTH_MASK: u8 = 0x7f;
 const FLAG_PATCHES: u8 = 0x80;
 
+/// What a stream can hold.
+pub(crate) trait StreamInteger: Copy {
+    fn from_integer(integer: i64) -> Self;
+    fn integer(self) -> i64;
+}
+
+impl StreamInteger for i64 {
+    fn from_integer(integer: i64) -> Self {
+        integer
+    }
+
+    fn integer(self) -> i64 {
+        self
+    }
+}
+
+impl StreamInteger for TimestampMs {
+    fn from_integer(integer: i64) -> Self {
+        Self(integer)
+    }
+
+    fn integer(self) -> i64 {
+        self.0
+    }
+}
+
 /// Appends a stream of at least one integer; the reader must know how many.
-pub(crate) fn write(integers: &[i64], out: &mut Vec<u8>) {
-    let mut rests = [integers.to_vec(), Vec::new(), Vec::new()];
+pub(crate) fn write(integers: &[impl StreamInteger], out: &mut Vec<u8>) {
+    let mut rests = [integers.iter().map(|one| one.integer()).collect(), Vec::new(), Vec::new()];
     let mut order = 0;
     while order < usize::from(ORDER_MAX) && !is_constant(&rests[order]) {
         rests[order + 1] = differences(&rests[order]);
@@ -58,7 +85,11 @@ pub(crate) fn write(integers: &[i64], out: &mut Vec<u8>) {
 }
 
 /// Appends `count` integers of a stream, at least one.
-pub(crate) fn read(cursor: &mut ByteCursor<'_>, count: usize, out: &mut Vec<i64>) -> Result<(), ChunkError> {
+pub(crate) fn read<T: StreamInteger>(
+    cursor: &mut ByteCursor<'_>,
+    count: usize,
+    out: &mut Vec<T>,
+) -> Result<(), ChunkError> {
     let header = cursor.byte()?;
     let order = header & ORDER_MASK;
     if order > ORDER_MAX || header > ORDER_MASK | FLAG_CONSTANT | FLAG_DIVISOR || usize::from(order) >= count
@@ -73,14 +104,16 @@ pub(crate) fn read(cursor: &mut ByteCursor<'_>, count: usize, out: &mut Vec<i64>
     let start = out.len();
     let rests = count - usize::from(order);
     if header & FLAG_CONSTANT != 0 {
-        out.resize(start + rests, centre);
+        out.resize(start + rests, T::from_integer(centre));
     } else {
         let divisor = if header & FLAG_DIVISOR == 0 { 1 } else { cursor.unsigned()? as i64 };
         for at in (0..rests).step_by(BLOCK_LEN) {
             let mut codes = [0; BLOCK_LEN];
             let block = &mut codes[..BLOCK_LEN.min(rests - at)];
             read_block(cursor, block)?;
-            out.extend(block.iter().map(|code| unzigzag(*code).wrapping_mul(divisor).wrapping_add(centre)));
+            let integers =
+                block.iter().map(|code| unzigzag(*code).wrapping_mul(divisor).wrapping_add(centre));
+            out.extend(integers.map(T::from_integer));
         }
     }
     for first in firsts[..usize::from(order)].iter().rev() {
@@ -90,14 +123,14 @@ pub(crate) fn read(cursor: &mut ByteCursor<'_>, count: usize, out: &mut Vec<i64>
 }
 
 /// Turns the differences after `start` into the integers that begin with `first`; there is one more of these.
-fn accumulate(first: i64, start: usize, out: &mut Vec<i64>) {
+fn accumulate<T: StreamInteger>(first: i64, start: usize, out: &mut Vec<T>) {
     let mut sum = first;
     for value in &mut out[start..] {
-        let next = sum.wrapping_add(*value);
-        *value = sum;
+        let next = sum.wrapping_add(value.integer());
+        *value = T::from_integer(sum);
         sum = next;
     }
-    out.push(sum);
+    out.push(T::from_integer(sum));
 }
 
 fn differences(integers: &[i64]) -> Vec<i64> {

@@ -1,6 +1,6 @@
 //! Reading several chunks of one series as one run of samples.
 
-use model::Samples;
+use model::{Samples, TimestampMs};
 
 use crate::{ChunkError, EncodedChunk, decode};
 
@@ -14,8 +14,8 @@ use crate::{ChunkError, EncodedChunk, decode};
 /// [`ChunkError`] when a chunk is damaged or does not hold what its description says.
 pub fn read_merged(
     chunks: &[EncodedChunk],
-    start_ms: i64,
-    end_ms: i64,
+    start_ms: TimestampMs,
+    end_ms: TimestampMs,
     out: &mut Samples,
 ) -> Result<(), ChunkError> {
     let wanted = || chunks.iter().filter(|chunk| chunk.start_ms <= end_ms && chunk.end_ms >= start_ms);
@@ -60,7 +60,7 @@ fn read_checked(chunk: &EncodedChunk, out: &mut Samples) -> Result<(), ChunkErro
 /// Reads chunks that overlap or come in any order.
 fn read_unordered(chunks: &[&EncodedChunk], out: &mut Samples) -> Result<(), ChunkError> {
     let mut all = Samples::default();
-    let mut places: Vec<(i64, usize, usize)> = Vec::new();
+    let mut places: Vec<(TimestampMs, usize, usize)> = Vec::new();
     for (index, chunk) in chunks.iter().enumerate() {
         let before = all.len();
         read_checked(chunk, &mut all)?;

@@ -4,6 +4,7 @@
 //! `docs/formats/chunk.md`. Readers take [`OpenChunk::to_encoded`] at any length; it costs a copy of the bits.
 
 use bytes::Bytes;
+use model::TimestampMs;
 use model::varint::{push_unsigned, unzigzag, zigzag};
 
 use crate::ChunkError;
@@ -21,8 +22,8 @@ pub struct OpenChunk {
     bits: BitWriter,
     window: XorWindow,
     samples: u32,
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
     /// Between the last two samples, 0 before there are two; may wrap.
     delta_ms: i64,
     last_bits: u64,
@@ -38,16 +39,16 @@ impl OpenChunk {
     ///
     /// # Panics
     /// When `time_ms` is not later than [`OpenChunk::last_ms`], or the chunk holds [`CHUNK_SAMPLES_MAX`] samples.
-    pub fn append(&mut self, time_ms: i64, value: f64) {
+    pub fn append(&mut self, time_ms: TimestampMs, value: f64) {
         let value = value.to_bits();
         if self.samples == 0 {
-            self.bits.push(time_ms as u64, 64);
+            self.bits.push(time_ms.0 as u64, 64);
             self.bits.push(value, 64);
             self.first_ms = time_ms;
         } else {
             assert!(time_ms > self.last_ms, "samples of a chunk are strictly ascending in time");
             assert!((self.samples as usize) < CHUNK_SAMPLES_MAX, "an open chunk is sealed before it is full");
-            let delta_ms = time_ms.wrapping_sub(self.last_ms);
+            let delta_ms = time_ms.wrapping_delta(self.last_ms);
             self.push_sample(delta_ms.wrapping_sub(self.delta_ms), value ^ self.last_bits);
             self.delta_ms = delta_ms;
         }
@@ -81,12 +82,12 @@ impl OpenChunk {
     }
 
     /// Returns the first timestamp in ms, or `None` when empty.
-    pub fn first_ms(&self) -> Option<i64> {
+    pub fn first_ms(&self) -> Option<TimestampMs> {
         (self.samples > 0).then_some(self.first_ms)
     }
 
     /// Returns the last timestamp in ms, or `None` when empty.
-    pub fn last_ms(&self) -> Option<i64> {
+    pub fn last_ms(&self) -> Option<TimestampMs> {
         (self.samples > 0).then_some(self.last_ms)
     }
 
@@ -168,7 +169,7 @@ pub(crate) fn read_time(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
 pub(crate) fn read_samples(
     bits: BitReader<'_>,
     samples: usize,
-    timestamps: &mut Vec<i64>,
+    timestamps: &mut Vec<TimestampMs>,
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
     let mut at = ReadPosition::first(bits)?;
@@ -187,14 +188,14 @@ struct ReadPosition<'a> {
     /// After the sample.
     bits: BitReader<'a>,
     window: XorWindow,
-    time_ms: i64,
+    time_ms: TimestampMs,
     delta_ms: i64,
     value: u64,
 }
 
 impl<'a> ReadPosition<'a> {
     fn first(mut bits: BitReader<'a>) -> Result<Self, ChunkError> {
-        let time_ms = bits.read(64)? as i64;
+        let time_ms = TimestampMs(bits.read(64)? as i64);
         let value = bits.read(64)?;
         Ok(Self { bits, window: XorWindow::default(), time_ms, delta_ms: 0, value })
     }

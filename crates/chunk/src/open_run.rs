@@ -1,6 +1,6 @@
 //! The open chunk of a series, whatever its samples are.
 
-use model::{SampleValue, Samples};
+use model::{SampleValue, Samples, TimestampMs};
 
 use crate::container::{self, ChunkEncoding, EncodedChunk, open_container};
 use crate::wide::OpenWide;
@@ -23,10 +23,10 @@ impl Default for OpenRun {
 
 impl OpenRun {
     /// Returns whether a sample may be appended; else the chunk is to be sealed. An empty one takes everything.
-    pub fn takes(&self, start_ms: i64, value: &SampleValue) -> bool {
+    pub fn takes(&self, start_ms: TimestampMs, value: &SampleValue) -> bool {
         match self {
             Self::Floats(open) if open.is_empty() => true,
-            Self::Floats(_) => start_ms == 0 && matches!(value, SampleValue::Float(_)),
+            Self::Floats(_) => start_ms == TimestampMs::ZERO && matches!(value, SampleValue::Float(_)),
             Self::Wide(open) => open.takes(value),
         }
     }
@@ -35,10 +35,12 @@ impl OpenRun {
     ///
     /// # Panics
     /// When `time_ms` is not later than [`OpenRun::last_ms`], or [`OpenRun::takes`] denies the value.
-    pub fn append(&mut self, time_ms: i64, start_ms: i64, value: SampleValue) {
+    pub fn append(&mut self, time_ms: TimestampMs, start_ms: TimestampMs, value: SampleValue) {
         match (&mut *self, value) {
             (Self::Wide(open), value) => open.append(time_ms, start_ms, value),
-            (Self::Floats(open), SampleValue::Float(value)) if start_ms == 0 => open.append(time_ms, value),
+            (Self::Floats(open), SampleValue::Float(value)) if start_ms == TimestampMs::ZERO => {
+                open.append(time_ms, value)
+            }
             (Self::Floats(open), value) => {
                 assert!(open.is_empty(), "the caller has asked");
                 let mut open = Box::new(OpenWide::new(&value));
@@ -62,7 +64,7 @@ impl OpenRun {
     }
 
     /// Returns the first timestamp in ms, or `None` when empty.
-    pub fn first_ms(&self) -> Option<i64> {
+    pub fn first_ms(&self) -> Option<TimestampMs> {
         match self {
             Self::Floats(open) => open.first_ms(),
             Self::Wide(open) => open.first_ms(),
@@ -70,7 +72,7 @@ impl OpenRun {
     }
 
     /// Returns the last timestamp in ms, or `None` when empty.
-    pub fn last_ms(&self) -> Option<i64> {
+    pub fn last_ms(&self) -> Option<TimestampMs> {
         match self {
             Self::Floats(open) => open.last_ms(),
             Self::Wide(open) => open.last_ms(),

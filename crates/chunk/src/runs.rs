@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use model::Samples;
+use model::{Samples, TimestampMs};
 
 use crate::container::{CHUNK_SAMPLES_MAX, ChunkEncoding, EncodedChunk, encode, finish};
 use crate::{hidden, wide};
@@ -43,8 +43,10 @@ pub fn encode_run(samples: &Samples, run: Range<usize>) -> EncodedChunk {
 /// Encodes a run without what its samples hide.
 fn encode_shown(samples: &Samples, run: Range<usize>) -> EncodedChunk {
     let timestamps = &samples.timestamps[run.clone()];
-    let has_starts =
-        samples.start_timestamps.get(run.clone()).is_some_and(|all| all.iter().any(|ms| *ms != 0));
+    let has_starts = samples
+        .start_timestamps
+        .get(run.clone())
+        .is_some_and(|all| all.iter().any(|ms| *ms != TimestampMs::ZERO));
     if !has_starts && samples.histogram(run.start).is_none() {
         return encode(timestamps, &samples.floats[run]);
     }

@@ -3,6 +3,7 @@
 //! Timestamps are integers as they are. Values become integers where they are decimals, with the few that are not kept
 //! raw; else they are one constant, or XORed. See "Sealed encoding" in `docs/formats/chunk.md`.
 
+use model::TimestampMs;
 use model::varint::{ByteCursor, push_unsigned};
 
 use crate::bits::BitReader;
@@ -20,7 +21,7 @@ const VALUES_WHOLE: u8 = 3;
 const DECIMAL_BYTES_DOUBTFUL: usize = 4;
 
 /// Appends the payload of a sealed chunk.
-pub(crate) fn write_samples(timestamps: &[i64], values: &[f64], out: &mut Vec<u8>) {
+pub(crate) fn write_samples(timestamps: &[TimestampMs], values: &[f64], out: &mut Vec<u8>) {
     push_unsigned(out, timestamps.len() as u64);
     ints::write(timestamps, out);
     write_values(values, out);
@@ -94,7 +95,7 @@ fn write_decimals(values: &[f64], exponent: u8, out: &mut Vec<u8>) {
 pub(crate) fn read_samples(
     mut cursor: ByteCursor<'_>,
     samples: usize,
-    timestamps: &mut Vec<i64>,
+    timestamps: &mut Vec<TimestampMs>,
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
     read_timestamps(&mut cursor, samples, timestamps)?;
@@ -106,7 +107,7 @@ pub(crate) fn read_samples(
 pub(crate) fn read_timestamps(
     cursor: &mut ByteCursor<'_>,
     samples: usize,
-    timestamps: &mut Vec<i64>,
+    timestamps: &mut Vec<TimestampMs>,
 ) -> Result<(), ChunkError> {
     let start = timestamps.len();
     ints::read(cursor, samples, timestamps)?;

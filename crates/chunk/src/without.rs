@@ -35,8 +35,8 @@ fn encode_rest(
     let mut samples = Samples::default();
     read_merged(std::slice::from_ref(chunk), chunk.start_ms, chunk.end_ms, &mut samples)?;
     for range in erased.as_slice().iter().rev() {
-        let from = samples.timestamps.partition_point(|time_ms| *time_ms < range.start.0);
-        let to = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end.0);
+        let from = samples.timestamps.partition_point(|time_ms| *time_ms < range.start);
+        let to = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end);
         samples.remove(from..to);
     }
     for run in runs(&samples) {

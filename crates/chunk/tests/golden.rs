@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use chunk::{EncodedChunk, OpenChunk, OpenRun, decode, encode, encode_run, runs};
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, HistogramSpan};
-use model::{FloatHistogram, SampleValue, Samples};
+use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
 
 use support::facts;
 
@@ -21,7 +21,8 @@ fn check(chunk: &EncodedChunk, golden: &str, timestamps: &[i64], values: &[f64])
     let mut samples = Samples::default();
     decode(&chunk.data, &mut samples).expect("golden bytes are a chunk");
     let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
-    assert_eq!((samples.timestamps.as_slice(), bits(&samples.floats)), (timestamps, bits(values)));
+    let times: Vec<i64> = samples.timestamps.iter().map(|time| time.0).collect();
+    assert_eq!((times.as_slice(), bits(&samples.floats)), (timestamps, bits(values)));
 }
 
 #[test]
@@ -53,7 +54,12 @@ fn sealed() {
         ),
     ];
     for (timestamps, values, golden) in cases {
-        check(&encode(timestamps, &values), golden, timestamps, &values);
+        check(
+            &encode(&timestamps.iter().copied().map(TimestampMs).collect::<Vec<_>>(), &values),
+            golden,
+            timestamps,
+            &values,
+        );
     }
 }
 
@@ -69,7 +75,7 @@ fn open() {
         (1_800_000_000_000, -0.0),
     ];
     let mut chunk = OpenChunk::new();
-    samples.iter().for_each(|(time_ms, value)| chunk.append(*time_ms, *value));
+    samples.iter().for_each(|(time_ms, value)| chunk.append(TimestampMs(*time_ms), *value));
     let (timestamps, values): (Vec<i64>, Vec<f64>) = samples.into_iter().unzip();
     check(
         &chunk.to_encoded(),
@@ -103,9 +109,13 @@ fn floats_with_start_timestamps() {
     let mut delta = Samples::default();
     for at in 0..6 {
         let time_ms = 1_700_000_000_000 + at * 15_000 + at % 3;
-        cumulative.push_value(time_ms, 1_699_999_000_000, SampleValue::Float(at as f64 * 2.0));
-        let before_ms = delta.timestamps.last().copied().unwrap_or(time_ms - 15_000);
-        delta.push_value(time_ms, before_ms, SampleValue::Float(0.5));
+        cumulative.push_value(
+            TimestampMs(time_ms),
+            TimestampMs(1_699_999_000_000),
+            SampleValue::Float(at as f64 * 2.0),
+        );
+        let before_ms = delta.timestamps.last().copied().unwrap_or(TimestampMs(time_ms - 15_000));
+        delta.push_value(TimestampMs(time_ms), before_ms, SampleValue::Float(0.5));
     }
     check_wide(
         &cumulative,
@@ -138,10 +148,10 @@ fn integer_histograms() {
             negative_buckets: vec![count(7, 2)],
             custom_bounds: vec![],
         };
-        samples.push_histogram(1_700_000_000_000 + i64::from(at) * 15_000, Arc::new(histogram));
+        samples.push_histogram(TimestampMs(1_700_000_000_000 + i64::from(at) * 15_000), Arc::new(histogram));
     }
     let stale = FloatHistogram { reset_hint: CounterResetHint::Gauge, ..FloatHistogram::stale() };
-    samples.push_histogram(1_700_000_075_000, Arc::new(stale));
+    samples.push_histogram(TimestampMs(1_700_000_075_000), Arc::new(stale));
     check_wide(
         &samples,
         "0406010580a0abfef962b0ea010102000401000e06000000000000f0370207020601010201000309280c060110030402110100020290010103343333333333d33f0309140603011003010402011003040003090e04020110e2adebe3",
@@ -162,8 +172,8 @@ fn float_histograms_with_custom_bounds_and_start_timestamps() {
             custom_bounds: vec![0.25, 1e9],
             ..FloatHistogram::default()
         };
-        samples.push_histogram(1000 + i64::from(at) * 7, Arc::new(histogram));
-        samples.start_last(i64::from(at / 2) * 500);
+        samples.push_histogram(TimestampMs(1000 + i64::from(at) * 7), Arc::new(histogram));
+        samples.start_last(TimestampMs(i64::from(at / 2) * 500));
     }
     check_wide(
         &samples,

@@ -4,7 +4,7 @@ mod support;
 
 use bytes::Bytes;
 use chunk::{CHUNK_SAMPLES_MAX, ChunkError, EncodedChunk, OpenChunk, OpenRun, decode, encode, read_merged};
-use model::{SampleValue, Samples};
+use model::{SampleValue, Samples, TimestampMs};
 use proptest::prelude::*;
 
 use support::float as value;
@@ -46,25 +46,27 @@ fn times_of(values: &[f64]) -> Vec<i64> {
     values.iter().map(|value| *value as i64).collect()
 }
 
-fn samples() -> impl Strategy<Value = (Vec<i64>, Vec<f64>)> {
-    prop_oneof![1usize..8, 1usize..300].prop_flat_map(|len| (timestamps(len), values(len)))
+fn samples() -> impl Strategy<Value = (Vec<TimestampMs>, Vec<f64>)> {
+    prop_oneof![1usize..8, 1usize..300].prop_flat_map(|len| {
+        (timestamps(len).prop_map(|times| times.into_iter().map(TimestampMs).collect()), values(len))
+    })
 }
 
 fn bits(values: &[f64]) -> Vec<u64> {
     values.iter().map(|value| value.to_bits()).collect()
 }
 
-fn decoded(data: &[u8]) -> Result<(Vec<i64>, Vec<u64>), ChunkError> {
+fn decoded(data: &[u8]) -> Result<(Vec<TimestampMs>, Vec<u64>), ChunkError> {
     let mut out = Samples::default();
-    out.push(-7, -7.0);
+    out.push(TimestampMs(-7), -7.0);
     let result = decode(data, &mut out);
-    assert_eq!((out.timestamps[0], out.floats[0]), (-7, -7.0), "decoding appends");
+    assert_eq!((out.timestamps[0], out.floats[0]), (TimestampMs(-7), -7.0), "decoding appends");
     assert_eq!(out.timestamps.len(), out.floats.len());
     result.inspect_err(|_| assert_eq!(out.len(), 1, "a failed decode leaves nothing behind"))?;
     Ok((out.timestamps[1..].to_vec(), bits(&out.floats[1..])))
 }
 
-fn open_chunk(timestamps: &[i64], values: &[f64]) -> OpenChunk {
+fn open_chunk(timestamps: &[TimestampMs], values: &[f64]) -> OpenChunk {
     let mut chunk = OpenChunk::new();
     timestamps.iter().zip(values).for_each(|(time_ms, value)| chunk.append(*time_ms, *value));
     chunk
@@ -93,9 +95,9 @@ proptest! {
         let mut again = OpenRun::from_encoded(&open.to_encoded().data)?;
         let last = again.last_value().map(|value| value.is_same(&SampleValue::Float(values[values.len() - 1])));
         prop_assert_eq!(last, Some(true));
-        if open.last_ms() < Some(i64::MAX) {
-            again.append(i64::MAX, 0, SampleValue::Float(1.5));
-            open.append(i64::MAX, 1.5);
+        if open.last_ms() < Some(TimestampMs::MAX) {
+            again.append(TimestampMs::MAX, TimestampMs(0), SampleValue::Float(1.5));
+            open.append(TimestampMs::MAX, 1.5);
         }
         prop_assert_eq!(again.to_encoded(), open.to_encoded(), "a restored chunk goes on like the original");
     }
@@ -148,17 +150,17 @@ proptest! {
         let mut chunks = Vec::new();
         let mut model = std::collections::BTreeMap::new();
         for (index, (times, is_open)) in runs.into_iter().enumerate() {
-            let timestamps: Vec<i64> = times.into_iter().collect();
-            let values: Vec<f64> = timestamps.iter().map(|t| (*t * 10) as f64 + index as f64).collect();
-            timestamps.iter().zip(&values).for_each(|(t, v)| { model.entry(*t).or_insert(*v); });
+            let timestamps: Vec<_> = times.into_iter().map(TimestampMs).collect();
+            let values: Vec<f64> = timestamps.iter().map(|t| (t.0 * 10) as f64 + index as f64).collect();
+            timestamps.iter().zip(&values).for_each(|(t, v)| { model.entry(t.0).or_insert(*v); });
             let open = open_chunk(&timestamps, &values);
             chunks.push(if is_open { open.to_encoded() } else { encode(&timestamps, &values) });
         }
         let end_ms = start_ms + length_ms;
         let mut out = Samples::default();
-        out.push(99, 9.0);
-        read_merged(&chunks, start_ms, end_ms, &mut out)?;
-        let found: Vec<(i64, f64)> = out.timestamps.into_iter().zip(out.floats).skip(1).collect();
+        out.push(TimestampMs(99), 9.0);
+        read_merged(&chunks, TimestampMs(start_ms), TimestampMs(end_ms), &mut out)?;
+        let found: Vec<(i64, f64)> = out.timestamps.iter().map(|time| time.0).zip(out.floats).skip(1).collect();
         let expected: Vec<(i64, f64)> =
             model.into_iter().filter(|(t, _)| start_ms <= *t && *t <= end_ms).collect();
         prop_assert_eq!(found, expected);
@@ -169,8 +171,8 @@ proptest! {
         let from = at.index(timestamps.len());
         let chunk = encode(&timestamps, &values).visible_from(timestamps[from]);
         let mut out = Samples::default();
-        out.push(i64::MIN, 9.0);
-        read_merged(&[chunk], i64::MIN, i64::MAX, &mut out)?;
+        out.push(TimestampMs::MIN, 9.0);
+        read_merged(&[chunk], TimestampMs::MIN, TimestampMs::MAX, &mut out)?;
         prop_assert_eq!(&out.timestamps[1..], &timestamps[from..]);
         prop_assert_eq!(bits(&out.floats[1..]), bits(&values[from..]));
     }
@@ -182,14 +184,14 @@ proptest! {
         let before = encode(&timestamps[..=from], &values[..=from]);
         let mut out = Samples::default();
         let chunks = [chunk.visible_from(timestamps[from]), before];
-        read_merged(&chunks, i64::MIN, i64::MAX, &mut out)?;
+        read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, &mut out)?;
         prop_assert_eq!((out.timestamps, bits(&out.floats)), (timestamps, bits(&values)));
     }
 }
 
 #[test]
 fn the_largest_chunk_round_trips_and_its_count_is_the_limit() {
-    let timestamps: Vec<i64> = (0..CHUNK_SAMPLES_MAX as i64).collect();
+    let timestamps: Vec<_> = (0..CHUNK_SAMPLES_MAX as i64).map(TimestampMs).collect();
     let chunk = encode(&timestamps, &vec![1.0; CHUNK_SAMPLES_MAX]);
     assert!(chunk.data.len() < 24, "a constant run takes a few bytes, so the limit is what bounds memory");
     assert_eq!(decoded(&chunk.data).map(|(times, _)| times.len()), Ok(CHUNK_SAMPLES_MAX));
@@ -201,18 +203,21 @@ fn the_largest_chunk_round_trips_and_its_count_is_the_limit() {
 
 #[test]
 fn a_wrong_description_is_an_error() {
-    let chunk = encode(&[1, 2, 3], &[1.0, 2.0, 3.0]);
+    let chunk = encode(&[TimestampMs(1), TimestampMs(2), TimestampMs(3)], &[1.0, 2.0, 3.0]);
     let wrong = [
-        EncodedChunk { start_ms: 0, ..chunk.clone() },
-        EncodedChunk { end_ms: 4, ..chunk.clone() },
+        EncodedChunk { start_ms: TimestampMs(0), ..chunk.clone() },
+        EncodedChunk { end_ms: TimestampMs(4), ..chunk.clone() },
         EncodedChunk { samples: 2, ..chunk },
     ];
     for chunk in wrong {
         let mut out = Samples::default();
-        out.push(7, 7.0);
+        out.push(TimestampMs(7), 7.0);
         let before = out.clone();
-        let result = read_merged(&[chunk], 0, 9, &mut out);
-        assert_eq!(result, Err(ChunkError::Mismatch { samples: 3, start_ms: 1, end_ms: 3 }));
+        let result = read_merged(&[chunk], TimestampMs(0), TimestampMs(9), &mut out);
+        assert_eq!(
+            result,
+            Err(ChunkError::Mismatch { samples: 3, start_ms: TimestampMs(1), end_ms: TimestampMs(3) })
+        );
         assert_eq!(out, before);
     }
 }
@@ -223,6 +228,6 @@ fn bytes_without_a_container_are_refused() {
         assert!(matches!(decoded(data), Err(ChunkError::Truncated { .. })), "{data:?}");
     }
     assert_eq!(decoded(&seal(vec![9, 1])), Err(ChunkError::UnknownEncoding { encoding: 9 }));
-    assert!(OpenRun::from_encoded(&encode(&[1], &[1.0]).data).is_err());
+    assert!(OpenRun::from_encoded(&encode(&[TimestampMs(1)], &[1.0]).data).is_err());
     assert_eq!(Bytes::from(seal(vec![9])).len(), 5);
 }

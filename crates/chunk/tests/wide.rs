@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chunk::{CHUNK_SAMPLES_MAX, ChunkError, EncodedChunk, OpenRun, decode, encode_run, read_merged, runs};
 use model::histogram::HistogramSpan;
-use model::{FloatHistogram, SampleValue, Samples};
+use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
 use proptest::prelude::*;
 
 use support::{Fact, facts, samples};
@@ -34,7 +34,11 @@ fn opened(samples: &Samples) -> Vec<OpenRun> {
 
 fn decoded(data: &[u8]) -> Result<Samples, ChunkError> {
     let mut out = Samples::default();
-    out.push_value(i64::MIN, 5, SampleValue::Histogram(Arc::new(FloatHistogram::stale())));
+    out.push_value(
+        TimestampMs::MIN,
+        TimestampMs(5),
+        SampleValue::Histogram(Arc::new(FloatHistogram::stale())),
+    );
     let before = facts(&out);
     let result = decode(data, &mut out);
     assert_eq!(facts(&out)[..1], before, "decoding appends");
@@ -72,8 +76,8 @@ proptest! {
             let last = open.last_value().expect("it has a sample");
             let start_ms = 77;
             for run in [&mut open, &mut again] {
-                if run.takes(start_ms, &last) {
-                    run.append(i64::MAX, start_ms, last.clone());
+                if run.takes(TimestampMs(start_ms), &last) {
+                    run.append(TimestampMs::MAX, TimestampMs(start_ms), last.clone());
                 }
             }
             prop_assert_eq!(again.to_encoded(), open.to_encoded(), "a restored chunk goes on like the original");
@@ -129,10 +133,10 @@ proptest! {
         }
         let (start_ms, end_ms) = (origin_ms + start_ms, origin_ms + start_ms + length_ms);
         let mut out = Samples::default();
-        out.push(i64::MIN, 1.0);
+        out.push(TimestampMs::MIN, 1.0);
         read_merged(&chunks, start_ms, end_ms, &mut out)?;
         out.remove(0..1);
-        let in_range = |fact: &Fact| (start_ms..=end_ms).contains(&fact.0);
+        let in_range = |fact: &Fact| (start_ms..=end_ms).contains(&TimestampMs(fact.0));
         prop_assert_eq!(facts(&out), model.into_values().filter(in_range).collect::<Vec<_>>());
     }
 }
@@ -148,7 +152,8 @@ fn histogram(buckets: u32, count: f64) -> SampleValue {
 #[test]
 fn large_histograms_are_split_where_a_reader_would_refuse_them() {
     let mut samples = Samples::default();
-    (0..40).for_each(|time_ms| samples.push_value(time_ms, 0, histogram(65_536, 1.0)));
+    (0..40)
+        .for_each(|time_ms| samples.push_value(TimestampMs(time_ms), TimestampMs(0), histogram(65_536, 1.0)));
     let chunks = sealed(&samples);
     assert_eq!(chunks.iter().map(|chunk| chunk.samples).collect::<Vec<_>>(), [15, 15, 10]);
     let open: Vec<usize> = opened(&samples).iter().map(OpenRun::len).collect();
@@ -160,8 +165,14 @@ fn large_histograms_are_split_where_a_reader_would_refuse_them() {
 fn an_unchanged_bucket_takes_three_bytes_and_a_marker_joins_any_layout() {
     let size = |buckets: u32| {
         let mut samples = Samples::default();
-        (0..100).for_each(|time_ms| samples.push_value(time_ms, 0, histogram(buckets, 5.0)));
-        samples.push_value(100, 0, SampleValue::Histogram(Arc::new(FloatHistogram::stale())));
+        (0..100).for_each(|time_ms| {
+            samples.push_value(TimestampMs(time_ms), TimestampMs(0), histogram(buckets, 5.0))
+        });
+        samples.push_value(
+            TimestampMs(100),
+            TimestampMs(0),
+            SampleValue::Histogram(Arc::new(FloatHistogram::stale())),
+        );
         let [chunk] = &sealed(&samples)[..] else { panic!("one layout makes one chunk") };
         chunk.data.len()
     };

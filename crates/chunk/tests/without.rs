@@ -1,7 +1,7 @@
 //! Leaving samples out, against a naive model.
 
 use chunk::{EncodedChunk, encode_run, read_merged, runs, without};
-use model::{Samples, TimeRange, TimeRanges};
+use model::{Samples, TimeRange, TimeRanges, TimestampMs};
 use proptest::prelude::*;
 
 fn chunks_of(samples: &Samples, length: usize) -> Vec<EncodedChunk> {
@@ -13,7 +13,7 @@ fn chunks_of(samples: &Samples, length: usize) -> Vec<EncodedChunk> {
 }
 
 fn set(ranges: &[(i64, i64)]) -> TimeRanges {
-    ranges.iter().map(|(start, length)| TimeRange::new(*start, start + length)).collect()
+    ranges.iter().map(|(start, length)| TimeRange::from_ms(*start, start + length)).collect()
 }
 
 proptest! {
@@ -27,20 +27,20 @@ proptest! {
     ) {
         let mut samples = Samples::default();
         for at in 0..count as i64 {
-            samples.push(at * 2, at as f64 * 0.5);
+            samples.push(TimestampMs(at * 2), at as f64 * 0.5);
             if wide && at % 3 == 0 {
-                samples.start_last(at);
+                samples.start_last(TimestampMs(at));
             }
         }
         let mut chunks = chunks_of(&samples, length);
-        chunks.retain(|chunk| chunk.end_ms >= hidden);
-        let chunks: Vec<EncodedChunk> = chunks.into_iter().map(|chunk| chunk.visible_from(hidden)).collect();
+        chunks.retain(|chunk| chunk.end_ms >= TimestampMs(hidden));
+        let chunks: Vec<EncodedChunk> = chunks.into_iter().map(|chunk| chunk.visible_from(TimestampMs(hidden))).collect();
         let erased = set(&ranges);
         let left = without(chunks.clone(), &erased).expect("undamaged");
         let mut read = Samples::default();
-        read_merged(&left, i64::MIN, i64::MAX, &mut read).expect("what was encoded can be read");
+        read_merged(&left, TimestampMs::MIN, TimestampMs::MAX, &mut read).expect("what was encoded can be read");
         let keep: Vec<usize> = (0..samples.len())
-            .filter(|at| samples.timestamps[*at] >= hidden && !erased.contains(samples.timestamps[*at]))
+            .filter(|at| samples.timestamps[*at] >= TimestampMs(hidden) && !erased.contains(samples.timestamps[*at]))
             .collect();
         let mut expected = Samples::default();
         expected.extend_from(&samples, keep.iter().copied());
@@ -56,7 +56,7 @@ proptest! {
 
 #[test]
 fn damage_shows_only_where_a_chunk_is_decoded() {
-    let chunk = chunk::encode(&[10, 20, 30], &[1.0, 2.0, 3.0]);
+    let chunk = chunk::encode(&[TimestampMs(10), TimestampMs(20), TimestampMs(30)], &[1.0, 2.0, 3.0]);
     let mut data = chunk.data.to_vec();
     data[3] ^= 1;
     let damaged = EncodedChunk { data: data.into(), ..chunk };

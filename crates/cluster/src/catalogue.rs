@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimeRange};
+use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimeRange, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::delete::{DeleteId, DeleteRequest};
@@ -24,7 +24,7 @@ pub enum BlockState {
     /// New queries do not read it; its objects may be deleted once no earlier query can still be running.
     Tombstoned {
         /// Wall clock of the proposer, ms since the epoch.
-        at_ms: i64,
+        at_ms: TimestampMs,
         /// Cause, for people.
         reason: String,
         /// First version of the control state without the block. A query that started with an earlier version may still
@@ -67,14 +67,14 @@ impl BlockEntry {
 pub struct Catalogue {
     blocks: BTreeMap<BlockId, Arc<BlockEntry>>,
     /// End (exclusive, ms) of the newest published window per shard: blocks hold earlier samples, the head later ones.
-    published_until_ms: BTreeMap<ShardId, i64>,
+    published_until_ms: BTreeMap<ShardId, TimestampMs>,
     /// Jobs in progress.
     #[serde(default)]
     jobs: BTreeMap<JobId, CompactionJob>,
     /// Block names that were reserved but never became blocks, with the time this was noticed (ms). Their objects may
     /// exist.
     #[serde(default)]
-    orphans: BTreeMap<BlockId, Option<i64>>,
+    orphans: BTreeMap<BlockId, Option<TimestampMs>>,
     /// Deletes that concern, or will concern, some block.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deletes: BTreeMap<DeleteId, DeleteRequest>,
@@ -87,7 +87,7 @@ pub struct Catalogue {
     /// Greatest end (exclusive, ms) of the raw blocks that retention deleted, per shard: the samples behind older slots
     /// are gone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    retired_until_ms: BTreeMap<ShardId, i64>,
+    retired_until_ms: BTreeMap<ShardId, TimestampMs>,
     /// Log index of the latest acknowledged delete, per shard.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deleted_until_index: BTreeMap<ShardId, u64>,
@@ -121,15 +121,15 @@ impl Catalogue {
         self.active().filter(move |meta| meta.range.overlaps(&range))
     }
 
-    /// Returns the time (ms) at which a shard's blocks end and its head begins: `i64::MIN` before the first
+    /// Returns the time (ms) at which a shard's blocks end and its head begins: `TimestampMs::MIN` before the first
     /// publication.
-    pub fn published_until_ms(&self, shard: ShardId) -> i64 {
-        self.published_until_ms.get(&shard).copied().unwrap_or(i64::MIN)
+    pub fn published_until_ms(&self, shard: ShardId) -> TimestampMs {
+        self.published_until_ms.get(&shard).copied().unwrap_or(TimestampMs::MIN)
     }
 
-    /// Returns the end (exclusive, ms) of the newest raw block of a shard that retention deleted, `i64::MIN` at first.
-    pub fn retired_until_ms(&self, shard: ShardId) -> i64 {
-        self.retired_until_ms.get(&shard).copied().unwrap_or(i64::MIN)
+    /// Returns the end (exclusive, ms) of the newest raw block of a shard that retention deleted, `TimestampMs::MIN` at first.
+    pub fn retired_until_ms(&self, shard: ShardId) -> TimestampMs {
+        self.retired_until_ms.get(&shard).copied().unwrap_or(TimestampMs::MIN)
     }
 
     /// Adds a block cut by a shard's leader. Returns `Ok(false)` if the same block is already there.
@@ -146,13 +146,13 @@ impl Catalogue {
             };
         }
         let until = self.published_until_ms(meta.shard);
-        if until > meta.range.start.0 {
+        if until > meta.range.start {
             return Err(format!(
                 "shard {} is published until {until}; a window from {} cannot be added",
                 meta.shard, meta.range.start
             ));
         }
-        self.published_until_ms.insert(meta.shard, meta.range.end.0);
+        self.published_until_ms.insert(meta.shard, meta.range.end);
         let id = meta.id;
         self.blocks.insert(id, Arc::new(BlockEntry::active(meta)));
         self.note_published(id);
@@ -161,7 +161,7 @@ impl Catalogue {
 
     /// Tombstones active blocks and unmarked orphans; ignores others. `version` is the state's version from this
     /// command on.
-    fn tombstone(&mut self, ids: &[BlockId], at_ms: i64, reason: &str, version: u64) {
+    fn tombstone(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
         for id in ids {
             if let Some(noticed) = self.orphans.get_mut(id).filter(|noticed| noticed.is_none()) {
                 *noticed = Some(at_ms);
@@ -173,11 +173,11 @@ impl Catalogue {
     }
 
     /// Tombstones blocks whose retention ended, and marks orphans; see `tombstone`.
-    pub(crate) fn retire(&mut self, ids: &[BlockId], at_ms: i64, reason: &str, version: u64) {
+    pub(crate) fn retire(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
         for meta in ids.iter().filter_map(|id| self.blocks.get(id)).map(|entry| &entry.meta) {
             if meta.resolution_ms == 0 {
-                let until_ms = self.retired_until_ms.entry(meta.shard).or_insert(i64::MIN);
-                *until_ms = meta.range.end.0.max(*until_ms);
+                let until_ms = self.retired_until_ms.entry(meta.shard).or_insert(TimestampMs::MIN);
+                *until_ms = meta.range.end.max(*until_ms);
             }
         }
         self.tombstone(ids, at_ms, reason, version);

@@ -3,7 +3,7 @@
 //! Commands are JSON: there are few per second, they stay in logs and manifests for ever, and people read them when
 //! something is wrong. Fields are only ever added, with defaults.
 
-use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId};
+use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
@@ -141,7 +141,7 @@ pub enum ControlCommand {
         /// The new shard.
         shard: ShardId,
         /// First millisecond, at the start of a window.
-        from_ms: i64,
+        from_ms: TimestampMs,
     },
     /// Adds a block that a shard's leader cut from its head.
     PublishBlock {
@@ -153,7 +153,7 @@ pub enum ControlCommand {
         /// Blocks to tombstone.
         ids: Vec<BlockId>,
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
         /// Cause, for people.
         reason: String,
         /// Lease of the proposer.
@@ -185,7 +185,7 @@ pub enum ControlCommand {
         /// Uploaded blocks; empty if no samples were left.
         outputs: Vec<BlockMeta>,
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Aborts a job: its inputs become free again.
     AbortJob {
@@ -218,7 +218,7 @@ pub enum ControlCommand {
         blocks: Vec<BlockMeta>,
         /// Wall clock of the proposer, ms.
         #[serde(default)]
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Acquires a lease that no live member holds, or confirms the member's own.
     AcquireLease {
@@ -242,7 +242,7 @@ pub enum ControlCommand {
         /// Log index of the delete in each shard.
         shards: Vec<ShardDelete>,
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Reports how many samples of blocks are deleted. Blocks never change, so any member may report this.
     AssessDeletes {
@@ -252,7 +252,7 @@ pub enum ControlCommand {
     /// Requests that blocks are rewritten for all current deletes.
     CleanDeletes {
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Changes the groups of pushed metrics.
     ChangePushed {
@@ -267,7 +267,7 @@ pub enum ControlCommand {
         /// Name of the replica.
         replica: String,
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Raises the cluster level, since all members can read the new one. Level 1.
     RaiseLevel {

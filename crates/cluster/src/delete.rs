@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::{BlockId, BlockMeta, MatchOp, Matcher, ShardId, TimeRange, regexp};
+use model::{BlockId, BlockMeta, MatchOp, Matcher, ShardId, TimeRange, TimestampMs, regexp};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of unfinished requests.
@@ -94,9 +94,9 @@ pub struct DeleteOrder {
     /// Selects series that satisfy all matchers of at least one selector, including external labels.
     pub selectors: Vec<Vec<MatcherText>>,
     /// First millisecond, inclusive.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// Last millisecond, inclusive.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
 }
 
 impl DeleteOrder {
@@ -151,7 +151,7 @@ pub struct ShardDelete {
     /// Index of the entry: blocks cut before it still hold the samples.
     pub index: u64,
     /// End (exclusive, ms) of a window that was frozen at that time and may not be published yet.
-    pub frozen_until_ms: Option<i64>,
+    pub frozen_until_ms: Option<TimestampMs>,
 }
 
 /// An unfinished request, which concerns, or will concern, some block.
@@ -160,14 +160,14 @@ pub struct DeleteRequest {
     /// Samples to delete.
     pub order: DeleteOrder,
     /// Wall clock of the proposer, ms.
-    pub at_ms: i64,
+    pub at_ms: TimestampMs,
     /// Whether blocks are rewritten even if the request deletes only a few of their samples.
     #[serde(default)]
     pub clean: bool,
     /// Shards with a window that was frozen before the delete and is not published yet: index of the delete, end of the
     /// window.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) awaits: BTreeMap<ShardId, (u64, i64)>,
+    pub(crate) awaits: BTreeMap<ShardId, (u64, TimestampMs)>,
 }
 
 impl DeleteRequest {

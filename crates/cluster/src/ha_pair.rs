@@ -6,6 +6,7 @@
 //!
 //! Source of the rules and their defaults: Grafana Mimir, `-distributor.ha-tracker`.
 
+use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 /// Time without samples after which another replica is elected.
@@ -21,19 +22,19 @@ pub struct ElectedReplica {
     /// Name of the replica.
     pub replica: String,
     /// When its samples were last recorded, ms.
-    pub heard_ms: i64,
+    pub heard_ms: TimestampMs,
 }
 
 impl ElectedReplica {
     /// Returns whether samples of a replica change nothing now: it is elected and was recorded recently, or another one
     /// is elected.
-    pub fn stands(&self, replica: &str, now_ms: i64) -> bool {
+    pub fn stands(&self, replica: &str, now_ms: TimestampMs) -> bool {
         let silent_ms = now_ms - self.heard_ms;
         silent_ms < if self.replica == replica { NOTE_MS } else { FAILOVER_MS }
     }
 
     /// Records samples of a replica, which may elect it.
-    pub(crate) fn hear(&mut self, replica: &str, at_ms: i64) {
+    pub(crate) fn hear(&mut self, replica: &str, at_ms: TimestampMs) {
         if !self.stands(replica, at_ms) {
             *self = Self { replica: replica.to_owned(), heard_ms: at_ms };
         }
@@ -46,7 +47,7 @@ mod tests {
 
     #[test]
     fn another_is_elected_only_after_silence() {
-        let mut elected = ElectedReplica { replica: "a".into(), heard_ms: 0 };
+        let mut elected = ElectedReplica { replica: "a".into(), heard_ms: TimestampMs(0) };
         for (replica, at_ms, expected) in [
             ("a", NOTE_MS - 1, ("a", 0)),
             ("b", NOTE_MS, ("a", 0)),
@@ -57,8 +58,8 @@ mod tests {
             // A node with a slow clock elects no other replica.
             ("a", 0, ("b", NOTE_MS + FAILOVER_MS)),
         ] {
-            elected.hear(replica, at_ms);
-            assert_eq!((elected.replica.as_str(), elected.heard_ms), expected, "{replica} at {at_ms}");
+            elected.hear(replica, TimestampMs(at_ms));
+            assert_eq!((elected.replica.as_str(), elected.heard_ms.0), expected, "{replica} at {at_ms}");
         }
     }
 }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use model::{BlockId, BlockRange, Epoch};
+use model::{BlockId, BlockRange, Epoch, TimestampMs};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -90,8 +90,8 @@ pub struct DownsamplingOrder {
 impl DownsamplingOrder {
     fn check(&self) -> Result<(), String> {
         let Self { resolution_ms, window } = *self;
-        let is_aligned = |time_ms: i64| time_ms.rem_euclid(resolution_ms) == 0;
-        if resolution_ms <= 0 || !is_aligned(window.start.0) || !is_aligned(window.end.0) {
+        let is_aligned = |time_ms: TimestampMs| time_ms.phase_ms(resolution_ms) == 0;
+        if resolution_ms <= 0 || !is_aligned(window.start) || !is_aligned(window.end) {
             return Err(format!(
                 "{} to {} is not aligned to slots of {resolution_ms} ms",
                 window.start, window.end

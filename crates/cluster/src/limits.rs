@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::ids::SLOT_COUNT;
-use model::{NodeId, ShardId};
+use model::{NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::{ControlResponse, ControlState, ShardMap, StateError};
@@ -113,12 +113,12 @@ impl ControlState {
 
 impl ShardMap {
     /// Counts the slots whose series a shard's head holds: its own, and those it handed over but has not published yet.
-    fn slots_held(&self, shard: ShardId, published_ms: i64) -> u16 {
+    fn slots_held(&self, shard: ShardId, published_ms: TimestampMs) -> u16 {
         let given = self.origins.iter().filter(|(_, origin)| {
             origin.parent == shard && origin.from_ms.is_some_and(|from_ms| published_ms <= from_ms)
         });
         // What a child gave away since was the parent's before.
-        let given: u16 = given.map(|(child, _)| self.slots_held(*child, i64::MIN)).sum();
+        let given: u16 = given.map(|(child, _)| self.slots_held(*child, TimestampMs::MIN)).sum();
         self.run_of(shard).map_or(0, |(first, end)| end - first) + given
     }
 }
@@ -156,13 +156,19 @@ mod tests {
         let mut map = ShardMap::even(vec![vec![NodeId(1)]]);
         for (shard, from_ms) in [(2, 100), (3, 200)] {
             map.split(ShardId(1), ShardId(shard), vec![NodeId(1)]).expect("it can be split");
-            map.begin(ShardId(shard), from_ms).expect("it is placed");
+            map.begin(ShardId(shard), TimestampMs(from_ms)).expect("it is placed");
         }
         map.split(ShardId(2), ShardId(4), vec![NodeId(1)]).expect("it can be split");
-        map.begin(ShardId(4), 300).expect("it is placed");
+        map.begin(ShardId(4), TimestampMs(300)).expect("it is placed");
         let held = |shard, published_ms| map.slots_held(ShardId(shard), published_ms);
-        assert_eq!([held(1, 100), held(1, 101), held(1, 201)], [4096, 2048, 1024]);
-        assert_eq!([held(2, 300), held(2, 301), held(4, 0)], [2048, 1024, 1024]);
+        assert_eq!(
+            [held(1, TimestampMs(100)), held(1, TimestampMs(101)), held(1, TimestampMs(201))],
+            [4096, 2048, 1024]
+        );
+        assert_eq!(
+            [held(2, TimestampMs(300)), held(2, TimestampMs(301)), held(4, TimestampMs(0))],
+            [2048, 1024, 1024]
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::TimestampMs;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +30,7 @@ pub enum PushedChange {
         /// Labels of the group.
         labels: GroupLabels,
         /// Wall clock of the proposer, ms.
-        at_ms: i64,
+        at_ms: TimestampMs,
     },
     /// Deletes a group.
     Delete {
@@ -48,7 +49,7 @@ pub struct GroupPush {
     /// What happens to the other families of the group.
     pub others: OtherFamilies,
     /// Wall clock of the proposer, ms.
-    pub at_ms: i64,
+    pub at_ms: TimestampMs,
 }
 
 /// All groups, ordered by their labels.
@@ -87,7 +88,7 @@ impl PushedGroups {
         self.put(group)
     }
 
-    fn note_failure(&mut self, labels: &GroupLabels, at_ms: i64) -> Result<(), StateError> {
+    fn note_failure(&mut self, labels: &GroupLabels, at_ms: TimestampMs) -> Result<(), StateError> {
         let group = PushedGroup { failed_ms: at_ms, ..self.group(labels) };
         self.put(group)
     }
@@ -136,14 +137,22 @@ mod tests {
     fn push(job: &str, families: &[&str], others: OtherFamilies, at_ms: i64) -> GroupPush {
         let family = |name: &&str| {
             let samples = format!("{name}{{job=\"{job}\"}} {at_ms}\n");
-            ((*name).to_owned(), PushedFamily { samples, pushed_ms: at_ms, ..PushedFamily::default() })
+            (
+                (*name).to_owned(),
+                PushedFamily { samples, pushed_ms: TimestampMs(at_ms), ..PushedFamily::default() },
+            )
         };
-        GroupPush { labels: labels(job), families: families.iter().map(family).collect(), others, at_ms }
+        GroupPush {
+            labels: labels(job),
+            families: families.iter().map(family).collect(),
+            others,
+            at_ms: TimestampMs(at_ms),
+        }
     }
 
     fn families(groups: &PushedGroups, job: &str) -> Vec<(String, i64)> {
         let group = groups.iter().find(|group| group.labels == labels(job)).expect("it is there");
-        group.families.iter().map(|(name, family)| (name.clone(), family.pushed_ms)).collect()
+        group.families.iter().map(|(name, family)| (name.clone(), family.pushed_ms.0)).collect()
     }
 
     #[test]
@@ -153,11 +162,11 @@ mod tests {
         groups.push(push("a", &["x"], OtherFamilies::Dropped, 2)).unwrap();
         groups.push(push("b", &["y", "z"], OtherFamilies::Kept, 3)).unwrap();
         assert_eq!(families(&groups, "b"), [("x".into(), 1), ("y".into(), 3), ("z".into(), 3)]);
-        groups.note_failure(&labels("b"), 4).unwrap();
+        groups.note_failure(&labels("b"), TimestampMs(4)).unwrap();
         groups.push(push("b", &["x"], OtherFamilies::Dropped, 5)).unwrap();
         assert_eq!(families(&groups, "b"), [("x".into(), 5)]);
         let times: Vec<_> = groups.iter().map(|group| (group.pushed_ms, group.failed_ms)).collect();
-        assert_eq!(times, [(2, 0), (5, 4)]);
+        assert_eq!(times, [(TimestampMs(2), TimestampMs(0)), (TimestampMs(5), TimestampMs(4))]);
         groups.apply(PushedChange::Delete { labels: labels("b") }).unwrap();
         assert_eq!(groups.iter().count(), 1);
     }
@@ -177,7 +186,10 @@ mod tests {
         for job in 0..GROUPS_MAX {
             groups.push(push(&job.to_string(), &[], OtherFamilies::Kept, 1)).unwrap();
         }
-        assert!(matches!(groups.note_failure(&labels("one more"), 1), Err(StateError::Limit(_))));
+        assert!(matches!(
+            groups.note_failure(&labels("one more"), TimestampMs(1)),
+            Err(StateError::Limit(_))
+        ));
         groups.push(push("7", &["x"], OtherFamilies::Kept, 1)).unwrap();
     }
 }

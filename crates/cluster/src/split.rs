@@ -10,7 +10,7 @@
 //! There is one split at a time, so shard ids show the order in which they began. The owner of a sample follows from
 //! its slot and time: the slot's current owner, or for an earlier time that shard's parent, and so on.
 
-use model::{HashSlot, NodeId, ShardId};
+use model::{HashSlot, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::placement::GroupPlacement;
@@ -30,7 +30,7 @@ pub struct SplitOrigin {
     /// First slot of the new shard; its slots reach to the end of the parent's run.
     pub first_slot: u16,
     /// First millisecond of ownership; `None` until the shard has begun.
-    pub from_ms: Option<i64>,
+    pub from_ms: Option<TimestampMs>,
 }
 
 /// Finds the owners of samples; create it once for many samples.
@@ -38,12 +38,12 @@ pub struct SplitOrigin {
 pub struct ShardRouter<'a> {
     map: &'a ShardMap,
     /// From this time on, slots belong to their current owners.
-    settled_ms: i64,
+    settled_ms: TimestampMs,
 }
 
 impl ShardRouter<'_> {
     /// Returns the shard of a sample, given the stable hash of its labels; `None` before the shards were placed.
-    pub fn shard_of(&self, hash: u64, time_ms: i64) -> Option<ShardId> {
+    pub fn shard_of(&self, hash: u64, time_ms: TimestampMs) -> Option<ShardId> {
         let owner = self.map.shard_of_slot(HashSlot::of_hash(hash))?;
         Some(if time_ms >= self.settled_ms { owner } else { self.map.owner_at(owner, time_ms) })
     }
@@ -53,16 +53,16 @@ impl ShardMap {
     /// Returns a router for this map.
     pub fn router(&self) -> ShardRouter<'_> {
         let begun = self.origins.keys().filter_map(|shard| self.begun_ms(*shard));
-        ShardRouter { map: self, settled_ms: begun.max().unwrap_or(i64::MIN) }
+        ShardRouter { map: self, settled_ms: begun.max().unwrap_or(TimestampMs::MIN) }
     }
 
-    /// Returns since when a shard owns slots: `i64::MIN` for the initial shards, `None` if it has not begun.
-    pub fn begun_ms(&self, shard: ShardId) -> Option<i64> {
-        self.origins.get(&shard).map_or(Some(i64::MIN), |origin| origin.from_ms)
+    /// Returns since when a shard owns slots: `TimestampMs::MIN` for the initial shards, `None` if it has not begun.
+    pub fn begun_ms(&self, shard: ShardId) -> Option<TimestampMs> {
+        self.origins.get(&shard).map_or(Some(TimestampMs::MIN), |origin| origin.from_ms)
     }
 
     /// Returns the owner of a shard's slots at a time.
-    pub fn owner_at(&self, mut shard: ShardId, time_ms: i64) -> ShardId {
+    pub fn owner_at(&self, mut shard: ShardId, time_ms: TimestampMs) -> ShardId {
         // Parents are older than their children, so this ends.
         while let Some(SplitOrigin { parent, from_ms: Some(from_ms), .. }) = self.origins.get(&shard)
             && time_ms < *from_ms
@@ -117,7 +117,7 @@ impl ShardMap {
     }
 
     /// Hands the slots to a new shard from a time on that the parent's log has accepted. Repeating it changes nothing.
-    pub(crate) fn begin(&mut self, shard: ShardId, from_ms: i64) -> Result<(), StateError> {
+    pub(crate) fn begin(&mut self, shard: ShardId, from_ms: TimestampMs) -> Result<(), StateError> {
         let missing = || StateError::Conflict(format!("shard {shard} was not created by a split"));
         let origin = self.origins.get_mut(&shard).ok_or_else(missing)?;
         match origin.from_ms {
@@ -175,14 +175,14 @@ mod tests {
         let parent = ShardId(parent);
         let shard = ShardId(shard);
         map.split(parent, shard, vec![NodeId(1)]).expect("it can be split");
-        map.begin(shard, from_ms).expect("it is placed");
-        map.begin(shard, from_ms).expect("again");
-        assert!(map.begin(shard, from_ms + 1).is_err());
+        map.begin(shard, TimestampMs(from_ms)).expect("it is placed");
+        map.begin(shard, TimestampMs(from_ms)).expect("again");
+        assert!(map.begin(shard, TimestampMs(from_ms + 1)).is_err());
     }
 
     /// Returns the runs of slots with equal owners at a time: the last slot of each, and the owner.
     fn owners(map: &ShardMap, time_ms: i64) -> Vec<(u64, u32)> {
-        let owner = |slot: u64| map.router().shard_of(slot, time_ms).expect("placed").0;
+        let owner = |slot: u64| map.router().shard_of(slot, TimestampMs(time_ms)).expect("placed").0;
         let is_last = |slot: &u64| *slot + 1 == u64::from(SLOT_COUNT) || owner(*slot) != owner(slot + 1);
         (0..u64::from(SLOT_COUNT)).filter(is_last).map(|slot| (slot, owner(slot))).collect()
     }
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(due(&state, 11), None, "one at a time");
         assert_eq!(state.shard_ids().collect::<Vec<_>>(), [ShardId(1)]);
         assert_eq!(
-            state.apply(ControlCommand::BeginShard { shard: ShardId(2), from_ms: 100 }),
+            state.apply(ControlCommand::BeginShard { shard: ShardId(2), from_ms: TimestampMs(100) }),
             ControlResponse::Done
         );
         assert_eq!(state.shard_ids().collect::<Vec<_>>(), [ShardId(1), ShardId(2)]);
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!((map.newest(), map.unfinished().map(|(shard, _)| shard)), (ShardId(2), Some(ShardId(3))));
         assert!(map.split(ShardId(2), ShardId(4), Vec::new()).is_err());
         assert_eq!(owners(&map, i64::MAX), [(2047, 1), (4095, 2)], "it owns nothing yet");
-        map.begin(ShardId(3), 0).expect("it is placed");
+        map.begin(ShardId(3), TimestampMs(0)).expect("it is placed");
         for shard in 4..14 {
             split(&mut map, 1, shard, 0);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use model::{BlockMeta, Epoch, NodeId, ShardId};
+use model::{BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::Catalogue;
@@ -267,7 +267,7 @@ impl ControlState {
         &mut self,
         pair: String,
         replica: &str,
-        at_ms: i64,
+        at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         let count = self.ha_pairs.len();
         let elected = match self.ha_pairs.entry(pair) {
@@ -379,7 +379,7 @@ impl ControlState {
         &mut self,
         order: DeleteOrder,
         shards: &[ShardDelete],
-        at_ms: i64,
+        at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         if let Some(missing) = self.shard_ids().find(|id| shards.iter().all(|taken| taken.shard != *id)) {
             return Err(StateError::Conflict(format!("the delete is missing in the log of shard {missing}")));
@@ -415,7 +415,7 @@ impl ControlState {
         unit: &ImportUnit,
         epoch: Epoch,
         imported: Vec<BlockMeta>,
-        at_ms: i64,
+        at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         self.check_imported(&imported)?;
         self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version))

@@ -7,7 +7,7 @@ use cluster::{
     JobDelete, JobId, JobOrder, LeaseFence, MatcherText, MemberRole, ShardDelete, ShardMap, StateError,
     delete,
 };
-use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimestampMs};
 
 /// A state with two shards, whose published windows 0 and 1 were cut at the log indices 10 and 20.
 struct DeletesBench {
@@ -19,7 +19,7 @@ fn meta(id: u128, shard: u32, windows: std::ops::Range<i64>, cut_index: u64) -> 
     BlockMeta {
         id: BlockId(id),
         shard: ShardId(shard),
-        range: BlockRange::new(windows.start * 1000, windows.end * 1000),
+        range: BlockRange::from_ms(windows.start * 1000, windows.end * 1000),
         cut_index,
         series: 1,
         samples: 100,
@@ -29,11 +29,16 @@ fn meta(id: u128, shard: u32, windows: std::ops::Range<i64>, cut_index: u64) -> 
 
 fn order(id: u128, start_ms: i64, end_ms: i64) -> DeleteOrder {
     let matcher = MatcherText { name: "a".to_owned(), op: "=~".to_owned(), value: "b|c".to_owned() };
-    DeleteOrder { id: DeleteId(id), selectors: vec![vec![matcher]], start_ms, end_ms }
+    DeleteOrder {
+        id: DeleteId(id),
+        selectors: vec![vec![matcher]],
+        start_ms: TimestampMs(start_ms),
+        end_ms: TimestampMs(end_ms),
+    }
 }
 
 fn at(shard: u32, index: u64, frozen_until_ms: Option<i64>) -> ShardDelete {
-    ShardDelete { shard: ShardId(shard), index, frozen_until_ms }
+    ShardDelete { shard: ShardId(shard), index, frozen_until_ms: frozen_until_ms.map(TimestampMs) }
 }
 
 impl DeletesBench {
@@ -81,7 +86,11 @@ impl DeletesBench {
     }
 
     fn delete(&mut self, order: DeleteOrder, shards: [ShardDelete; 2]) -> ControlResponse {
-        self.state.apply(ControlCommand::RequestDelete { order, shards: shards.to_vec(), at_ms: 5 })
+        self.state.apply(ControlCommand::RequestDelete {
+            order,
+            shards: shards.to_vec(),
+            at_ms: TimestampMs(5),
+        })
     }
 
     /// Deletes with both shards at one index, and no frozen window.
@@ -111,7 +120,7 @@ impl DeletesBench {
     }
 
     fn commit(&mut self, job: JobId, epoch: Epoch, outputs: Vec<BlockMeta>) -> ControlResponse {
-        self.state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: 9 })
+        self.state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: TimestampMs(9) })
     }
 
     fn purge(&mut self, ids: &[u128]) {
@@ -248,7 +257,7 @@ fn orders_that_cannot_be_are_refused() {
     let refused = bench.state.apply(ControlCommand::RequestDelete {
         order: order(1, 0, 1),
         shards: vec![at(1, 100, None)],
-        at_ms: 0,
+        at_ms: TimestampMs(0),
     });
     assert!(matches!(refused, ControlResponse::Refused(StateError::Conflict(_))), "a shard did not take it");
     let text = |op: &str, value: &str| MatcherText {
@@ -269,6 +278,6 @@ fn orders_that_cannot_be_are_refused() {
     assert!(matches!(refused, ControlResponse::Refused(StateError::Limit(_))), "{refused:?}");
     assert_eq!(bench.state.catalogue.deletes_of(BlockId(10)).count(), delete::DELETES_MAX);
     assert!(bench.state.catalogue.deletes().all(|request| !request.clean));
-    bench.state.apply(ControlCommand::CleanDeletes { at_ms: 1 });
+    bench.state.apply(ControlCommand::CleanDeletes { at_ms: TimestampMs(1) });
     assert!(bench.state.catalogue.deletes().all(|request| request.clean));
 }

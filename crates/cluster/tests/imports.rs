@@ -6,7 +6,7 @@ use cluster::{
     ClusterSettings, ControlCommand, ControlResponse, ControlState, DownsamplingOrder, ImportState,
     ImportUnit, JobOrder, LeaseFence, MemberRole, ShardMap, StateError,
 };
-use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimestampMs};
 
 fn founded() -> ControlState {
     let settings = ClusterSettings {
@@ -46,14 +46,14 @@ fn join(state: &mut ControlState) -> (NodeId, Epoch) {
 }
 
 fn unit() -> ImportUnit {
-    ImportUnit { source: "01ABC".to_owned(), range: BlockRange::new(1000, 2000) }
+    ImportUnit { source: "01ABC".to_owned(), range: BlockRange::from_ms(1000, 2000) }
 }
 
 fn block(id: BlockId, shard: u32) -> BlockMeta {
     BlockMeta {
         id,
         shard: ShardId(shard),
-        range: BlockRange::new(1000, 1999),
+        range: BlockRange::from_ms(1000, 1999),
         series: 1,
         samples: 1,
         external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
@@ -73,7 +73,7 @@ fn claimed(response: ControlResponse) -> (Epoch, Vec<BlockId>) {
 }
 
 fn commit(epoch: Epoch, blocks: &[BlockMeta]) -> ControlCommand {
-    ControlCommand::CommitImport { unit: unit(), epoch, blocks: blocks.to_vec(), at_ms: 7 }
+    ControlCommand::CommitImport { unit: unit(), epoch, blocks: blocks.to_vec(), at_ms: TimestampMs(7) }
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_unit_is_published_at_once_and_once() {
         assert_eq!(state.catalogue.active().collect::<Vec<_>>(), [&made]);
     }
     assert_eq!(state.catalogue.orphans().collect::<Vec<_>>(), [(outputs[1], None)]);
-    assert_eq!(state.catalogue.published_until_ms(ShardId(2)), i64::MIN, "the seam stays");
+    assert_eq!(state.catalogue.published_until_ms(ShardId(2)), TimestampMs::MIN, "the seam stays");
     assert_eq!(claim(&mut state, member), ControlResponse::ImportDone);
     let again = join(&mut state);
     assert_eq!(claim(&mut state, again), ControlResponse::ImportDone, "for ever");
@@ -130,8 +130,8 @@ fn blocks_that_are_not_the_unit_s_are_refused() {
     for bad in [
         block(BlockId(1), 1),
         block(outputs[0], 9),
-        BlockMeta { range: BlockRange::new(999, 1999), ..good.clone() },
-        BlockMeta { range: BlockRange::new(1000, 2001), ..good.clone() },
+        BlockMeta { range: BlockRange::from_ms(999, 1999), ..good.clone() },
+        BlockMeta { range: BlockRange::from_ms(1000, 2001), ..good.clone() },
         BlockMeta { external_labels: labels, ..good.clone() },
         BlockMeta { cut_index: 1, ..good.clone() },
     ] {
@@ -142,7 +142,7 @@ fn blocks_that_are_not_the_unit_s_are_refused() {
     assert!(matches!(state.apply(commit(epoch, &twice)), ControlResponse::Refused(StateError::Conflict(_))));
     assert_eq!(state.catalogue.active().count(), 0);
     for (outputs, source, end) in [(0, "x", 2000), (5000, "x", 2000), (1, "", 2000), (1, "x", 1000)] {
-        let unit = ImportUnit { source: source.to_owned(), range: BlockRange::new(1000, end) };
+        let unit = ImportUnit { source: source.to_owned(), range: BlockRange::from_ms(1000, end) };
         let claim = ControlCommand::ClaimImport { unit, outputs, node: member.0, member_epoch: member.1 };
         assert!(matches!(state.apply(claim), ControlResponse::Refused(StateError::Conflict(_))));
     }
@@ -153,13 +153,13 @@ fn blocks_that_are_not_the_unit_s_are_refused() {
 fn with_slots(state: &mut ControlState) -> JobOrder {
     for window in 0..3 {
         let meta = BlockMeta {
-            range: BlockRange::new(window * 1000, window * 1000 + 1000),
+            range: BlockRange::from_ms(window * 1000, window * 1000 + 1000),
             cut_index: 1,
             ..block(BlockId(window as u128 + 1), 1)
         };
         assert_eq!(state.apply(ControlCommand::PublishBlock { meta: Box::new(meta) }), ControlResponse::Done);
     }
-    let downsample = Some(DownsamplingOrder { resolution_ms: 500, window: BlockRange::new(0, 2000) });
+    let downsample = Some(DownsamplingOrder { resolution_ms: 500, window: BlockRange::from_ms(0, 2000) });
     JobOrder { inputs: vec![BlockId(1), BlockId(2)], level: 1, outputs: 1, downsample }
 }
 
@@ -175,9 +175,16 @@ fn reduce(
         panic!("not to be had")
     };
     meanwhile.into_iter().for_each(|command| assert_eq!(state.apply(command), ControlResponse::Done));
-    let slots =
-        BlockMeta { resolution_ms: 500, level: 1, range: BlockRange::new(0, 2000), ..block(outputs[0], 1) };
-    (state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![slots], at_ms: 3 }), outputs[0])
+    let slots = BlockMeta {
+        resolution_ms: 500,
+        level: 1,
+        range: BlockRange::from_ms(0, 2000),
+        ..block(outputs[0], 1)
+    };
+    (
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![slots], at_ms: TimestampMs(3) }),
+        outputs[0],
+    )
 }
 
 fn is_active(state: &ControlState, id: BlockId) -> bool {
@@ -218,7 +225,7 @@ fn slots_stay_where_what_they_were_made_of_is_gone() {
     let fence = LeaseFence { lease: "retention".to_owned(), epoch };
     state.apply(ControlCommand::TombstoneBlocks {
         ids: vec![BlockId(1)],
-        at_ms: 5,
+        at_ms: TimestampMs(5),
         reason: String::new(),
         fence,
     });

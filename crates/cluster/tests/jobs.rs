@@ -6,7 +6,9 @@ use cluster::{
     BadBlock, BlockState, ClusterSettings, ControlCommand, ControlResponse, ControlState, DownsamplingOrder,
     JobId, JobOrder, LeaseFence, MemberRole, StateError, job,
 };
-use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, SortKey, SortRange, TimeRange};
+use model::{
+    BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, SortKey, SortRange, TimeRange, TimestampMs,
+};
 use proptest::prelude::*;
 
 const WINDOW_MS: i64 = 1000;
@@ -50,7 +52,7 @@ fn block(id: u128, shard: u32, windows: std::ops::Range<i64>, level: u8) -> Bloc
     BlockMeta {
         id: BlockId(id),
         shard: ShardId(shard),
-        range: BlockRange::new(windows.start * WINDOW_MS, windows.end * WINDOW_MS),
+        range: BlockRange::from_ms(windows.start * WINDOW_MS, windows.end * WINDOW_MS),
         level,
         cut_index: 5,
         series: 1,
@@ -84,7 +86,7 @@ fn active(state: &ControlState) -> Vec<u128> {
 }
 
 fn orphans(state: &ControlState) -> Vec<(BlockId, Option<i64>)> {
-    state.catalogue.orphans().collect()
+    state.catalogue.orphans().map(|(id, since)| (id, since.map(|time| time.0))).collect()
 }
 
 fn is_conflict(response: &ControlResponse) -> bool {
@@ -117,13 +119,13 @@ fn a_job_replaces_its_inputs_at_once() {
     );
     assert_eq!(active(&state), [1, 2, 3], "nothing shows before the commit");
     let merged = block(outputs[0].0, 1, 0..2, 1);
-    let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![merged], at_ms: 77 };
+    let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![merged], at_ms: TimestampMs(77) };
     assert_eq!(state.apply(commit.clone()), ControlResponse::Done);
     assert_eq!(active(&state), [3, outputs[0].0]);
     for id in [1, 2] {
         let entry = state.catalogue.get(BlockId(id)).expect("still served to queries that began earlier");
         let BlockState::Tombstoned { at_ms, reason, .. } = &entry.state else { panic!("{id} is tombstoned") };
-        assert_eq!((*at_ms, reason.as_str()), (77, format!("merged by job {job}").as_str()));
+        assert_eq!((at_ms.0, reason.as_str()), (77, format!("merged by job {job}").as_str()));
     }
     assert_eq!(orphans(&state), [(outputs[1], None)], "a name that was not used");
     assert_eq!(state.catalogue.jobs().count(), 0);
@@ -180,11 +182,11 @@ fn outputs_are_held_against_the_claim() {
         vec![more],
         twice,
     ] {
-        let refused = state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: 0 });
+        let refused = state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: TimestampMs(0) });
         assert!(is_conflict(&refused), "{refused:?}");
     }
     assert_eq!(active(&state), [1, 2, 3]);
-    let nothing_left = ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: 0 };
+    let nothing_left = ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: TimestampMs(0) };
     assert_eq!(state.apply(nothing_left), ControlResponse::Done);
     assert_eq!(active(&state), [3]);
 }
@@ -195,8 +197,12 @@ fn the_end_of_a_membership_ends_its_jobs_and_fences_them() {
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &order(&[1, 2], 1)));
     state.apply(ControlCommand::Expire { node: a.0, epoch: a.1 });
     assert_eq!(orphans(&state), [(outputs[0], None)]);
-    let zombie =
-        ControlCommand::CommitJob { job, epoch, outputs: vec![block(outputs[0].0, 1, 0..2, 1)], at_ms: 0 };
+    let zombie = ControlCommand::CommitJob {
+        job,
+        epoch,
+        outputs: vec![block(outputs[0].0, 1, 0..2, 1)],
+        at_ms: TimestampMs(0),
+    };
     assert!(is_fenced(&state.apply(zombie.clone())));
     let (again, later, fresh) = claimed(claim(&mut state, b, &order(&[1, 2], 1)));
     assert_eq!(again, job, "the same work has the same name");
@@ -205,7 +211,7 @@ fn the_end_of_a_membership_ends_its_jobs_and_fences_them() {
     assert!(is_fenced(&state.apply(ControlCommand::AbortJob { job, epoch, bad: Vec::new() })));
     let merged = vec![block(fresh[0].0, 1, 0..2, 1)];
     assert_eq!(
-        state.apply(ControlCommand::CommitJob { job, epoch: later, outputs: merged, at_ms: 0 }),
+        state.apply(ControlCommand::CommitJob { job, epoch: later, outputs: merged, at_ms: TimestampMs(0) }),
         ControlResponse::Done
     );
     assert_eq!(active(&state), [3, fresh[0].0]);
@@ -246,16 +252,21 @@ fn a_job_whose_input_was_tombstoned_does_not_bring_it_back() {
         reason: "retention".to_owned(),
         fence: fence.clone(),
     };
-    state.apply(tombstone(vec![BlockId(1)], 5));
+    state.apply(tombstone(vec![BlockId(1)], TimestampMs(5)));
     let merged = vec![block(outputs[0].0, 1, 0..2, 1)];
-    assert!(is_conflict(&state.apply(ControlCommand::CommitJob { job, epoch, outputs: merged, at_ms: 0 })));
+    assert!(is_conflict(&state.apply(ControlCommand::CommitJob {
+        job,
+        epoch,
+        outputs: merged,
+        at_ms: TimestampMs(0)
+    })));
     assert_eq!(state.apply(ControlCommand::AbortJob { job, epoch, bad: Vec::new() }), ControlResponse::Done);
     assert_eq!(active(&state), [2, 3]);
     let purge = ControlCommand::PurgeBlocks { ids: outputs.clone(), fence: fence.clone() };
     state.apply(purge.clone());
     assert_eq!(orphans(&state), [(outputs[0], None)], "not before its time was noted");
-    state.apply(tombstone(outputs.clone(), 8));
-    state.apply(tombstone(outputs.clone(), 9));
+    state.apply(tombstone(outputs.clone(), TimestampMs(8)));
+    state.apply(tombstone(outputs.clone(), TimestampMs(9)));
     assert_eq!(orphans(&state), [(outputs[0], Some(8))]);
     state.apply(purge);
     assert_eq!(orphans(&state), []);
@@ -349,7 +360,7 @@ impl JobsModel {
             outputs.push(meta);
             content.push((*id, part.to_vec()));
         }
-        let command = ControlCommand::CommitJob { job: *job, epoch: *epoch, outputs, at_ms: 1 };
+        let command = ControlCommand::CommitJob { job: *job, epoch: *epoch, outputs, at_ms: TimestampMs(1) };
         if self.state.apply(command) == ControlResponse::Done {
             self.content.extend(content);
         }
@@ -365,7 +376,12 @@ impl JobsModel {
         let ControlResponse::Leased { epoch } = self.state.apply(acquire) else { return };
         let fence = LeaseFence { lease: "gc".to_owned(), epoch };
         let ids = vec![oldest.id];
-        self.state.apply(ControlCommand::TombstoneBlocks { ids, at_ms: 1, reason: String::new(), fence });
+        self.state.apply(ControlCommand::TombstoneBlocks {
+            ids,
+            at_ms: TimestampMs(1),
+            reason: String::new(),
+            fence,
+        });
         self.expected.retain(|window| !self.content[&oldest.id].contains(window));
     }
 
@@ -415,7 +431,7 @@ impl JobsModel {
 
 /// An order that downsamples windows of the shard's first two blocks.
 fn slots(inputs: &[u128], windows: std::ops::Range<i64>) -> JobOrder {
-    let window = BlockRange::new(windows.start * WINDOW_MS, windows.end * WINDOW_MS);
+    let window = BlockRange::from_ms(windows.start * WINDOW_MS, windows.end * WINDOW_MS);
     JobOrder { downsample: Some(DownsamplingOrder { resolution_ms: WINDOW_MS, window }), ..order(inputs, 1) }
 }
 
@@ -426,10 +442,14 @@ fn a_downsampling_leaves_its_inputs_and_is_done_once() {
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &both));
     assert_ne!(job, claimed(claim(&mut bench().0, a, &order(&[1, 2], 1))).0);
     let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, 0..2, 1) };
-    let commit =
-        |meta: &BlockMeta| ControlCommand::CommitJob { job, epoch, outputs: vec![meta.clone()], at_ms: 9 };
+    let commit = |meta: &BlockMeta| ControlCommand::CommitJob {
+        job,
+        epoch,
+        outputs: vec![meta.clone()],
+        at_ms: TimestampMs(9),
+    };
     let raw = BlockMeta { resolution_ms: 0, ..output.clone() };
-    let wide = BlockMeta { range: BlockRange::new(0, 3 * WINDOW_MS), ..output.clone() };
+    let wide = BlockMeta { range: BlockRange::from_ms(0, 3 * WINDOW_MS), ..output.clone() };
     for wrong in [raw, wide] {
         assert!(is_conflict(&state.apply(commit(&wrong))));
     }
@@ -451,10 +471,10 @@ fn a_downsampling_that_finds_nothing_is_noted() {
     let entry = |state: &ControlState| state.catalogue.get(BlockId(1)).expect("it is there").clone();
     assert!(!state.catalogue.unreduced(&entry(&state)).is_empty());
     assert_eq!(
-        state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: 9 }),
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: TimestampMs(9) }),
         ControlResponse::Done
     );
-    assert_eq!(entry(&state).without_samples, [BlockRange::new(0, 2 * WINDOW_MS)]);
+    assert_eq!(entry(&state).without_samples, [BlockRange::from_ms(0, 2 * WINDOW_MS)]);
     assert!(state.catalogue.unreduced(&entry(&state)).is_empty());
     let decoded = ControlState::decode(&state.encode()).expect("own encoding");
     assert_eq!(decoded, state);
@@ -467,7 +487,7 @@ fn damaged_slots_hold_nothing_for_retention() {
     let (mut state, a, _) = bench();
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &slots(&[1, 2], 0..2)));
     let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, 0..2, 1) };
-    state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: 9 });
+    state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: TimestampMs(9) });
     let is_held = |state: &ControlState| {
         let entry = state.catalogue.get(BlockId(1)).expect("it is there");
         state.catalogue.unreduced(entry).is_empty()
@@ -487,7 +507,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
     for (input, window) in [(1, 0), (11, 2)] {
         let (job, epoch, outputs) = claimed(claim(&mut state, a, &slots(&[input], window..window + 1)));
         let output = BlockMeta { resolution_ms: WINDOW_MS, ..block(outputs[0].0, 1, window..window + 1, 1) };
-        let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: 9 };
+        let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: TimestampMs(9) };
         assert_eq!(state.apply(commit), ControlResponse::Done);
         made.push(outputs[0].0);
     }
@@ -495,7 +515,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
     let merge = order(&made, 1);
     assert!(is_conflict(&claim(&mut state, a, &merge)), "block 2 lies between them");
     let (job, epoch, _) = claimed(claim(&mut state, a, &slots(&[2], 1..2)));
-    state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: 9 });
+    state.apply(ControlCommand::CommitJob { job, epoch, outputs: Vec::new(), at_ms: TimestampMs(9) });
     claimed(claim(&mut state, a, &merge));
 }
 
@@ -503,7 +523,7 @@ fn slots_are_not_merged_across_what_is_not_reduced() {
 fn slots_are_aligned_and_coarser_than_what_they_are_made_of() {
     let (mut state, a, _) = bench();
     let of = |resolution_ms, start_ms, end_ms| {
-        let window = BlockRange::new(start_ms, end_ms);
+        let window = BlockRange::from_ms(start_ms, end_ms);
         JobOrder { downsample: Some(DownsamplingOrder { resolution_ms, window }), ..order(&[1], 1) }
     };
     for (resolution_ms, start_ms, end_ms) in [(0, 0, WINDOW_MS), (-1, 0, 1), (7, 0, WINDOW_MS), (10, 5, 20)] {
@@ -527,10 +547,10 @@ proptest! {
         for step in steps {
             world.step(step);
             prop_assert_eq!(&world.shown(TimeRange::ALL), &world.expected);
-            let range = TimeRange::new(from * WINDOW_MS, (from + length) * WINDOW_MS);
+            let range = TimeRange::from_ms(from * WINDOW_MS, (from + length) * WINDOW_MS);
             let within = world.expected.iter().copied().filter(|w| (from..=from + length).contains(w));
             prop_assert_eq!(world.shown(range), within.collect::<Vec<_>>());
-            prop_assert!(world.state.catalogue.published_until_ms(ShardId(1)) >= world.windows * WINDOW_MS || world.windows == 0);
+            prop_assert!(world.state.catalogue.published_until_ms(ShardId(1)) >= TimestampMs(world.windows * WINDOW_MS) || world.windows == 0);
         }
     }
 }
@@ -546,7 +566,12 @@ fn a_merge_may_be_split_by_series_within_what_its_inputs_hold() {
     };
     let low = BlockMeta { samples: 1, ..part(outputs[0], &None, &cut) };
     let high = BlockMeta { samples: 1, ..part(outputs[1], &cut, &None) };
-    let commit = ControlCommand::CommitJob { job, epoch, outputs: vec![low.clone(), high.clone()], at_ms: 1 };
+    let commit = ControlCommand::CommitJob {
+        job,
+        epoch,
+        outputs: vec![low.clone(), high.clone()],
+        at_ms: TimestampMs(1),
+    };
     assert_eq!(state.apply(commit), ControlResponse::Done);
     let again = ControlState::decode(&state.encode()).expect("its own encoding");
     assert_eq!(again, state);
@@ -555,7 +580,12 @@ fn a_merge_may_be_split_by_series_within_what_its_inputs_hold() {
     let (job, epoch, outputs) = claimed(claim(&mut state, a, &only_low));
     for (sort_range, is_fine) in [(SortRange::ALL, false), (high.sort_range, false), (low.sort_range, true)] {
         let output = BlockMeta { samples: 1, level: 2, sort_range, ..part(outputs[0], &None, &None) };
-        let answer = state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![output], at_ms: 2 });
+        let answer = state.apply(ControlCommand::CommitJob {
+            job,
+            epoch,
+            outputs: vec![output],
+            at_ms: TimestampMs(2),
+        });
         assert_eq!(answer == ControlResponse::Done, is_fine, "{answer:?}");
     }
 }

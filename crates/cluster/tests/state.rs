@@ -7,7 +7,7 @@ use cluster::{
     BlockState, ClusterSettings, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole,
     ShardMap, StateError,
 };
-use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId};
+use model::{BlockId, BlockMeta, BlockRange, Epoch, NodeId, ShardId, TimestampMs};
 use proptest::prelude::*;
 
 fn settings() -> ClusterSettings {
@@ -57,7 +57,7 @@ fn block(id: u128, shard: u32, start_ms: i64) -> BlockMeta {
     BlockMeta {
         id: BlockId(id),
         shard: ShardId(shard),
-        range: BlockRange::new(start_ms, start_ms + 1000),
+        range: BlockRange::from_ms(start_ms, start_ms + 1000),
         cut_index: 5,
         series: 1,
         samples: 1,
@@ -173,8 +173,8 @@ fn a_window_is_published_once() {
         ControlResponse::Done,
         "another shard has its own windows"
     );
-    assert_eq!(state.catalogue.published_until_ms(ShardId(1)), 1000);
-    assert_eq!(state.catalogue.published_until_ms(ShardId(3)), i64::MIN);
+    assert_eq!(state.catalogue.published_until_ms(ShardId(1)), TimestampMs(1000));
+    assert_eq!(state.catalogue.published_until_ms(ShardId(3)), TimestampMs::MIN);
 }
 
 #[test]
@@ -190,14 +190,14 @@ fn a_block_leaves_by_tombstone_then_purge() {
     assert_eq!(state.catalogue.active().count(), 1, "an active block is not purged");
     state.apply(ControlCommand::TombstoneBlocks {
         ids: ids.clone(),
-        at_ms: 9,
+        at_ms: TimestampMs(9),
         reason: "retention".to_owned(),
         fence: fence.clone(),
     });
     let entry = state.catalogue.get(BlockId(1)).expect("still known");
     let reason = "retention".to_owned();
     let version = state.version;
-    assert_eq!(entry.state, BlockState::Tombstoned { at_ms: 9, reason, version });
+    assert_eq!(entry.state, BlockState::Tombstoned { at_ms: TimestampMs(9), reason, version });
     state.apply(ControlCommand::PurgeBlocks { ids, fence });
     assert!(state.catalogue.get(BlockId(1)).is_none());
     assert!(
@@ -231,7 +231,7 @@ fn any_command() -> impl Strategy<Value = ControlCommand> {
         (1..9u128, 1..3u32, 0..6i64).prop_map(|(id, shard, window)| publish(block(id, shard, window * 1000))),
         (1..9u128, 0..9u64).prop_map(|(id, e)| ControlCommand::TombstoneBlocks {
             ids: vec![BlockId(id)],
-            at_ms: 1,
+            at_ms: TimestampMs(1),
             reason: "x".to_owned(),
             fence: LeaseFence { lease: "gc".to_owned(), epoch: Epoch(e) },
         }),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use model::TimestampMs;
 use serde_saphyr::Spanned;
 
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
@@ -48,7 +49,7 @@ pub struct RuleTest {
     /// What templates see as `$externalURL`.
     pub external_url: String,
     /// The time of the first samples and of the first evaluation, ms.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
 }
 
 /// The expected alerts of one name at a time, over all groups.
@@ -145,7 +146,7 @@ fn test(
         query_cases,
         external_labels: labels(raw.external_labels),
         external_url: text(raw.external_url),
-        start_ms: start_ms.unwrap_or(0),
+        start_ms: start_ms.map_or(TimestampMs::ZERO, TimestampMs),
     }
 }
 
@@ -218,14 +219,14 @@ mod tests {
         let file = parse(text).expect("valid");
         assert_eq!(file.evaluation_interval_ms, 60_000);
         let [first, second, third] = file.tests.as_slice() else { panic!("three tests") };
-        assert_eq!((first.interval_ms, first.start_ms), (60_000, 0));
-        assert_eq!((second.interval_ms, second.start_ms), (1_000, 1_704_067_200_000));
+        assert_eq!((first.interval_ms, first.start_ms.0), (60_000, 0));
+        assert_eq!((second.interval_ms, second.start_ms.0), (1_000, 1_704_067_200_000));
         assert_eq!(second.input_series, [("up".to_owned(), "0x10".to_owned())]);
         assert_eq!(second.alert_cases[0].expected, [(BTreeMap::new(), BTreeMap::new())]);
         assert_eq!(second.query_cases[0].eval_time_ms, 90_000);
         assert_eq!(second.query_cases[0].expected[0].value, 3.0000000000000004);
         assert_eq!(second.query_cases[0].expected[1].value, f64::NEG_INFINITY);
-        assert_eq!(third.start_ms, 1_609_459_200_000);
+        assert_eq!(third.start_ms.0, 1_609_459_200_000);
     }
 
     #[test]

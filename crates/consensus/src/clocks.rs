@@ -11,7 +11,7 @@ use crate::error::ConsensusError;
 use crate::group::RaftGroup;
 
 /// Returns the median; the later of two, since refusing a sample for good is worse than accepting one from the future.
-fn median(mut clocks: Vec<i64>) -> i64 {
+fn median(mut clocks: Vec<TimestampMs>) -> TimestampMs {
     clocks.sort_unstable();
     clocks[clocks.len() / 2]
 }
@@ -24,7 +24,7 @@ impl RaftGroup {
     ///
     /// # Errors
     /// As [`Self::read_barrier`].
-    pub async fn now_ms(&self) -> Result<i64, ConsensusError> {
+    pub async fn now_ms(&self) -> Result<TimestampMs, ConsensusError> {
         let running = &self.inner.running;
         let known = || {
             let metrics = running.raft.metrics();
@@ -32,7 +32,7 @@ impl RaftGroup {
             let voters = metrics.membership_config.membership().voter_ids();
             let others: Vec<u64> = voters.filter(|voter| *voter != metrics.id).collect();
             let mut clocks = running.follower_reports.wall_clocks(others.iter().copied());
-            clocks.push(TimestampMs::now().0);
+            clocks.push(TimestampMs::now());
             let is_enough = clocks.len() > others.len().div_ceil(2);
             (clocks, is_enough)
         };
@@ -61,7 +61,11 @@ mod tests {
             (vec![9, 3_600_000, 7], 9),
             (vec![1, 2, 3, 4, 5], 3),
         ] {
-            assert_eq!(median(clocks.clone()), now_ms, "{clocks:?}");
+            assert_eq!(
+                median(clocks.iter().copied().map(TimestampMs).collect()),
+                TimestampMs(now_ms),
+                "{clocks:?}"
+            );
         }
     }
 
@@ -72,13 +76,13 @@ mod tests {
         let heard = |node, wall_ms| {
             follower_reports.record_report(node, FollowerReport { wall_ms, ..contact.report(false) })
         };
-        heard(2, 1000);
+        heard(2, TimestampMs(1000));
         tokio::time::advance(Duration::from_millis(50)).await;
-        heard(3, 500);
+        heard(3, TimestampMs(500));
         tokio::time::advance(Duration::from_millis(5)).await;
         assert_eq!(
             follower_reports.wall_clocks([2, 3, 4].into_iter()),
-            [1055, 505],
+            [1055, 505].map(TimestampMs),
             "node 4 never responded"
         );
     }

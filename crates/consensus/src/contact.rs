@@ -42,7 +42,7 @@ pub(crate) struct FollowerClock {
 pub(crate) struct FollowerReport {
     pub(crate) clock: FollowerClock,
     /// Wall clock in milliseconds since the epoch.
-    pub(crate) wall_ms: i64,
+    pub(crate) wall_ms: TimestampMs,
     /// Whether the follower refuses entries because its disk is full.
     pub(crate) disk_is_full: bool,
 }
@@ -143,7 +143,7 @@ impl FollowerReports {
     }
 
     /// Returns the current wall clocks of these nodes, as far as known.
-    pub(crate) fn wall_clocks(&self, nodes: impl Iterator<Item = u64>) -> Vec<i64> {
+    pub(crate) fn wall_clocks(&self, nodes: impl Iterator<Item = u64>) -> Vec<TimestampMs> {
         let newest = self.newest.lock();
         let now = |(report, heard): &(FollowerReport, Instant)| {
             report.wall_ms.saturating_add(i64::try_from(heard.elapsed().as_millis()).unwrap_or(i64::MAX))
@@ -220,7 +220,7 @@ impl LeaderContact {
 
     /// Returns the report for the next response.
     pub(crate) fn report(&self, disk_is_full: bool) -> FollowerReport {
-        FollowerReport { clock: self.clock(), wall_ms: TimestampMs::now().0, disk_is_full }
+        FollowerReport { clock: self.clock(), wall_ms: TimestampMs::now(), disk_is_full }
     }
 
     fn clock(&self) -> FollowerClock {

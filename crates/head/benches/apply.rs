@@ -8,7 +8,7 @@ use std::time::Instant;
 use batch::{AppendBatch, BatchBuilder, BatchOutcome};
 use head::{Head, HeadConfig};
 use model::histogram::HistogramSpan;
-use model::{FloatHistogram, LabelSet, SeriesRef};
+use model::{FloatHistogram, LabelSet, SeriesRef, TimestampMs};
 
 /// Few enough for the processor's caches, and a shard's usual number.
 const SIZES: [(usize, i64); 2] = [(20_000, 250), (500_000, 40)];
@@ -26,7 +26,7 @@ fn declared(head: &Head, series: usize) -> Vec<SeriesRef> {
 }
 
 fn apply(head: &Head, stamp_ms: i64, bytes: &[u8]) -> BatchOutcome {
-    head.apply(stamp_ms, &AppendBatch::decode(bytes).expect("a builder writes batches"))
+    head.apply(TimestampMs(stamp_ms), &AppendBatch::decode(bytes).expect("a builder writes batches"))
 }
 
 /// Applies scrapes of some series and says what a sample costs; building the batches does not count.
@@ -52,12 +52,12 @@ fn measure(what: &str, series: usize, scrapes: i64, push: impl Fn(&mut BatchBuil
 fn main() {
     for (series, scrapes) in [SIZES, SIZES].concat() {
         measure(&format!("{series} floats"), series, scrapes, |builder, series, time_ms, number| {
-            builder.push_ref(series, time_ms, (time_ms / 1000 * (1 + number as i64 % 7)) as f64);
+            builder.push_ref(series, TimestampMs(time_ms), (time_ms / 1000 * (1 + number as i64 % 7)) as f64);
         });
     }
     measure("histograms", HISTOGRAM_SERIES, SIZES[0].1, |builder, series, time_ms, number| {
         let count = (time_ms / 1000 + number as i64) as f64;
-        builder.push_ref(series, time_ms, 0.0);
+        builder.push_ref(series, TimestampMs(time_ms), 0.0);
         let histogram = FloatHistogram {
             count: count * 20.0,
             sum: count * 0.3,
@@ -65,6 +65,6 @@ fn main() {
             positive_buckets: vec![count; 20],
             ..FloatHistogram::default()
         };
-        builder.widen_last(0, Some(&histogram));
+        builder.widen_last(TimestampMs(0), Some(&histogram));
     });
 }

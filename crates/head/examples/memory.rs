@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use head::{Head, HeadConfig, HeadMemory};
 use load::{STEP_MS, ScrapeLoad, resident_bytes};
-use model::BlockRange;
+use model::{BlockRange, TimestampMs};
 
 const SERIES_DEFAULT: usize = 500_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -55,10 +55,10 @@ fn main() {
         }
         if time_ms > GRACE_MS && (time_ms - GRACE_MS) % WINDOW_MS == 0 {
             let end_ms = time_ms - GRACE_MS;
-            head.cut(end_ms);
-            let read = head.window(BlockRange::new(end_ms - WINDOW_MS, end_ms)).count();
+            head.cut(TimestampMs(end_ms));
+            let read = head.window(BlockRange::from_ms(end_ms - WINDOW_MS, end_ms)).count();
             print(&head, series, &format!("window of {read} read"), began);
-            head.drop_before(end_ms);
+            head.drop_before(TimestampMs(end_ms));
             print(&head, series, "window dropped", began);
         }
     }

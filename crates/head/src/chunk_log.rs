@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use chunk::{ChunkError, encode_run, runs};
-use model::{SampleValue, Samples};
+use model::{SampleValue, Samples, TimestampMs};
 
 use crate::spool::{ChunkSpool, SpoolPlace};
 
@@ -28,7 +28,7 @@ pub(crate) struct ChunkLog(Vec<SealedChunk>);
 /// One chunk of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SealedChunk {
-    pub(crate) start_ms: i64,
+    pub(crate) start_ms: TimestampMs,
     /// From the first sample to the last.
     span_ms: u32,
     place: SpoolPlace,
@@ -38,7 +38,7 @@ pub(crate) struct SealedChunk {
 
 impl SealedChunk {
     /// Returns the last sample's time.
-    pub(crate) fn end_ms(&self) -> i64 {
+    pub(crate) fn end_ms(&self) -> TimestampMs {
         self.start_ms + i64::from(self.span_ms)
     }
 
@@ -81,7 +81,7 @@ impl ChunkStore {
 
     /// Returns the value of the sample of a chunk at a time. Chunks were checked when they entered the head: if a local
     /// file has changed since, this replica cannot apply the log correctly, and stops.
-    pub(crate) fn find(&mut self, chunk: &SealedChunk, time_ms: i64) -> Option<SampleValue> {
+    pub(crate) fn find(&mut self, chunk: &SealedChunk, time_ms: TimestampMs) -> Option<SampleValue> {
         self.scratch.read(chunk.data(&self.spool)).expect("chunks are checked when they enter the head");
         self.scratch.find(time_ms)
     }
@@ -101,7 +101,7 @@ impl DecodeBuffer {
     }
 
     /// Returns the value of the sample at a time.
-    pub(crate) fn find(&self, time_ms: i64) -> Option<SampleValue> {
+    pub(crate) fn find(&self, time_ms: TimestampMs) -> Option<SampleValue> {
         Some(self.samples.value(self.samples.timestamps.binary_search(&time_ms).ok()?))
     }
 }
@@ -118,7 +118,7 @@ impl ChunkLog {
 
     /// Seals one run; in halves, should it be too long for a [`SealedChunk`] in time or in bytes.
     fn push_run(&mut self, samples: &Samples, run: Range<usize>, spool: &mut ChunkSpool) {
-        let span_ms = samples.timestamps[run.end - 1].abs_diff(samples.timestamps[run.start]);
+        let span_ms = samples.timestamps[run.end - 1].0.abs_diff(samples.timestamps[run.start].0);
         let fits = u32::try_from(span_ms).is_ok();
         let chunk = fits.then(|| encode_run(samples, run.clone())).filter(|c| c.data.len() <= LENGTH_MAX);
         match chunk {
@@ -151,23 +151,23 @@ impl ChunkLog {
         self.0.is_empty()
     }
 
-    pub(crate) fn first_ms(&self) -> Option<i64> {
+    pub(crate) fn first_ms(&self) -> Option<TimestampMs> {
         self.0.first().map(|chunk| chunk.start_ms)
     }
 
     /// Returns where the first chunk begins that does not end before a time.
-    pub(crate) fn first_ms_from(&self, from_ms: i64) -> Option<i64> {
+    pub(crate) fn first_ms_from(&self, from_ms: TimestampMs) -> Option<TimestampMs> {
         self.0.get(self.0.partition_point(|chunk| chunk.end_ms() < from_ms)).map(|chunk| chunk.start_ms)
     }
 
     /// Returns the chunk whose span holds a time.
-    pub(crate) fn find(&self, time_ms: i64) -> Option<SealedChunk> {
+    pub(crate) fn find(&self, time_ms: TimestampMs) -> Option<SealedChunk> {
         let at = self.0.partition_point(|chunk| chunk.end_ms() < time_ms);
         self.0.get(at).copied().filter(|chunk| chunk.start_ms <= time_ms)
     }
 
     /// Forgets the chunks that end before a time; returns how many samples they held.
-    pub(crate) fn drop_before(&mut self, end_ms: i64, spool: &mut ChunkSpool) -> u64 {
+    pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let count = self.0.partition_point(|chunk| chunk.end_ms() < end_ms);
         if count == 0 {
             return 0;
@@ -208,7 +208,7 @@ impl ChunkLog {
     /// Appends the table that [`rows`] reads.
     pub(crate) fn write_table(&self, out: &mut Vec<u8>) {
         for chunk in &self.0 {
-            out.extend_from_slice(&chunk.start_ms.to_le_bytes());
+            out.extend_from_slice(&chunk.start_ms.0.to_le_bytes());
             for field in [chunk.span_ms, chunk.size, chunk.place.segment, chunk.place.offset] {
                 out.extend_from_slice(&field.to_le_bytes());
             }
@@ -247,7 +247,7 @@ pub(crate) fn rows(table: &[u8]) -> Option<impl Iterator<Item = SealedChunk>> {
         let field = |at: usize| u32::from_le_bytes(row[at..at + 4].try_into().expect("four bytes"));
         let start_ms = i64::from_le_bytes(row[..8].try_into().expect("eight bytes"));
         let place = SpoolPlace { segment: field(16), offset: field(20) };
-        SealedChunk { start_ms, span_ms: field(8), place, size: field(12) }
+        SealedChunk { start_ms: TimestampMs(start_ms), span_ms: field(8), place, size: field(12) }
     };
     let is_finite = |chunk: SealedChunk| chunk.start_ms.checked_add(i64::from(chunk.span_ms)).is_some();
     (rest.is_empty() && rows.iter().map(read).all(is_finite)).then(|| rows.iter().map(read))
@@ -297,14 +297,14 @@ mod tests {
         let mut all = Vec::new();
         for chunk in log.chunks() {
             store.scratch.read(chunk.data(&store.spool)).expect("what was pushed decodes");
-            all.extend_from_slice(&store.scratch.samples.timestamps);
+            all.extend(store.scratch.samples.timestamps.iter().map(|time| time.0));
         }
         all
     }
 
     fn floats(timestamps: &[i64]) -> Samples {
         let mut samples = Samples::default();
-        timestamps.iter().for_each(|time_ms| samples.push(*time_ms, *time_ms as f64));
+        timestamps.iter().for_each(|time_ms| samples.push(TimestampMs(*time_ms), *time_ms as f64));
         samples
     }
 
@@ -338,12 +338,12 @@ mod tests {
         let mut store = store();
         let mut log = log_of(&(0..300).map(|i| i * 10).collect::<Vec<_>>(), &mut store);
         assert_eq!(sizes(&log), [120, 120, 60]);
-        assert_eq!(log.find(1200).map(|chunk| chunk.start_ms), Some(1200));
-        assert!(log.find(1195).is_none(), "between two chunks");
-        assert!(log.find(3000).is_none() && log.find(-1).is_none());
-        assert_eq!(log.drop_before(1190, &mut store.spool), 0);
-        assert_eq!(log.drop_before(1191, &mut store.spool), 120);
-        assert_eq!((log.first_ms(), times(&log, &mut store).len()), (Some(1200), 180));
+        assert_eq!(log.find(TimestampMs(1200)).map(|chunk| chunk.start_ms), Some(TimestampMs(1200)));
+        assert!(log.find(TimestampMs(1195)).is_none(), "between two chunks");
+        assert!(log.find(TimestampMs(3000)).is_none() && log.find(TimestampMs(-1)).is_none());
+        assert_eq!(log.drop_before(TimestampMs(1190), &mut store.spool), 0);
+        assert_eq!(log.drop_before(TimestampMs(1191), &mut store.spool), 120);
+        assert_eq!((log.first_ms(), times(&log, &mut store).len()), (Some(TimestampMs(1200)), 180));
     }
 
     #[test]
@@ -376,8 +376,8 @@ mod tests {
             ..FloatHistogram::default()
         };
         let mut samples = floats(&[1, 2]);
-        samples.push_histogram(3, Arc::new(histogram));
-        samples.push(4, 1.0);
+        samples.push_histogram(TimestampMs(3), Arc::new(histogram));
+        samples.push(TimestampMs(4), 1.0);
         let mut store = store();
         let mut log = ChunkLog::default();
         log.push(&samples, &mut store.spool);
@@ -388,7 +388,10 @@ mod tests {
         assert_eq!(read_samples(&written), Some(samples));
         let (mut log, mut store) = restored(&log, &store);
         assert_eq!(times(&log, &mut store), [1, 2, 3, 4]);
-        assert_eq!((log.drop_before(4, &mut store.spool), times(&log, &mut store)), (3, vec![4]));
+        assert_eq!(
+            (log.drop_before(TimestampMs(4), &mut store.spool), times(&log, &mut store)),
+            (3, vec![4])
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::io;
 
 use chunk::ChunkError;
-use model::{ErrorKind, LabelSet};
+use model::{ErrorKind, LabelSet, TimestampMs};
 
 /// Why a head cannot answer, or cannot be read back.
 #[derive(Debug, thiserror::Error)]
@@ -14,9 +14,9 @@ pub enum HeadError {
     )]
     Stale {
         /// From when on the caller wants samples from the head.
-        from_ms: i64,
+        from_ms: TimestampMs,
         /// From when on the head has them.
-        dropped_until_ms: i64,
+        dropped_until_ms: TimestampMs,
     },
     /// More results than allowed.
     #[error("more than {limit} results in one head")]

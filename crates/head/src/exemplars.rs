@@ -180,7 +180,7 @@ mod tests {
     use std::collections::{BTreeMap, VecDeque};
 
     use batch::{AppendBatch, BatchBuilder};
-    use model::Matcher;
+    use model::{Matcher, TimestampMs};
     use proptest::prelude::*;
 
     use super::*;
@@ -191,7 +191,7 @@ mod tests {
     }
 
     fn exemplar(trace: &str, value: f64, time_ms: i64) -> Exemplar {
-        Exemplar { labels: LabelSet::from_pairs([("trace_id", trace)]), value, time_ms }
+        Exemplar { labels: LabelSet::from_pairs([("trace_id", trace)]), value, time_ms: TimestampMs(time_ms) }
     }
 
     fn shown(ring: &ExemplarStore, range: TimeRange) -> String {
@@ -228,7 +228,7 @@ mod tests {
         for (name, time_ms) in [("a", 10), ("a", 20), ("b", 15), ("c", 30)] {
             ring.push(&series(name), &exemplar("t", 1.0, time_ms));
         }
-        assert_eq!(shown(&ring, TimeRange::new(10, 15)), "a: 1@10; b: 1@15");
+        assert_eq!(shown(&ring, TimeRange::from_ms(10, 15)), "a: 1@10; b: 1@15");
     }
 
     #[test]
@@ -239,17 +239,20 @@ mod tests {
         let mut builder = BatchBuilder::new();
         for (name, time_ms) in [("c", 30), ("a", 10), ("b", 15)] {
             let declared = builder.declare(&series(name));
-            builder.push_declared(declared, time_ms, 1.0);
+            builder.push_declared(declared, TimestampMs(time_ms), 1.0);
             builder.push_exemplar(&series(name), &exemplar("t", 1.0, time_ms));
         }
-        head.apply(0, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+        head.apply(
+            TimestampMs(0),
+            &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+        );
         let names = ["c", "a", "c"].map(|name| vec![Matcher::equal("__name__", name)]);
         let found = |selectors: &[Vec<Matcher>], range| -> Vec<String> {
             let found = head.exemplars(selectors, range);
             found.iter().map(|series| series.labels.metric_name().to_owned()).collect()
         };
         assert_eq!(found(&names, TimeRange::ALL), ["a", "c"]);
-        assert_eq!(found(&names, TimeRange::new(20, 30)), ["c"]);
+        assert_eq!(found(&names, TimeRange::from_ms(20, 30)), ["c"]);
         assert_eq!(found(&[], TimeRange::ALL), [""; 0]);
     }
 

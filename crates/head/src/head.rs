@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use batch::{AppendBatch, BatchOutcome};
-use model::{LabelSet, Matcher, TimeRange};
+use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::HeadError;
@@ -36,9 +36,9 @@ pub struct HeadStats {
     /// Samples held, those included that were dropped but share a chunk with later ones.
     pub samples: u64,
     /// No sample held that is not published is older; `None` when there is none.
-    pub min_ms: Option<i64>,
+    pub min_ms: Option<TimestampMs>,
     /// The newest sample; `None` when there is none.
-    pub max_ms: Option<i64>,
+    pub max_ms: Option<TimestampMs>,
     /// Roughly how much memory it takes, without files.
     pub bytes: u64,
     /// How many bytes of sealed chunks lie in local files.
@@ -46,9 +46,9 @@ pub struct HeadStats {
     /// How many files could not be written, so that their chunks stay in memory.
     pub spool_failures: u64,
     /// The value of [`Head::sealed_until_ms`].
-    pub sealed_until_ms: i64,
+    pub sealed_until_ms: TimestampMs,
     /// The value of [`Head::dropped_until_ms`].
-    pub dropped_until_ms: i64,
+    pub dropped_until_ms: TimestampMs,
 }
 
 /// What a head takes, by part, roughly and in bytes.
@@ -92,7 +92,7 @@ impl Head {
     /// is taken by other bits, or by the other kind of sample, is conflicting, and any other is accepted within the
     /// out-of-order window. The bounds are
     /// [`Head::sealed_until_ms`] below, and `stamp_ms` plus the configured future above.
-    pub fn apply(&self, stamp_ms: i64, batch: &AppendBatch) -> BatchOutcome {
+    pub fn apply(&self, stamp_ms: TimestampMs, batch: &AppendBatch) -> BatchOutcome {
         let mut state = self.state.write();
         let (mut outcome, refusals) = state.declare_all(batch);
         let mut position = 0;
@@ -137,12 +137,12 @@ impl Head {
     }
 
     /// Freezes the content before a time: from now on samples before it are too old. Idempotent; never goes back.
-    pub fn cut(&self, window_end_ms: i64) {
+    pub fn cut(&self, window_end_ms: TimestampMs) {
         self.state.write().cut(window_end_ms);
     }
 
     /// Forgets samples before a time, which blocks now hold: [`Head::drop_published`] that keeps none of them.
-    pub fn drop_before(&self, end_ms: i64) {
+    pub fn drop_before(&self, end_ms: TimestampMs) {
         self.drop_published(end_ms, end_ms);
     }
 
@@ -151,18 +151,18 @@ impl Head {
     /// used again. Idempotent; never goes back.
     ///
     /// Linear in the number of series; more so while a snapshot is written, of which it copies the rest.
-    pub fn drop_published(&self, end_ms: i64, keep_from_ms: i64) {
+    pub fn drop_published(&self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         self.finish_freezes();
         self.state.write().drop_published(end_ms, keep_from_ms);
     }
 
-    /// Returns the time before which samples are refused, `i64::MIN` at first.
-    pub fn sealed_until_ms(&self) -> i64 {
+    /// Returns the time before which samples are refused, `TimestampMs::MIN` at first.
+    pub fn sealed_until_ms(&self) -> TimestampMs {
         self.state.read().sealed_until_ms
     }
 
-    /// Returns the time before which samples have been forgotten, `i64::MIN` at first.
-    pub fn dropped_until_ms(&self) -> i64 {
+    /// Returns the time before which samples have been forgotten, `TimestampMs::MIN` at first.
+    pub fn dropped_until_ms(&self) -> TimestampMs {
         self.state.read().dropped_until_ms
     }
 
@@ -196,7 +196,7 @@ impl Head {
         HeadStats {
             series: state.index.all().len(),
             samples: state.samples,
-            min_ms: (has_samples && state.oldest_ms < i64::MAX).then_some(state.oldest_ms),
+            min_ms: (has_samples && state.oldest_ms < TimestampMs::MAX).then_some(state.oldest_ms),
             max_ms: has_samples.then_some(state.newest_ms),
             bytes: bytes as u64,
             spooled_bytes: spool.mapped_bytes() as u64,

@@ -3,7 +3,7 @@
 //! Only series that need it have one. A full buffer is merged into the chunks, which therefore never overlap one
 //! another; with the series' other chunks they do, and readers merge them.
 
-use model::{SampleValue, Samples};
+use model::{SampleValue, Samples, TimestampMs};
 
 use crate::chunk_log::{ChunkLog, ChunkStore};
 use crate::spool::ChunkSpool;
@@ -20,7 +20,13 @@ pub(crate) struct LateSamples {
 
 impl LateSamples {
     /// Adds a sample; its time must be a new one.
-    pub(crate) fn insert(&mut self, time_ms: i64, start_ms: i64, value: SampleValue, spool: &mut ChunkSpool) {
+    pub(crate) fn insert(
+        &mut self,
+        time_ms: TimestampMs,
+        start_ms: TimestampMs,
+        value: SampleValue,
+        spool: &mut ChunkSpool,
+    ) {
         let position = self.waiting.timestamps.partition_point(|t| *t < time_ms);
         self.waiting.insert(position, time_ms, start_ms, value);
         if self.waiting.len() >= BUFFER_SAMPLES_MAX {
@@ -30,7 +36,7 @@ impl LateSamples {
     }
 
     /// Returns the value of the sample at a time.
-    pub(crate) fn find(&self, time_ms: i64, store: &mut ChunkStore) -> Option<SampleValue> {
+    pub(crate) fn find(&self, time_ms: TimestampMs, store: &mut ChunkStore) -> Option<SampleValue> {
         if let Ok(position) = self.waiting.timestamps.binary_search(&time_ms) {
             return Some(self.waiting.value(position));
         }
@@ -46,12 +52,12 @@ impl LateSamples {
         &self.log
     }
 
-    pub(crate) fn first_ms(&self) -> Option<i64> {
+    pub(crate) fn first_ms(&self) -> Option<TimestampMs> {
         self.waiting.timestamps.first().copied().into_iter().chain(self.log.first_ms()).min()
     }
 
     /// Returns where the first chunk or waiting sample begins that does not end before a time.
-    pub(crate) fn first_ms_from(&self, from_ms: i64) -> Option<i64> {
+    pub(crate) fn first_ms_from(&self, from_ms: TimestampMs) -> Option<TimestampMs> {
         let times = &self.waiting.timestamps;
         let waiting = times.get(times.partition_point(|time_ms| *time_ms < from_ms)).copied();
         waiting.into_iter().chain(self.log.first_ms_from(from_ms)).min()
@@ -66,7 +72,7 @@ impl LateSamples {
     }
 
     /// Forgets samples before a time, as far as chunks end before it; returns how many.
-    pub(crate) fn drop_before(&mut self, end_ms: i64, spool: &mut ChunkSpool) -> u64 {
+    pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let old = self.waiting.timestamps.partition_point(|t| *t < end_ms);
         self.waiting.remove(0..old);
         old as u64 + self.log.drop_before(end_ms, spool)

@@ -80,7 +80,7 @@ impl Head {
 #[cfg(test)]
 mod tests {
     use batch::{AppendBatch, BatchBuilder};
-    use model::{LabelSet, Matcher};
+    use model::{LabelSet, Matcher, TimestampMs};
 
     use super::*;
     use crate::{HeadConfig, cardinality, matching};
@@ -115,10 +115,10 @@ mod tests {
         let mut builder = BatchBuilder::new();
         for number in names {
             let series = builder.declare(&LabelSet::from_pairs([("a", &*format!("v{number}")), ("b", "x")]));
-            builder.push_declared(series, time_ms, 1.0);
+            builder.push_declared(series, TimestampMs(time_ms), 1.0);
         }
         let batch = AppendBatch::decode(&builder.finish()).expect("a builder writes batches");
-        assert_eq!(head.apply(time_ms, &batch).refused(), 0);
+        assert_eq!(head.apply(TimestampMs(time_ms), &batch).refused(), 0);
     }
 
     fn interrupted<'a>(head: &'a Head, between: &'a dyn Fn(&Head, usize)) -> InterruptedView<'a> {
@@ -192,7 +192,7 @@ mod tests {
         let any = Matcher::new(model::MatchOp::Regex, "a", "v.*5.*").expect("valid");
         let drops = |head: &Head, pause: usize| {
             if pause == 1 {
-                head.drop_before(3);
+                head.drop_before(TimestampMs(3));
             }
         };
         assert_eq!(select(&head, &any, &drops).0, Err(ViewInvalidated));

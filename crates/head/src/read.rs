@@ -1,6 +1,6 @@
 //! The head's labels as queries see them.
 
-use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, TimeRange};
+use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use crate::label_table::LabelTable;
@@ -139,7 +139,7 @@ impl Head {
 
 /// Refuses a caller whose blocks end before what has been dropped here. As long as they do not, a series that is removed
 /// while a query runs had no sample for it.
-pub(crate) fn check_fresh(state: &HeadState, from_ms: i64) -> Result<(), HeadError> {
+pub(crate) fn check_fresh(state: &HeadState, from_ms: TimestampMs) -> Result<(), HeadError> {
     let dropped_until_ms = state.dropped_until_ms;
     if from_ms < dropped_until_ms { Err(HeadError::Stale { from_ms, dropped_until_ms }) } else { Ok(()) }
 }

@@ -5,7 +5,7 @@
 //!    sample for this query.
 
 use chunk::EncodedChunk;
-use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimeRanges};
+use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
 use crate::label_table::LabelTable;
@@ -57,7 +57,7 @@ pub struct HeadSelection {
     /// Places in `refs` and in the table that are still to be handed out, the next one last.
     places: Vec<u32>,
     range: TimeRange,
-    from_ms: i64,
+    from_ms: TimestampMs,
     newest_only: bool,
 }
 
@@ -72,7 +72,7 @@ impl Head {
         &self,
         matchers: &[Matcher],
         range: TimeRange,
-        from_ms: i64,
+        from_ms: TimestampMs,
     ) -> Result<HeadSelection, HeadError> {
         let (table, refs) = self.look(|look| {
             let slots: Vec<u32> = matching::select(look, matchers)?.into_iter().collect();
@@ -106,7 +106,7 @@ impl Head {
         &self,
         matchers: &[Matcher],
         range: TimeRange,
-        from_ms: i64,
+        from_ms: TimestampMs,
         series_limit: usize,
     ) -> Result<Vec<HeadSeries>, HeadError> {
         self.selection(matchers, range, from_ms)?.all(self, series_limit)
@@ -151,7 +151,7 @@ impl HeadSelection {
         let mut found: Vec<SliceSeries> = Vec::with_capacity(places.len());
         {
             let mut state = head.state.read();
-            let range = TimeRange::new(self.range.start.0.max(self.from_ms), self.range.end.0);
+            let range = TimeRange::new(self.range.start.max(self.from_ms), self.range.end);
             for (at, place) in places.into_iter().rev().enumerate() {
                 if at.is_multiple_of(COPY_STEP_SERIES) {
                     RwLockReadGuard::bump(&mut state);

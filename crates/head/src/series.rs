@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chunk::{EncodedChunk, OpenChunk, OpenRun};
-use model::{FloatHistogram, SampleValue, TimeRange};
+use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
 use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore, SealedChunk};
 use crate::late::LateSamples;
@@ -37,8 +37,8 @@ pub(crate) struct ChunkCopies {
 }
 
 struct ChunkCopy {
-    start_ms: i64,
-    end_ms: i64,
+    start_ms: TimestampMs,
+    end_ms: TimestampMs,
     samples: u32,
     data: CopiedData,
 }
@@ -51,7 +51,7 @@ enum CopiedData {
 
 impl ChunkCopies {
     /// Takes what was appended to the buffer as a chunk.
-    fn end_chunk(&mut self, start_ms: i64, end_ms: i64, samples: u32) {
+    fn end_chunk(&mut self, start_ms: TimestampMs, end_ms: TimestampMs, samples: u32) {
         let data = CopiedData::Copied(self.buffer.len());
         self.chunks.push(ChunkCopy { start_ms, end_ms, samples, data });
     }
@@ -97,19 +97,19 @@ impl MemSeries {
     }
 
     /// Returns the newest sample's time.
-    pub(crate) fn newest_ms(&self) -> Option<i64> {
+    pub(crate) fn newest_ms(&self) -> Option<TimestampMs> {
         self.open.last_ms()
     }
 
     /// Returns the oldest sample's time.
-    pub(crate) fn first_ms(&self) -> Option<i64> {
+    pub(crate) fn first_ms(&self) -> Option<TimestampMs> {
         let in_order = self.sealed.first_ms().or(self.open.first_ms())?;
         let late = self.late.as_ref().and_then(|late| late.first_ms());
         Some(late.map_or(in_order, |late| late.min(in_order)))
     }
 
     /// Returns a time that none of its samples from `from_ms` on is older than; `None` without any.
-    pub(crate) fn first_ms_from(&self, from_ms: i64) -> Option<i64> {
+    pub(crate) fn first_ms_from(&self, from_ms: TimestampMs) -> Option<TimestampMs> {
         let in_order = self.sealed.first_ms_from(from_ms);
         let open = self.open.first_ms().filter(|_| self.open.last_ms() >= Some(from_ms));
         let late = self.late.as_ref().and_then(|late| late.first_ms_from(from_ms));
@@ -117,7 +117,7 @@ impl MemSeries {
     }
 
     /// Returns from when to when it holds samples that are not dropped; `None` without any.
-    pub(crate) fn held(&self, dropped_until_ms: i64) -> Option<TimeRange> {
+    pub(crate) fn held(&self, dropped_until_ms: TimestampMs) -> Option<TimeRange> {
         let held = TimeRange::new(self.first_ms()?.max(dropped_until_ms), self.newest_ms()?);
         (!held.is_empty()).then_some(held)
     }
@@ -136,7 +136,13 @@ impl MemSeries {
     }
 
     /// Appends a sample later than the newest.
-    pub(crate) fn append(&mut self, time_ms: i64, start_ms: i64, value: SampleValue, store: &mut ChunkStore) {
+    pub(crate) fn append(
+        &mut self,
+        time_ms: TimestampMs,
+        start_ms: TimestampMs,
+        value: SampleValue,
+        store: &mut ChunkStore,
+    ) {
         // The marker of a float after a histogram is that of a histogram, as with Prometheus, and joins its chunk.
         let is_behind_histogram = || matches!(self.open.last_value(), Some(SampleValue::Histogram(_)));
         let value = match value {
@@ -152,10 +158,10 @@ impl MemSeries {
     }
 
     /// Appends a float without a start timestamp, later than the newest sample: [`MemSeries::append`] for what nearly all are.
-    pub(crate) fn append_float(&mut self, time_ms: i64, value: f64, store: &mut ChunkStore) {
+    pub(crate) fn append_float(&mut self, time_ms: TimestampMs, value: f64, store: &mut ChunkStore) {
         match &mut self.open {
             OpenRun::Floats(open) if open.len() < CHUNK_SAMPLES => open.append(time_ms, value),
-            _ => self.append(time_ms, 0, SampleValue::Float(value), store),
+            _ => self.append(time_ms, TimestampMs::ZERO, SampleValue::Float(value), store),
         }
     }
 
@@ -168,8 +174,8 @@ impl MemSeries {
     /// Adds a sample older than the newest, at a time that has none.
     pub(crate) fn insert_late(
         &mut self,
-        time_ms: i64,
-        start_ms: i64,
+        time_ms: TimestampMs,
+        start_ms: TimestampMs,
         value: SampleValue,
         spool: &mut ChunkSpool,
     ) {
@@ -177,7 +183,7 @@ impl MemSeries {
     }
 
     /// Returns the value of the sample at a time; decodes a chunk unless it is the newest.
-    pub(crate) fn find(&self, time_ms: i64, store: &mut ChunkStore) -> Option<SampleValue> {
+    pub(crate) fn find(&self, time_ms: TimestampMs, store: &mut ChunkStore) -> Option<SampleValue> {
         let newest_ms = self.newest_ms()?;
         if time_ms >= newest_ms {
             return self.open.last_value().filter(|_| time_ms == newest_ms);
@@ -215,7 +221,7 @@ impl MemSeries {
     }
 
     /// Returns the newest sample where it is a float of which no start is known.
-    fn newest_float(&self) -> Option<(i64, f64)> {
+    fn newest_float(&self) -> Option<(TimestampMs, f64)> {
         match &self.open {
             OpenRun::Floats(chunk) => Some((chunk.last_ms()?, chunk.last_value()?)),
             OpenRun::Wide(_) => None,
@@ -224,8 +230,8 @@ impl MemSeries {
 
     /// Copies the chunks that share a millisecond with the range.
     pub(crate) fn copy_chunks(&self, range: TimeRange, spool: &ChunkSpool, out: &mut ChunkCopies) {
-        let start_ms = range.start.0;
-        let end_ms = range.end.0;
+        let start_ms = range.start;
+        let end_ms = range.end;
         let late = self.late.as_deref();
         let sealed = self.sealed.chunks().iter().chain(late.into_iter().flat_map(|late| late.log().chunks()));
         for chunk in sealed.filter(|chunk| chunk.start_ms <= end_ms && chunk.end_ms() >= start_ms) {
@@ -249,7 +255,7 @@ impl MemSeries {
     }
 
     /// Forgets chunks that end before a time; returns how many samples they held.
-    pub(crate) fn drop_before(&mut self, end_ms: i64, spool: &mut ChunkSpool) -> u64 {
+    pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let mut samples = self.sealed.drop_before(end_ms, spool);
         if let Some(late) = &mut self.late {
             samples += late.drop_before(end_ms, spool);
@@ -286,7 +292,7 @@ impl MemSeries {
     }
 }
 
-fn copy_open(open: &OpenRun, start_ms: i64, end_ms: i64, out: &mut ChunkCopies) {
+fn copy_open(open: &OpenRun, start_ms: TimestampMs, end_ms: TimestampMs, out: &mut ChunkCopies) {
     let Some(first_ms) = open.first_ms() else { return };
     let Some(last_ms) = open.last_ms() else { return };
     if first_ms <= end_ms && last_ms >= start_ms {

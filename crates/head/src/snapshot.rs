@@ -40,11 +40,11 @@ impl SnapshotWriter {
         let mut frames = FrameWriter::new(keeps_published);
         let out = frames.record(FrameKind::Bounds);
         for bound in [state.sealed_until_ms, state.dropped_until_ms, state.newest_ms] {
-            push_i64(out, bound);
+            push_i64(out, bound.0);
         }
         if keeps_published {
-            push_i64(out, state.published_until_ms);
-            push_i64(out, state.oldest_ms);
+            push_i64(out, state.published_until_ms.0);
+            push_i64(out, state.oldest_ms.0);
         }
         for (number, file) in full {
             let out = frames.record(FrameKind::Segments);
@@ -84,7 +84,7 @@ impl SnapshotWriter {
         push_bytes(out, series.as_bytes());
         push_bytes(out, exemplar.labels.as_bytes());
         push_i64(out, exemplar.value.to_bits() as i64);
-        push_i64(out, exemplar.time_ms);
+        push_i64(out, exemplar.time_ms.0);
     }
 
     /// Writes the end, which says how many slots there were.

@@ -10,7 +10,7 @@ use batch::{
     WideSample,
 };
 use hashbrown::HashTable;
-use model::{LabelSet, Matcher, SampleValue, SeriesRef, TimeRange};
+use model::{LabelSet, Matcher, SampleValue, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use crate::chunk_log::ChunkStore;
@@ -39,15 +39,15 @@ pub(crate) struct HeadState {
     /// Series by the hash of their label set.
     by_hash: HashTable<u32>,
     /// Samples before it are refused. Never less than `dropped_until_ms`.
-    pub(crate) sealed_until_ms: i64,
+    pub(crate) sealed_until_ms: TimestampMs,
     /// Samples before it are gone.
-    pub(crate) dropped_until_ms: i64,
+    pub(crate) dropped_until_ms: TimestampMs,
     /// Samples before it are in blocks. Never less than `dropped_until_ms`; those between the two are here as well.
-    pub(crate) published_until_ms: i64,
+    pub(crate) published_until_ms: TimestampMs,
     /// The newest sample there ever was.
-    pub(crate) newest_ms: i64,
+    pub(crate) newest_ms: TimestampMs,
     /// No sample held that is not published is older.
-    pub(crate) oldest_ms: i64,
+    pub(crate) oldest_ms: TimestampMs,
     /// Samples held, those included that were dropped but share a chunk with later ones.
     pub(crate) samples: u64,
     /// Heap memory of the series' chunks, without those in the spool.
@@ -71,8 +71,8 @@ enum SampleVerdict {
 /// A sample on its way into a series: a float, or anything. Floats have a way of their own, which knows of no other kind.
 trait IncomingSample {
     fn is_same(&self, known: &SampleValue) -> bool;
-    fn append(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore);
-    fn insert_late(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore);
+    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore);
+    fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore);
 }
 
 impl IncomingSample for f64 {
@@ -80,18 +80,18 @@ impl IncomingSample for f64 {
         SampleValue::Float(*self).is_same(known)
     }
 
-    fn append(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore) {
+    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
         series.append_float(time_ms, self, store);
     }
 
-    fn insert_late(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore) {
-        series.insert_late(time_ms, 0, SampleValue::Float(self), &mut store.spool);
+    fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
+        series.insert_late(time_ms, TimestampMs::ZERO, SampleValue::Float(self), &mut store.spool);
     }
 }
 
 /// A histogram, or a sample with a start timestamp.
 struct AnySample {
-    start_ms: i64,
+    start_ms: TimestampMs,
     value: SampleValue,
 }
 
@@ -108,11 +108,11 @@ impl IncomingSample for AnySample {
         self.value.is_same(known)
     }
 
-    fn append(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore) {
+    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
         series.append(time_ms, self.start_ms, self.value, store);
     }
 
-    fn insert_late(self, time_ms: i64, series: &mut MemSeries, store: &mut ChunkStore) {
+    fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
         series.insert_late(time_ms, self.start_ms, self.value, &mut store.spool);
     }
 }
@@ -127,11 +127,11 @@ impl HeadState {
             metadata: Arc::default(),
             exemplars: ExemplarStore::new(config.exemplars_max),
             by_hash: HashTable::new(),
-            sealed_until_ms: i64::MIN,
-            dropped_until_ms: i64::MIN,
-            published_until_ms: i64::MIN,
-            newest_ms: i64::MIN,
-            oldest_ms: i64::MAX,
+            sealed_until_ms: TimestampMs::MIN,
+            dropped_until_ms: TimestampMs::MIN,
+            published_until_ms: TimestampMs::MIN,
+            newest_ms: TimestampMs::MIN,
+            oldest_ms: TimestampMs::MAX,
             samples: 0,
             chunk_bytes: 0,
             store: ChunkStore::new(spool),
@@ -218,7 +218,7 @@ impl HeadState {
     /// Applies one sample of a batch whose series are declared, with what it has beyond a float.
     pub(crate) fn apply(
         &mut self,
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
         position: u32,
         (sample, wide): (&BatchSample, Option<&WideSample>),
         refusals: &SeriesRefusals,
@@ -251,9 +251,9 @@ impl HeadState {
     /// Start timestamps do not take part: of two samples that differ in nothing else the first one stays.
     fn append(
         &mut self,
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
         series_ref: SeriesRef,
-        time_ms: i64,
+        time_ms: TimestampMs,
         sample: impl IncomingSample,
     ) -> Option<SampleVerdict> {
         let series = self.slots.by_ref_mut(series_ref)?;
@@ -339,7 +339,7 @@ impl HeadState {
     }
 
     /// Refuses samples before a time from now on.
-    pub(crate) fn cut(&mut self, window_end_ms: i64) {
+    pub(crate) fn cut(&mut self, window_end_ms: TimestampMs) {
         if window_end_ms > self.sealed_until_ms {
             self.sealed_until_ms = window_end_ms;
             Arc::make_mut(&mut self.tombstones).cut(window_end_ms);
@@ -354,7 +354,7 @@ impl HeadState {
     }
 
     /// Does what [`crate::Head::drop_published`] describes. The caller has finished all freezes.
-    pub(crate) fn drop_published(&mut self, end_ms: i64, keep_from_ms: i64) {
+    pub(crate) fn drop_published(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         if end_ms <= self.dropped_until_ms {
             return;
         }
@@ -362,7 +362,7 @@ impl HeadState {
         self.dropped_until_ms = self.dropped_until_ms.max(keep_from_ms.min(end_ms));
         self.cut(end_ms);
         Arc::make_mut(&mut self.tombstones).drop_before(self.dropped_until_ms);
-        self.oldest_ms = i64::MAX;
+        self.oldest_ms = TimestampMs::MAX;
         let mut dead = RoaringBitmap::new();
         for (slot, series) in self.slots.series_mut() {
             let before = series.size_bytes();
@@ -372,7 +372,7 @@ impl HeadState {
                 dead.insert(slot);
             }
             let first_ms = series.first_ms_from(self.published_until_ms);
-            self.oldest_ms = self.oldest_ms.min(first_ms.unwrap_or(i64::MAX));
+            self.oldest_ms = self.oldest_ms.min(first_ms.unwrap_or(TimestampMs::MAX));
         }
         self.remove(&dead);
     }

@@ -9,7 +9,7 @@
 //! a delete from a frozen window affects readers only; for the block, the catalogue records it.
 
 use hashbrown::HashMap;
-use model::{SeriesRef, TimeRange, TimeRanges};
+use model::{SeriesRef, TimeRange, TimeRanges, TimestampMs};
 
 use crate::HeadError;
 
@@ -48,9 +48,9 @@ impl HeadTombstones {
     }
 
     /// Keeps what was deleted before `end_ms` as it is now, for the frozen window.
-    pub(crate) fn cut(&mut self, end_ms: i64) {
+    pub(crate) fn cut(&mut self, end_ms: TimestampMs) {
         let frozen = |(series, ranges): (&SeriesRef, &TimeRanges)| {
-            let before = TimeRange::new(i64::MIN, end_ms.saturating_sub(1));
+            let before = TimeRange::new(TimestampMs::MIN, end_ms.saturating_sub(1));
             let ranges: TimeRanges = ranges.as_slice().iter().map(|range| range.intersect(&before)).collect();
             (!ranges.is_empty()).then_some((*series, ranges))
         };
@@ -58,7 +58,7 @@ impl HeadTombstones {
     }
 
     /// Forgets what was deleted before a time: the samples are gone.
-    pub(crate) fn drop_before(&mut self, end_ms: i64) {
+    pub(crate) fn drop_before(&mut self, end_ms: TimestampMs) {
         for by_series in [&mut self.all, &mut self.at_cut] {
             by_series.retain(|_, ranges| {
                 ranges.forget_before(end_ms);

@@ -2,7 +2,7 @@
 
 use batch::BatchBuilder;
 use head::{Head, HeadConfig};
-use model::{LabelSet, SeriesCardinality};
+use model::{LabelSet, SeriesCardinality, TimestampMs};
 
 const CONFIG: HeadConfig =
     HeadConfig { out_of_order_window_ms: 1000, future_ms_max: 1000, series_max: 1_000_000, exemplars_max: 0 };
@@ -15,14 +15,14 @@ fn head(instances: std::ops::Range<u32>) -> Head {
         let text = instance.to_string();
         let index =
             builder.declare(&LabelSet::from_pairs([("__name__", "up"), ("instance", &text), ("job", "a")]));
-        builder.push_declared(index, 1000 + i64::from(instance), 1.0);
+        builder.push_declared(index, TimestampMs(1000 + i64::from(instance)), 1.0);
         if instance % 2 == 0 {
             let index = builder.declare(&LabelSet::from_pairs([("__name__", "load"), ("instance", &text)]));
-            builder.push_declared(index, 500, 1.0);
+            builder.push_declared(index, TimestampMs(500), 1.0);
         }
     }
     let batch = batch::AppendBatch::decode(&builder.finish()).expect("a batch");
-    head.apply(2_000_000, &batch);
+    head.apply(TimestampMs(2_000_000), &batch);
     head
 }
 

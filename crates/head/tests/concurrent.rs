@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use batch::{AppendBatch, BatchBuilder};
 use head::{Head, HeadConfig, HeadError};
-use model::{LabelSet, Matcher, Samples, SeriesRef, TimeRange};
+use model::{LabelSet, Matcher, Samples, SeriesRef, TimeRange, TimestampMs};
 
 const SERIES: u64 = 3000;
 const ROUNDS: i64 = 150;
@@ -16,7 +16,8 @@ fn declare(head: &Head) -> Vec<SeriesRef> {
     for i in 0..SERIES {
         builder.declare(&LabelSet::from_pairs([("__name__", "m"), ("i", &format!("{i:05}"))]));
     }
-    let outcome = head.apply(0, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+    let outcome = head
+        .apply(TimestampMs(0), &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
     outcome.declared_refs.into_iter().map(|series| series.expect("below the limit")).collect()
 }
 
@@ -24,13 +25,15 @@ fn declare(head: &Head) -> Vec<SeriesRef> {
 fn write(head: &Head, refs: &[SeriesRef], applied: &AtomicI64) {
     for round in 0..ROUNDS {
         let mut builder = BatchBuilder::new();
-        refs.iter().for_each(|series| builder.push_ref(*series, round, round as f64));
-        let outcome =
-            head.apply(0, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+        refs.iter().for_each(|series| builder.push_ref(*series, TimestampMs(round), round as f64));
+        let outcome = head.apply(
+            TimestampMs(0),
+            &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+        );
         assert_eq!(outcome.accepted, SERIES);
         applied.store(round, Ordering::Release);
         if round % DROP_ROUNDS == DROP_ROUNDS - 1 {
-            head.drop_before(round - DROP_ROUNDS);
+            head.drop_before(TimestampMs(round - DROP_ROUNDS));
         }
     }
 }
@@ -38,7 +41,7 @@ fn write(head: &Head, refs: &[SeriesRef], applied: &AtomicI64) {
 /// Reads once and returns the first round that the writer had completed before; the answer is checked on the way.
 fn read(head: &Head, applied: &AtomicI64) -> i64 {
     let before = applied.load(Ordering::Acquire);
-    let from_ms = head.dropped_until_ms().max(0);
+    let from_ms = head.dropped_until_ms().max(TimestampMs(0));
     let series = match head.select(&[Matcher::equal("__name__", "m")], TimeRange::ALL, from_ms, usize::MAX) {
         Err(HeadError::Stale { dropped_until_ms, .. }) => {
             assert!(dropped_until_ms > from_ms, "refused only when something was dropped meanwhile");
@@ -49,12 +52,13 @@ fn read(head: &Head, applied: &AtomicI64) -> i64 {
     assert!(before < 0 || series.len() as u64 == SERIES, "no series is missing");
     for series in series {
         let mut samples = Samples::default();
-        chunk::read_merged(&series.chunks, i64::MIN, i64::MAX, &mut samples).expect("chunks are sound");
+        chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
+            .expect("chunks are sound");
         let timestamps = samples.timestamps;
         let last = timestamps[timestamps.len() - 1];
-        assert!(last >= before, "{} ends at {last}, {before} was applied before", series.labels);
-        assert_eq!(timestamps, (from_ms..=last).collect::<Vec<_>>());
-        assert_eq!(samples.floats, timestamps.iter().map(|t| *t as f64).collect::<Vec<_>>());
+        assert!(last >= TimestampMs(before), "{} ends at {last}, {before} was applied before", series.labels);
+        assert_eq!(timestamps, (from_ms.0..=last.0).map(TimestampMs).collect::<Vec<_>>());
+        assert_eq!(samples.floats, timestamps.iter().map(|t| t.0 as f64).collect::<Vec<_>>());
     }
     before
 }
@@ -76,7 +80,7 @@ fn readers_see_all_that_was_applied_before() {
             scope.spawn(|| while read(&head, &applied) < ROUNDS - 1 {});
         }
     });
-    assert_eq!(head.stats().max_ms, Some(ROUNDS - 1));
+    assert_eq!(head.stats().max_ms, Some(TimestampMs(ROUNDS - 1)));
 }
 
 #[test]
@@ -91,11 +95,12 @@ fn the_writer_needs_nothing_of_a_reader_that_holds_a_selection() {
     let refs = declare(&head);
     let append = |time_ms: i64| {
         let mut builder = BatchBuilder::new();
-        refs.iter().for_each(|series| builder.push_ref(*series, time_ms, 1.0));
-        head.apply(0, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches")).accepted
+        refs.iter().for_each(|series| builder.push_ref(*series, TimestampMs(time_ms), 1.0));
+        head.apply(TimestampMs(0), &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"))
+            .accepted
     };
     assert_eq!(append(1), SERIES);
-    let mut selection = head.selection(&[], TimeRange::ALL, i64::MIN).expect("nothing was dropped");
+    let mut selection = head.selection(&[], TimeRange::ALL, TimestampMs::MIN).expect("nothing was dropped");
     let mut read = 0;
     while let Some(slice) = selection.next_slice(&head).expect("nothing was dropped") {
         read += slice.len() as u64;

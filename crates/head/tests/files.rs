@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use batch::{AppendBatch, BatchBuilder, BatchOutcome};
 use head::{Head, HeadError, SealedFile};
-use model::{BlockRange, LabelSet, SeriesRef, TimeRange};
+use model::{BlockRange, LabelSet, SeriesRef, TimeRange, TimestampMs};
 use support::{config, snapshot};
 
 const SERIES: usize = 5;
@@ -15,7 +15,10 @@ const SERIES: usize = 5;
 const SAMPLES: i64 = 130_000;
 
 fn apply(head: &Head, stamp_ms: i64, builder: BatchBuilder) -> BatchOutcome {
-    head.apply(stamp_ms, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"))
+    head.apply(
+        TimestampMs(stamp_ms),
+        &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+    )
 }
 
 /// Fills a head with floats that do not compress.
@@ -31,7 +34,7 @@ fn fill(head: &Head) -> Vec<SeriesRef> {
         let mut builder = BatchBuilder::new();
         for series in &refs {
             bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            builder.push_ref(*series, time_ms, f64::from_bits(bits >> 2));
+            builder.push_ref(*series, TimestampMs(time_ms), f64::from_bits(bits >> 2));
         }
         assert_eq!(apply(head, time_ms, builder).accepted, SERIES as u64);
     }
@@ -49,7 +52,7 @@ fn files_hold_what_memory_held() {
     assert!(stats.bytes + stats.spooled_bytes / 2 < memory.stats().bytes, "files are not memory: {stats:?}");
     let all =
         |head: &Head| head.select(&[], TimeRange::ALL, head.dropped_until_ms(), 10).expect("few series");
-    let window = |head: &Head| head.window(BlockRange::new(0, SAMPLES / 2)).collect::<Vec<_>>();
+    let window = |head: &Head| head.window(BlockRange::from_ms(0, SAMPLES / 2)).collect::<Vec<_>>();
     assert!(all(&files) == all(&memory) && window(&files) == window(&memory));
     let mut written = snapshot(&files);
     let in_memory = snapshot(&memory);
@@ -67,7 +70,7 @@ fn files_hold_what_memory_held() {
     assert!(all(&restored) == all(&memory));
     let kept = all(&files);
     for head in [&files, &memory] {
-        head.drop_before(SAMPLES - 10);
+        head.drop_before(TimestampMs(SAMPLES - 10));
     }
     assert!(
         files.stats().spooled_bytes < 4 << 20,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use batch::{AppendBatch, BatchBuilder};
 use head::{Head, HeadConfig};
-use model::{LabelSet, SeriesRef};
+use model::{LabelSet, SeriesRef, TimestampMs};
 use proptest::prelude::*;
 use support::{
     HeadCommand, KnownRefs, SharedBuffer, WrittenSnapshot, check_equal, config, op, perform, snapshot,
@@ -55,8 +55,11 @@ const MANY: HeadConfig = HeadConfig {
 };
 
 fn apply(head: &Head, time_ms: i64, builder: BatchBuilder) -> Vec<Option<SeriesRef>> {
-    head.apply(time_ms, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"))
-        .declared_refs
+    head.apply(
+        TimestampMs(time_ms),
+        &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+    )
+    .declared_refs
 }
 
 /// Declares series of a generation, with a sample each.
@@ -65,7 +68,7 @@ fn declare(head: &Head, generation: usize, time_ms: i64) -> Vec<SeriesRef> {
     for number in 0..SERIES {
         let set = LabelSet::from_pairs([("g", generation.to_string()), ("i", number.to_string())]);
         let series = builder.declare(&set);
-        builder.push_declared(series, time_ms, number as f64);
+        builder.push_declared(series, TimestampMs(time_ms), number as f64);
     }
     apply(head, time_ms, builder).into_iter().map(|series| series.expect("there is no limit")).collect()
 }
@@ -77,7 +80,7 @@ fn touch(head: &Head, series: &[SeriesRef], time_ms: i64) {
         .iter()
         .skip(time_ms as usize % 7)
         .step_by(7)
-        .for_each(|series| builder.push_ref(*series, time_ms, 0.5));
+        .for_each(|series| builder.push_ref(*series, TimestampMs(time_ms), 0.5));
     apply(head, time_ms, builder);
 }
 
@@ -86,7 +89,7 @@ fn half_full(head: &Head) -> Vec<SeriesRef> {
     let kept = declare(head, 0, 1000);
     declare(head, 1, 1);
     declare(head, 2, 1000);
-    head.drop_before(500);
+    head.drop_before(TimestampMs(500));
     kept
 }
 
@@ -106,7 +109,7 @@ fn slots_change_before_and_after_their_turn() {
             declare(&head, 3, time_ms);
         }
         if time_ms == 1010 {
-            head.drop_before(1002);
+            head.drop_before(TimestampMs(1002));
         }
     }
     assert!(time_ms >= 1010, "a snapshot takes many steps");

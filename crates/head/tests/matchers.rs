@@ -2,7 +2,7 @@
 
 use batch::{AppendBatch, BatchBuilder};
 use head::{Head, HeadConfig, HeadError};
-use model::{LabelSet, MatchOp, Matcher, TimeRange};
+use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
 use proptest::prelude::*;
 
 const PATTERNS: [&str; 14] = [
@@ -32,9 +32,12 @@ fn head_of(series: &[LabelSet]) -> Head {
     let mut builder = BatchBuilder::new();
     for (position, labels) in series.iter().enumerate() {
         let index = builder.declare(labels);
-        builder.push_declared(index, position as i64, 1.0);
+        builder.push_declared(index, TimestampMs(position as i64), 1.0);
     }
-    head.apply(1_000_000, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+    head.apply(
+        TimestampMs(1_000_000),
+        &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+    );
     head
 }
 
@@ -71,12 +74,12 @@ proptest! {
         limit in 0usize..50,
     ) {
         let head = head_of(&series);
-        let found = head.select(&matchers, TimeRange::ALL, i64::MIN, 10_000).expect("below the limit");
+        let found = head.select(&matchers, TimeRange::ALL, TimestampMs::MIN, 10_000).expect("below the limit");
         let found: Vec<LabelSet> = found.into_iter().map(|series| series.labels).collect();
         let expected: Vec<LabelSet> = matching(&series, &matchers).cloned().collect();
         prop_assert_eq!(&found, &expected);
         if expected.len() > limit {
-            let refused = head.select(&matchers, TimeRange::ALL, i64::MIN, limit);
+            let refused = head.select(&matchers, TimeRange::ALL, TimestampMs::MIN, limit);
             let is_refused = matches!(refused, Err(HeadError::TooManySeries { .. }));
             prop_assert!(is_refused);
         }
@@ -96,10 +99,10 @@ proptest! {
     #[test]
     fn ranges_leave_out_series_without_samples(series in series(), start_ms in 0i64..400, length_ms in 0i64..100) {
         let head = head_of(&series);
-        let range = TimeRange::new(start_ms, start_ms + length_ms);
-        let in_range = sorted(series.iter().enumerate().filter(|(t, _)| range.contains(*t as i64)).map(|(_, l)| l.clone()));
+        let range = TimeRange::from_ms(start_ms, start_ms + length_ms);
+        let in_range = sorted(series.iter().enumerate().filter(|(t, _)| range.contains(TimestampMs(*t as i64))).map(|(_, l)| l.clone()));
         prop_assert_eq!(head.series(&[], range, None).expect("few"), in_range.clone());
-        let found = head.select(&[], range, i64::MIN, 10_000).expect("few");
+        let found = head.select(&[], range, TimestampMs::MIN, 10_000).expect("few");
         prop_assert_eq!(found.into_iter().map(|series| series.labels).collect::<Vec<_>>(), in_range);
         let all_names = sorted(series.iter().flat_map(LabelSet::iter).map(|(name, _)| name.to_owned()));
         let expected = if start_ms < series.len() as i64 { all_names } else { Vec::new() };
@@ -109,14 +112,14 @@ proptest! {
     #[test]
     fn the_index_forgets_dropped_series(series in series(), drop_ms in 0i64..400) {
         let head = head_of(&series);
-        head.drop_before(drop_ms);
+        head.drop_before(TimestampMs(drop_ms));
         let kept: Vec<LabelSet> = sorted(series.iter().skip(drop_ms as usize).cloned());
         prop_assert_eq!(head.series(&[], TimeRange::ALL, None).expect("few"), kept.clone());
         for name in ["a", "b", "c"] {
             let values = sorted(kept.iter().map(|labels| labels.get(name).to_owned()).filter(|v| !v.is_empty()));
             prop_assert_eq!(head.label_values(name, &[], TimeRange::ALL, None).expect("few"), values);
             let matcher = Matcher::new(MatchOp::NotEqual, name, "").expect("no pattern");
-            let found = head.select(std::slice::from_ref(&matcher), TimeRange::ALL, drop_ms, 10_000).expect("few");
+            let found = head.select(std::slice::from_ref(&matcher), TimeRange::ALL, TimestampMs(drop_ms), 10_000).expect("few");
             let expected: Vec<LabelSet> = matching(&kept, &[matcher]).cloned().collect();
             prop_assert_eq!(found.into_iter().map(|series| series.labels).collect::<Vec<_>>(), expected);
         }

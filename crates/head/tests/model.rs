@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use batch::{BatchOutcome, ExistingSample, RefusalKind};
 use head::{Head, HeadConfig, HeadError};
-use model::{BlockRange, LabelSet, SeriesRef, TimeRange};
+use model::{BlockRange, LabelSet, SeriesRef, TimeRange, TimestampMs};
 use proptest::prelude::*;
 use support::{HeadCommand, KnownRefs, code_of, config, histogram_of, labels, op, perform};
 
@@ -198,27 +198,28 @@ fn first_ms(undeleted: &Head, labels: &LabelSet) -> i64 {
     let all = undeleted.select(&[], TimeRange::ALL, undeleted.dropped_until_ms(), usize::MAX);
     let all = all.expect("the caller is up to date");
     let series = all.iter().find(|series| series.labels == *labels).expect("it has samples");
-    series.chunks.iter().map(|chunk| chunk.start_ms).min().expect("it has chunks")
+    series.chunks.iter().map(|chunk| chunk.start_ms).min().expect("it has chunks").0
 }
 
 fn zip(samples: &model::Samples) -> Vec<(i64, u64)> {
-    (0..samples.len()).map(|at| (samples.timestamps[at], code_of(samples, at).to_bits())).collect()
+    (0..samples.len()).map(|at| (samples.timestamps[at].0, code_of(samples, at).to_bits())).collect()
 }
 
 fn selected(head: &Head, range: TimeRange, from_ms: i64) -> Result<Content, HeadError> {
     let mut content = Vec::new();
-    for series in head.select(&[], range, from_ms, usize::MAX)? {
+    for series in head.select(&[], range, TimestampMs(from_ms), usize::MAX)? {
         let read = |chunks: &[chunk::EncodedChunk]| {
             let mut samples = model::Samples::default();
-            chunk::read_merged(chunks, i64::MIN, i64::MAX, &mut samples).expect("undamaged");
+            chunk::read_merged(chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples).expect("undamaged");
             samples
         };
         let samples = read(&series.chunks);
-        assert!(samples.timestamps[0] >= from_ms, "nothing before the seam");
+        assert!(samples.timestamps[0] >= TimestampMs(from_ms), "nothing before the seam");
         let total: usize = series.chunks.iter().map(|chunk| read(std::slice::from_ref(chunk)).len()).sum();
         assert_eq!(total, samples.len(), "no timestamp occurs in two chunks");
         let samples = zip(&samples);
-        let samples: Vec<_> = samples.into_iter().filter(|(time_ms, _)| range.contains(*time_ms)).collect();
+        let samples: Vec<_> =
+            samples.into_iter().filter(|(time_ms, _)| range.contains(TimestampMs(*time_ms))).collect();
         if !samples.is_empty() {
             content.push((series.labels, samples));
         }
@@ -228,10 +229,11 @@ fn selected(head: &Head, range: TimeRange, from_ms: i64) -> Result<Content, Head
 
 fn window(head: &Head, start_ms: i64, end_ms: i64) -> Content {
     let mut content = Content::new();
-    let first_ms = start_ms.max(head.dropped_until_ms());
-    for series in head.window(BlockRange::new(start_ms, end_ms)) {
+    let first_ms = start_ms.max(head.dropped_until_ms().0);
+    for series in head.window(BlockRange::from_ms(start_ms, end_ms)) {
         let mut samples = model::Samples::default();
-        chunk::read_merged(&series.chunks, first_ms, end_ms - 1, &mut samples).expect("undamaged");
+        chunk::read_merged(&series.chunks, TimestampMs(first_ms), TimestampMs(end_ms - 1), &mut samples)
+            .expect("undamaged");
         if !samples.is_empty() {
             content.push((series.labels, zip(&samples)));
         }
@@ -251,7 +253,7 @@ fn check(
     let from_ms = model.dropped_until_ms;
     let expected = model.without(&model.deleted_at_cut, start_ms, end_ms - 1);
     prop_assert_eq!(window(head, start_ms, end_ms), expected);
-    let found = selected(head, TimeRange::new(start_ms, end_ms), from_ms);
+    let found = selected(head, TimeRange::from_ms(start_ms, end_ms), from_ms);
     prop_assert_eq!(found.expect("the caller is up to date"), model.content(start_ms, end_ms));
     let later_ms = from_ms.max(start_ms);
     let found = selected(head, TimeRange::ALL, later_ms).expect("the caller is ahead");
@@ -263,16 +265,17 @@ fn check(
     let stats = head.stats();
     prop_assert_eq!(stats.series as usize, model.series.len());
     prop_assert_eq!(
-        (stats.sealed_until_ms, stats.dropped_until_ms),
+        (stats.sealed_until_ms.0, stats.dropped_until_ms.0),
         (model.sealed_until_ms, model.dropped_until_ms)
     );
     let all = model.without(&Deleted::new(), i64::MIN, i64::MAX);
     let times = || all.iter().flat_map(|(_, samples)| samples.iter().map(|(time_ms, _)| *time_ms));
-    prop_assert_eq!(stats.max_ms, times().max());
+    prop_assert_eq!(stats.max_ms, times().max().map(TimestampMs));
     let unpublished_ms = times().filter(|time_ms| *time_ms >= model.published_until_ms).min();
     prop_assert_eq!(stats.min_ms.is_some(), unpublished_ms.is_some());
     prop_assert!(
-        stats.min_ms <= unpublished_ms && stats.min_ms >= unpublished_ms.map(|_| model.published_until_ms)
+        stats.min_ms <= unpublished_ms.map(TimestampMs)
+            && stats.min_ms >= unpublished_ms.map(|_| model.published_until_ms).map(TimestampMs)
     );
     prop_assert!(stats.samples as usize >= times().count());
     let names = head.series(&[], TimeRange::ALL, None).expect("few series");
@@ -320,7 +323,7 @@ proptest! {
             check(&head, &undeleted, &model, start_ms, length_ms)?;
         }
         let bytes = head.stats().bytes;
-        head.drop_before(i64::MAX);
+        head.drop_before(TimestampMs::MAX);
         prop_assert!(head.stats().bytes <= bytes);
         prop_assert_eq!((head.stats().series, head.stats().samples, head.stats().max_ms), (0, 0, None));
     }

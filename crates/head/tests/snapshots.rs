@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use batch::{AppendBatch, BatchBuilder};
 use head::{Head, HeadError};
-use model::{Exemplar, LabelSet, Matcher, MetricMetadata, MetricType, Samples, TimeRange};
+use model::{Exemplar, LabelSet, Matcher, MetricMetadata, MetricType, Samples, TimeRange, TimestampMs};
 use proptest::prelude::*;
 use support::{KnownRefs, WrittenSnapshot, config, op, perform, restored, snapshot};
 
@@ -15,7 +15,7 @@ fn small_head() -> Arc<Head> {
     let mut builder = BatchBuilder::new();
     for (name, times) in [("gone", &[10][..]), ("up", &[1000, 1015, 1030, 1020])] {
         let index = builder.declare(&LabelSet::from_pairs([("__name__", name), ("job", "x")]));
-        times.iter().for_each(|time_ms| builder.push_declared(index, *time_ms, 1.0));
+        times.iter().for_each(|time_ms| builder.push_declared(index, TimestampMs(*time_ms), 1.0));
     }
     builder.push_metadata(&MetricMetadata {
         family: "up".into(),
@@ -24,14 +24,18 @@ fn small_head() -> Arc<Head> {
         unit: String::new(),
     });
     for (name, time_ms) in [("up", 1010), ("unknown", 1010)] {
-        let exemplar = Exemplar { labels: LabelSet::from_pairs([("t", "1")]), value: 0.5, time_ms };
+        let exemplar = Exemplar {
+            labels: LabelSet::from_pairs([("t", "1")]),
+            value: 0.5,
+            time_ms: TimestampMs(time_ms),
+        };
         builder.push_exemplar(&LabelSet::from_pairs([("__name__", name), ("job", "x")]), &exemplar);
     }
-    head.apply(2000, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
-    head.drop_before(500);
+    head.apply(TimestampMs(2000), &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+    head.drop_before(TimestampMs(500));
     let up = [vec![Matcher::equal("__name__", "up")]];
-    head.delete(&up, None, TimeRange::new(1010, 1020)).expect("one range");
-    head.cut(1012);
+    head.delete(&up, None, TimeRange::from_ms(1010, 1020)).expect("one range");
+    head.cut(TimestampMs(1012));
     head
 }
 
@@ -52,13 +56,13 @@ fn golden_bytes() {
 #[test]
 fn bounds_say_which_samples_blocks_hold_as_well() {
     let head = small_head();
-    head.drop_published(1018, 1005);
+    head.drop_published(TimestampMs(1018), TimestampMs(1005));
     let bytes = snapshot(&head).bytes;
     // After magic and version: a frame's head, then sealed until, dropped until, newest, published until, oldest of the rest.
     let bounds = [1018i64, 1005, 1030, 1018, 1018].map(i64::to_le_bytes).concat();
     assert_eq!((bytes[8], &bytes[17..57]), (6, &*bounds));
     let head = restored(&head, config(1000));
-    assert_eq!((snapshot(&head).bytes, head.stats().min_ms), (bytes, Some(1018)));
+    assert_eq!((snapshot(&head).bytes, head.stats().min_ms), (bytes, Some(TimestampMs(1018))));
 }
 
 #[test]
@@ -111,10 +115,10 @@ proptest! {
         if let Ok(head) = read(&damaged) {
             // A chunk that does not decode is an error of whoever reads it.
             for series in head.select(&[], TimeRange::ALL, head.dropped_until_ms(), 1000).into_iter().flatten() {
-                let read = chunk::read_merged(&series.chunks, i64::MIN, i64::MAX, &mut Samples::default());
+                let read = chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut Samples::default());
                 prop_assert!(read.is_ok() || read.is_err());
             }
-            head.drop_before(i64::MAX);
+            head.drop_before(TimestampMs::MAX);
         }
     }
 }

@@ -20,7 +20,7 @@ const VALID_SECONDS: i64 = 600;
 /// # Errors
 /// When the key is none that can sign like this.
 pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str) -> Result<String, String> {
-    let now = TimestampMs::now().0 / 1000;
+    let now = TimestampMs::now().whole_seconds();
     let audience = match assertion.audience.as_str() {
         "" => from.token_url.to_string(),
         audience => audience.to_owned(),

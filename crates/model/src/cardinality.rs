@@ -215,10 +215,10 @@ mod tests {
             labels: vec![LabelCount { name: "a".to_owned(), values: distinct(values), value_bytes: 7 }],
             pairs: vec![count("a=b", 1)],
         };
-        let mut all = part(Some(TimeRange::new(5, 9)), &[("up", 2), ("x", 1)], 0..2);
-        all.merge(part(Some(TimeRange::new(1, 6)), &[("x", 3)], 1..4));
+        let mut all = part(Some(TimeRange::from_ms(5, 9)), &[("up", 2), ("x", 1)], 0..2);
+        all.merge(part(Some(TimeRange::from_ms(1, 6)), &[("x", 3)], 1..4));
         all.merge(part(None, &[("b", 2)], 0..0));
-        assert_eq!((all.series, all.chunks, all.range), (6, 9, Some(TimeRange::new(1, 9))));
+        assert_eq!((all.series, all.chunks, all.range), (6, 9, Some(TimeRange::from_ms(1, 9))));
         assert_eq!(all.metrics, [count("x", 4), count("b", 2), count("up", 2)]);
         assert_eq!((all.labels[0].values.count(), all.labels[0].value_bytes), (4, 21));
         assert_eq!(all.pairs, [count("a=b", 3)]);

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::{BlockRange, SortKey, SortRange, TimeRange, TimeRanges};
+use crate::{BlockRange, SortKey, SortRange, TimeRange, TimeRanges, TimestampMs};
 
 /// Returns the times of `range` at which `others` together do not hold all of `series`.
 ///
 /// Cost: the square of the number of others, which are those that overlap one block.
 pub fn uncovered(range: TimeRange, series: &SortRange, others: &[(BlockRange, SortRange)]) -> TimeRanges {
-    let bounds = others.iter().flat_map(|(other, _)| [other.start.0, other.end.0]);
-    let bounds = bounds.filter(|bound| range.start.0 < *bound && *bound <= range.end.0);
-    let starts: BTreeSet<i64> = bounds.chain([range.start.0]).collect();
-    let ends = starts.iter().skip(1).map(|next| next - 1).chain([range.end.0]);
+    let bounds = others.iter().flat_map(|(other, _)| [other.start, other.end]);
+    let bounds = bounds.filter(|bound| range.start < *bound && *bound <= range.end);
+    let starts: BTreeSet<TimestampMs> = bounds.chain([range.start]).collect();
+    let ends = starts.iter().skip(1).map(|next| *next - 1).chain([range.end]);
     let pieces = starts.iter().zip(ends).map(|(start, end)| TimeRange::new(*start, end));
     let is_left = |piece: &TimeRange| {
         let there = others.iter().filter(|(other, _)| other.overlaps(piece)).map(|(_, series)| series);
@@ -53,9 +53,9 @@ mod tests {
         let check = |others: &[(i64, i64, &SortRange)], series: &SortRange, expected: &[(i64, i64)]| {
             let others: Vec<_> = others
                 .iter()
-                .map(|(start, end, of)| (BlockRange::new(*start, *end), (*of).clone()))
+                .map(|(start, end, of)| (BlockRange::from_ms(*start, *end), (*of).clone()))
                 .collect();
-            let left = uncovered(TimeRange::new(0, 99), series, &others);
+            let left = uncovered(TimeRange::from_ms(0, 99), series, &others);
             let left: Vec<_> = left.as_slice().iter().map(|range| (range.start.0, range.end.0)).collect();
             assert_eq!(left, expected, "{others:?}");
         };

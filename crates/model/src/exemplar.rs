@@ -1,6 +1,6 @@
 //! An exemplar: one measurement that stands for those behind a sample, usually with the id of a trace.
 
-use crate::LabelSet;
+use crate::{LabelSet, TimestampMs};
 
 /// How many characters the names and values of an exemplar's labels may have together, as OpenMetrics prescribes.
 pub const LABEL_CHARS_MAX: usize = 128;
@@ -13,7 +13,7 @@ pub struct Exemplar {
     /// What was measured.
     pub value: f64,
     /// When, ms since the epoch.
-    pub time_ms: i64,
+    pub time_ms: TimestampMs,
 }
 
 /// The exemplars of one series.

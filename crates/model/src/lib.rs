@@ -2,7 +2,7 @@
 //!
 //! Every crate imports this one, so it holds data and pure functions only: no I/O, no async, no wire types.
 //!
-//! Read in this order: [`labels`], [`matcher`], [`regexp`], [`time`], [`time_ranges`], [`coverage`], [`sample`], [`samples`], [`histogram`], [`ids`]. [`varint`] is what stored bytes are made of, [`protobuf`] what
+//! Read in this order: [`labels`], [`matcher`], [`regexp`], [`timestamp`], [`time`], [`time_ranges`], [`coverage`], [`sample`], [`samples`], [`histogram`], [`ids`]. [`varint`] is what stored bytes are made of, [`protobuf`] what
 //! others send.
 
 pub mod aggregate;
@@ -26,6 +26,7 @@ pub mod samples;
 pub mod sort_range;
 pub mod time;
 pub mod time_ranges;
+pub mod timestamp;
 mod unicode;
 pub mod varint;
 
@@ -44,6 +45,7 @@ pub use regexp::{Regexp, RegexpError};
 pub use sample::{STALE_NAN_BITS, is_stale, stale_nan};
 pub use samples::{SampleValue, Samples};
 pub use sort_range::{SortKey, SortRange};
-pub use time::{BlockRange, TimeRange, TimestampMs};
+pub use time::{BlockRange, TimeRange};
 pub use time_ranges::TimeRanges;
+pub use timestamp::TimestampMs;
 pub use unicode::{is_letter, is_letter_or_digit, is_printable};

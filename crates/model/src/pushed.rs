@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::MetricType;
+use crate::{MetricType, TimestampMs};
 
 /// Labels that identify a group; they always include `job`.
 pub type GroupLabels = BTreeMap<String, String>;
@@ -17,9 +17,9 @@ pub struct PushedGroup {
     /// Metric families by name.
     pub families: BTreeMap<String, PushedFamily>,
     /// Time of the last accepted push, ms; 0 if there was none.
-    pub pushed_ms: i64,
+    pub pushed_ms: TimestampMs,
     /// Time of the last refused push, ms; 0 if there was none.
-    pub failed_ms: i64,
+    pub failed_ms: TimestampMs,
 }
 
 /// One metric family of a group.
@@ -32,7 +32,7 @@ pub struct PushedFamily {
     /// Samples in the classic text format, one per line, with the group's labels and without timestamps.
     pub samples: String,
     /// Time of the push, ms.
-    pub pushed_ms: i64,
+    pub pushed_ms: TimestampMs,
 }
 
 /// What happens to the families of a group that a push does not contain.

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::FloatHistogram;
 use crate::sample::is_stale;
+use crate::{FloatHistogram, TimestampMs};
 
 /// The value of one sample.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,13 +43,13 @@ impl SampleValue {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Samples {
     /// Milliseconds, strictly ascending.
-    pub timestamps: Vec<i64>,
+    pub timestamps: Vec<TimestampMs>,
     /// Values, one per timestamp.
     pub floats: Vec<f64>,
     /// `(position, histogram)`, positions strictly ascending.
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
     /// Start of counting for each sample (ms), 0 if unknown. Empty if unknown for all.
-    pub start_timestamps: Vec<i64>,
+    pub start_timestamps: Vec<TimestampMs>,
     /// What each sample represents besides itself, depending on the requested aggregate: other samples of its slot, or
     /// invisible counter resets. Empty if all represent only themselves, like raw samples.
     pub hidden: Vec<u32>,
@@ -66,7 +66,7 @@ impl Samples {
     }
 
     /// Appends a float sample; `time_ms` must be later than the last one.
-    pub fn push(&mut self, time_ms: i64, value: f64) {
+    pub fn push(&mut self, time_ms: TimestampMs, value: f64) {
         debug_assert!(
             self.timestamps.last().is_none_or(|last| *last < time_ms),
             "samples come in time order"
@@ -77,7 +77,7 @@ impl Samples {
     }
 
     /// Appends a histogram sample; `time_ms` must be later than the last one.
-    pub fn push_histogram(&mut self, time_ms: i64, histogram: Arc<FloatHistogram>) {
+    pub fn push_histogram(&mut self, time_ms: TimestampMs, histogram: Arc<FloatHistogram>) {
         self.histograms.push((self.timestamps.len() as u32, histogram));
         self.push(time_ms, 0.0);
     }
@@ -86,9 +86,9 @@ impl Samples {
     ///
     /// # Panics
     /// When there is no sample.
-    pub fn start_last(&mut self, start_ms: i64) {
-        if start_ms != 0 || !self.start_timestamps.is_empty() {
-            self.start_timestamps.resize(self.timestamps.len(), 0);
+    pub fn start_last(&mut self, start_ms: TimestampMs) {
+        if start_ms != TimestampMs::ZERO || !self.start_timestamps.is_empty() {
+            self.start_timestamps.resize(self.timestamps.len(), TimestampMs::ZERO);
             *self.start_timestamps.last_mut().expect("there is a sample") = start_ms;
         }
     }
@@ -111,8 +111,8 @@ impl Samples {
     }
 
     /// Returns since when the sample at a position has been counting; 0 for unknown.
-    pub fn start(&self, position: usize) -> i64 {
-        self.start_timestamps.get(position).copied().unwrap_or(0)
+    pub fn start(&self, position: usize) -> TimestampMs {
+        self.start_timestamps.get(position).copied().unwrap_or(TimestampMs::ZERO)
     }
 
     /// Sets what the last sample represents besides itself.
@@ -132,7 +132,7 @@ impl Samples {
     }
 
     /// Appends a sample; `time_ms` must be later than the last one.
-    pub fn push_value(&mut self, time_ms: i64, start_ms: i64, value: SampleValue) {
+    pub fn push_value(&mut self, time_ms: TimestampMs, start_ms: TimestampMs, value: SampleValue) {
         match value {
             SampleValue::Float(value) => self.push(time_ms, value),
             SampleValue::Histogram(histogram) => self.push_histogram(time_ms, histogram),
@@ -144,7 +144,13 @@ impl Samples {
     ///
     /// # Panics
     /// When the position is greater.
-    pub fn insert(&mut self, position: usize, time_ms: i64, start_ms: i64, value: SampleValue) {
+    pub fn insert(
+        &mut self,
+        position: usize,
+        time_ms: TimestampMs,
+        start_ms: TimestampMs,
+        value: SampleValue,
+    ) {
         let at = self.histograms.partition_point(|(at, _)| (*at as usize) < position);
         self.histograms[at..].iter_mut().for_each(|(at, _)| *at += 1);
         self.timestamps.insert(position, time_ms);
@@ -152,8 +158,8 @@ impl Samples {
         if let SampleValue::Histogram(histogram) = value {
             self.histograms.insert(at, (position as u32, histogram));
         }
-        if start_ms != 0 || !self.start_timestamps.is_empty() {
-            self.start_timestamps.resize(self.timestamps.len() - 1, 0);
+        if start_ms != TimestampMs::ZERO || !self.start_timestamps.is_empty() {
+            self.start_timestamps.resize(self.timestamps.len() - 1, TimestampMs::ZERO);
             self.start_timestamps.insert(position, start_ms);
         }
         if !self.hidden.is_empty() {
@@ -172,7 +178,7 @@ impl Samples {
             self.histograms.extend(histograms);
         }
         if !other.start_timestamps.is_empty() {
-            self.start_timestamps.resize(before, 0);
+            self.start_timestamps.resize(before, TimestampMs::ZERO);
             self.start_timestamps.extend(positions.clone().map(|at| other.start_timestamps[at]));
         }
         if !other.hidden.is_empty() {
@@ -185,7 +191,7 @@ impl Samples {
     /// Pads the optional columns to the length of the others, after samples without these values were appended.
     pub fn complete_columns(&mut self) {
         if !self.start_timestamps.is_empty() {
-            self.start_timestamps.resize(self.timestamps.len(), 0);
+            self.start_timestamps.resize(self.timestamps.len(), TimestampMs::ZERO);
         }
         if !self.hidden.is_empty() {
             self.hidden.resize(self.timestamps.len(), 0);
@@ -255,37 +261,40 @@ mod tests {
     #[test]
     fn start_timestamps_are_there_for_all_samples_or_for_none() {
         let mut samples = Samples::default();
-        samples.push(10, 1.0);
-        samples.start_last(0);
+        samples.push(TimestampMs(10), 1.0);
+        samples.start_last(TimestampMs(0));
         assert_eq!(samples.start_timestamps, []);
-        samples.push(20, 2.0);
-        samples.start_last(15);
-        samples.push_histogram(30, Arc::default());
-        assert_eq!(samples.start_timestamps, [0, 15, 0]);
-        samples.start_last(25);
-        samples.start_last(0);
-        assert_eq!(samples.start_timestamps, [0, 15, 0]);
+        samples.push(TimestampMs(20), 2.0);
+        samples.start_last(TimestampMs(15));
+        samples.push_histogram(TimestampMs(30), Arc::default());
+        assert_eq!(samples.start_timestamps, [0, 15, 0].map(TimestampMs));
+        samples.start_last(TimestampMs(25));
+        samples.start_last(TimestampMs(0));
+        assert_eq!(samples.start_timestamps, [0, 15, 0].map(TimestampMs));
         samples.clear();
         assert_eq!(samples, Samples::default());
     }
     #[test]
     fn what_is_hidden_goes_with_its_sample() {
         let mut samples = Samples::default();
-        samples.push(10, 1.0);
+        samples.push(TimestampMs(10), 1.0);
         samples.hide_last(0);
         assert_eq!(samples.hidden, []);
-        samples.push(20, 2.0);
+        samples.push(TimestampMs(20), 2.0);
         samples.hide_last(7);
-        samples.push(40, 4.0);
-        samples.insert(2, 30, 0, SampleValue::Float(3.0));
+        samples.push(TimestampMs(40), 4.0);
+        samples.insert(2, TimestampMs(30), TimestampMs(0), SampleValue::Float(3.0));
         assert_eq!((samples.hidden.as_slice(), samples.hidden(1)), (&[0, 7, 0, 0][..], 7));
         let mut other = Samples::default();
-        other.push(1, 1.0);
+        other.push(TimestampMs(1), 1.0);
         other.extend_from(&samples, [1, 3].into_iter());
         assert_eq!(other.hidden, [0, 7, 0]);
         other.remove(0..1);
         other.truncate(1);
-        assert_eq!((other.timestamps.as_slice(), other.hidden.as_slice()), (&[20][..], &[7][..]));
+        assert_eq!(
+            (other.timestamps.as_slice(), other.hidden.as_slice()),
+            (&[20].map(TimestampMs)[..], &[7][..])
+        );
     }
 
     #[test]
@@ -293,17 +302,17 @@ mod tests {
         let mut samples = Samples::default();
         for time_ms in 0..10 {
             match time_ms % 2 {
-                0 => samples.push(time_ms, time_ms as f64),
+                0 => samples.push(TimestampMs(time_ms), time_ms as f64),
                 _ => samples.push_histogram(
-                    time_ms,
+                    TimestampMs(time_ms),
                     Arc::new(FloatHistogram { count: time_ms as f64, ..Default::default() }),
                 ),
             }
-            samples.start_last(time_ms);
+            samples.start_last(TimestampMs(time_ms));
         }
         samples.remove(2..5);
         samples.truncate(6);
-        assert_eq!(samples.timestamps, [0, 1, 5, 6, 7, 8]);
+        assert_eq!(samples.timestamps, [0, 1, 5, 6, 7, 8].map(TimestampMs));
         assert_eq!(samples.start_timestamps, samples.timestamps);
         let histograms = samples.histograms.iter().map(|(at, histogram)| (*at, histogram.count));
         assert_eq!(histograms.collect::<Vec<_>>(), [(1, 1.0), (2, 5.0), (4, 7.0)]);
@@ -311,15 +320,18 @@ mod tests {
         let value = |count| SampleValue::Histogram(Arc::new(FloatHistogram { count, ..Default::default() }));
         let mut other = Samples::default();
         other.extend_from(&samples, [4, 0].into_iter());
-        other.insert(1, 77, 0, value(9.0));
-        other.insert(3, 78, 6, SampleValue::Float(5.0));
+        other.insert(1, TimestampMs(77), TimestampMs(0), value(9.0));
+        other.insert(3, TimestampMs(78), TimestampMs(6), SampleValue::Float(5.0));
         assert_eq!(
             (other.timestamps.as_slice(), other.start_timestamps.as_slice()),
-            (&[7, 77, 0, 78][..], &[7, 0, 0, 6][..])
+            (&[7, 77, 0, 78].map(TimestampMs)[..], &[7, 0, 0, 6].map(TimestampMs)[..])
         );
         let histograms = other.histograms.iter().map(|(at, histogram)| (*at, histogram.count));
         assert_eq!(histograms.collect::<Vec<_>>(), [(0, 7.0), (1, 9.0)]);
         samples.remove(0..2);
-        assert_eq!((samples.histogram(0).map(|histogram| histogram.count), samples.start(1)), (Some(5.0), 6));
+        assert_eq!(
+            (samples.histogram(0).map(|histogram| histogram.count), samples.start(1).0),
+            (Some(5.0), 6)
+        );
     }
 }

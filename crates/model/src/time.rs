@@ -1,35 +1,8 @@
-//! Times in milliseconds, ranges with their ends named, and Prometheus's durations.
-
-use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+//! Ranges of time with their ends named, and Prometheus's durations.
 
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds since the Unix epoch, negative before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct TimestampMs(pub i64);
-
-impl fmt::Display for TimestampMs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl TimestampMs {
-    /// The earliest time there is.
-    pub const MIN: Self = Self(i64::MIN);
-    /// The latest time there is.
-    pub const MAX: Self = Self(i64::MAX);
-
-    /// Returns the wall clock of this machine. Everything that goes by wall clocks reads it here.
-    #[expect(clippy::disallowed_methods, reason = "this is the one place")]
-    pub fn now() -> Self {
-        let signed = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        Self(since.map_or_else(|before| -signed(before.duration()), signed))
-    }
-}
+use crate::TimestampMs;
 
 /// A closed range: both ends belong to it. Empty when `start` is after `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -44,14 +17,19 @@ impl TimeRange {
     /// The range of all times.
     pub const ALL: Self = Self { start: TimestampMs::MIN, end: TimestampMs::MAX };
 
-    /// Returns the range of two closed ends in milliseconds.
-    pub fn new(start_ms: i64, end_ms: i64) -> Self {
+    /// Returns the range between two closed ends.
+    pub fn new(start: TimestampMs, end: TimestampMs) -> Self {
+        Self { start, end }
+    }
+
+    /// Like [`Self::new`], from plain milliseconds as messages and files have them.
+    pub fn from_ms(start_ms: i64, end_ms: i64) -> Self {
         Self { start: TimestampMs(start_ms), end: TimestampMs(end_ms) }
     }
 
     /// Tells whether a time lies within.
-    pub fn contains(&self, time_ms: i64) -> bool {
-        self.start.0 <= time_ms && time_ms <= self.end.0
+    pub fn contains(&self, time_ms: TimestampMs) -> bool {
+        self.start <= time_ms && time_ms <= self.end
     }
 
     /// Returns what both ranges share; may be empty.
@@ -65,9 +43,8 @@ impl TimeRange {
     /// When `slot_ms` is not positive.
     pub fn whole_slots(&self, slot_ms: i64) -> Self {
         assert!(slot_ms > 0, "a slot has a positive length, got {slot_ms} ms");
-        let before = |time_ms: i64| time_ms.div_euclid(slot_ms).saturating_mul(slot_ms);
-        let start_ms = before(self.start.0.saturating_add(slot_ms - 1));
-        Self::new(start_ms, before(self.end.0.saturating_add(1)).saturating_sub(1))
+        let start = self.start.saturating_add(slot_ms - 1).align_down(slot_ms);
+        Self::new(start, self.end.saturating_add(1).align_down(slot_ms).saturating_sub(1))
     }
 
     /// Tells whether nothing lies within.
@@ -86,8 +63,13 @@ pub struct BlockRange {
 }
 
 impl BlockRange {
-    /// Returns the range of a start (inclusive) and an end (exclusive) in milliseconds.
-    pub fn new(start_ms: i64, end_ms: i64) -> Self {
+    /// Returns the range from a start (inclusive) to an end (exclusive).
+    pub fn new(start: TimestampMs, end: TimestampMs) -> Self {
+        Self { start, end }
+    }
+
+    /// Like [`Self::new`], from plain milliseconds as messages and files have them.
+    pub fn from_ms(start_ms: i64, end_ms: i64) -> Self {
         Self { start: TimestampMs(start_ms), end: TimestampMs(end_ms) }
     }
 
@@ -95,15 +77,15 @@ impl BlockRange {
     ///
     /// # Panics
     /// When `duration_ms` is not positive.
-    pub fn window_of(time_ms: i64, duration_ms: i64) -> Self {
+    pub fn window_of(time_ms: TimestampMs, duration_ms: i64) -> Self {
         assert!(duration_ms > 0, "a window has a positive duration, got {duration_ms} ms");
-        let start = time_ms.div_euclid(duration_ms).saturating_mul(duration_ms);
+        let start = time_ms.align_down(duration_ms);
         Self::new(start, start.saturating_add(duration_ms))
     }
 
     /// Tells whether a time lies within.
-    pub fn contains(&self, time_ms: i64) -> bool {
-        self.start.0 <= time_ms && time_ms < self.end.0
+    pub fn contains(&self, time_ms: TimestampMs) -> bool {
+        self.start <= time_ms && time_ms < self.end
     }
 
     /// Tells whether a closed range shares a millisecond with this one.
@@ -113,7 +95,7 @@ impl BlockRange {
 
     /// Returns the same milliseconds as a closed range.
     pub fn closed(&self) -> TimeRange {
-        TimeRange { start: self.start, end: TimestampMs(self.end.0.saturating_sub(1)) }
+        TimeRange { start: self.start, end: self.end.saturating_sub(1) }
     }
 }
 
@@ -215,9 +197,15 @@ mod tests {
 
     #[test]
     fn windows_are_aligned_also_before_the_epoch() {
-        assert_eq!(BlockRange::window_of(7_199_999, 7_200_000), BlockRange::new(0, 7_200_000));
-        assert_eq!(BlockRange::window_of(7_200_000, 7_200_000), BlockRange::new(7_200_000, 14_400_000));
-        assert_eq!(BlockRange::window_of(-1, 1000), BlockRange::new(-1000, 0));
+        assert_eq!(
+            BlockRange::window_of(TimestampMs(7_199_999), 7_200_000),
+            BlockRange::from_ms(0, 7_200_000)
+        );
+        assert_eq!(
+            BlockRange::window_of(TimestampMs(7_200_000), 7_200_000),
+            BlockRange::from_ms(7_200_000, 14_400_000)
+        );
+        assert_eq!(BlockRange::window_of(TimestampMs(-1), 1000), BlockRange::from_ms(-1000, 0));
     }
 
     #[test]
@@ -230,8 +218,8 @@ mod tests {
             ((-300, -1), Some((-300, -1))),
             ((-301, 5), Some((-300, -1))),
         ] {
-            let slots = TimeRange::new(range.0, range.1).whole_slots(300);
-            let expected = expected.map(|(start, end)| TimeRange::new(start, end));
+            let slots = TimeRange::from_ms(range.0, range.1).whole_slots(300);
+            let expected = expected.map(|(start, end)| TimeRange::from_ms(start, end));
             assert_eq!(Some(slots).filter(|slots| !slots.is_empty()), expected, "{range:?}");
         }
         let all = TimeRange::ALL.whole_slots(300);
@@ -240,11 +228,11 @@ mod tests {
 
     #[test]
     fn overlap_respects_open_and_closed_ends() {
-        let window = BlockRange::new(1000, 2000);
-        assert!(window.overlaps(&TimeRange::new(0, 1000)));
-        assert!(!window.overlaps(&TimeRange::new(0, 999)));
-        assert!(window.overlaps(&TimeRange::new(1999, 5000)));
-        assert!(!window.overlaps(&TimeRange::new(2000, 5000)));
-        assert!(!window.overlaps(&TimeRange::new(1500, 1400)));
+        let window = BlockRange::from_ms(1000, 2000);
+        assert!(window.overlaps(&TimeRange::from_ms(0, 1000)));
+        assert!(!window.overlaps(&TimeRange::from_ms(0, 999)));
+        assert!(window.overlaps(&TimeRange::from_ms(1999, 5000)));
+        assert!(!window.overlaps(&TimeRange::from_ms(2000, 5000)));
+        assert!(!window.overlaps(&TimeRange::from_ms(1500, 1400)));
     }
 }

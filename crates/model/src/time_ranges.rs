@@ -1,6 +1,6 @@
 //! A set of times: closed ranges that ascend and lie apart.
 
-use crate::TimeRange;
+use crate::{TimeRange, TimestampMs};
 
 /// A set of times. Ranges that touch are one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,8 +13,8 @@ impl TimeRanges {
             return;
         }
         // Those that overlap it or touch it: ends and starts are whole milliseconds.
-        let from = self.0.partition_point(|known| known.end.0 < range.start.0.saturating_sub(1));
-        let to = self.0.partition_point(|known| known.start.0 <= range.end.0.saturating_add(1));
+        let from = self.0.partition_point(|known| known.end < range.start.saturating_sub(1));
+        let to = self.0.partition_point(|known| known.start <= range.end.saturating_add(1));
         let joined = self.0[from..to].iter().fold(range, |joined, known| TimeRange {
             start: joined.start.min(known.start),
             end: joined.end.max(known.end),
@@ -23,26 +23,26 @@ impl TimeRanges {
     }
 
     /// Forgets the times before `start_ms`.
-    pub fn forget_before(&mut self, start_ms: i64) {
-        self.0.retain(|range| range.end.0 >= start_ms);
+    pub fn forget_before(&mut self, start_ms: TimestampMs) {
+        self.0.retain(|range| range.end >= start_ms);
         if let Some(first) = self.0.first_mut() {
-            first.start.0 = first.start.0.max(start_ms);
+            first.start = first.start.max(start_ms);
         }
     }
 
     /// Tells whether all times of a range are in the set; those of an empty range are.
     pub fn covers(&self, range: &TimeRange) -> bool {
-        let holding = self.first_from(range.start.0);
+        let holding = self.first_from(range.start);
         range.is_empty() || holding.is_some_and(|known| known.start <= range.start && range.end <= known.end)
     }
 
     /// Tells whether any time of a range is in the set.
     pub fn touches(&self, range: &TimeRange) -> bool {
-        !range.is_empty() && self.first_from(range.start.0).is_some_and(|known| known.start <= range.end)
+        !range.is_empty() && self.first_from(range.start).is_some_and(|known| known.start <= range.end)
     }
 
     /// Tells whether a time is in the set.
-    pub fn contains(&self, time_ms: i64) -> bool {
+    pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.first_from(time_ms).is_some_and(|known| known.contains(time_ms))
     }
 
@@ -57,8 +57,8 @@ impl TimeRanges {
     }
 
     /// Returns the first range that does not end before a time.
-    fn first_from(&self, time_ms: i64) -> Option<&TimeRange> {
-        self.0.get(self.0.partition_point(|known| known.end.0 < time_ms))
+    fn first_from(&self, time_ms: TimestampMs) -> Option<&TimeRange> {
+        self.0.get(self.0.partition_point(|known| known.end < time_ms))
     }
 }
 
@@ -89,7 +89,8 @@ mod tests {
             (&[(1, 9), (3, 4)], &[(1, 9)]),
             (&[(i64::MIN, 0), (5, i64::MAX), (1, 4)], &[(i64::MIN, i64::MAX)]),
         ] {
-            let set: TimeRanges = ranges.iter().map(|(start, end)| TimeRange::new(*start, *end)).collect();
+            let set: TimeRanges =
+                ranges.iter().map(|(start, end)| TimeRange::from_ms(*start, *end)).collect();
             assert_eq!(shown(&set), expected, "{ranges:?}");
         }
     }
@@ -108,21 +109,21 @@ mod tests {
             for _ in 0..next(6) {
                 let start = next(40);
                 let end = (start + next(8) - 1).min(39);
-                set.insert(TimeRange::new(start, end));
+                set.insert(TimeRange::from_ms(start, end));
                 (start..=end).for_each(|time| times[time as usize] = true);
             }
             if next(2) == 0 {
                 let before = next(40);
-                set.forget_before(before);
+                set.forget_before(TimestampMs(before));
                 times[..before as usize].fill(false);
             }
             let start = next(40);
             let end = next(40);
-            let asked = TimeRange::new(start, end);
+            let asked = TimeRange::from_ms(start, end);
             let mut within = (start..=end).map(|time| times[time as usize]);
             assert_eq!(set.covers(&asked), within.clone().all(|is_in| is_in), "{set:?} {asked:?}");
             assert_eq!(set.touches(&asked), within.any(|is_in| is_in), "{set:?} {asked:?}");
-            assert!((0..40).all(|time| set.contains(time) == times[time as usize]), "{set:?}");
+            assert!((0..40).all(|time| set.contains(TimestampMs(time)) == times[time as usize]), "{set:?}");
             assert_eq!(set.is_empty(), times == [false; 40]);
             let apart = |pair: &[TimeRange]| pair[0].end.0 + 1 < pair[1].start.0;
             assert!(set.as_slice().windows(2).all(apart), "{set:?}");

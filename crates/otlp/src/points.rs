@@ -3,7 +3,7 @@
 //! A point without a value ends its series. Histograms and summaries are several series each, as classic ones are, unless
 //! histograms shall be native.
 
-use model::{Exemplar, LabelSet};
+use model::{Exemplar, LabelSet, TimestampMs};
 
 use crate::histograms;
 use crate::labels::{LabelPairs, label_set};
@@ -22,15 +22,15 @@ const EXEMPLAR_CHARS_MAX: usize = 128;
 /// Timestamps of a data point.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PointTimes {
-    time_ms: i64,
+    time_ms: TimestampMs,
     /// 0 for unknown.
-    start_ms: i64,
+    start_ms: TimestampMs,
     is_end: bool,
 }
 
 impl PointTimes {
     fn new(time_ns: u64, start_ns: u64, flags: u32) -> Self {
-        let ms = |ns: u64| (ns / 1_000_000) as i64;
+        let ms = |ns: u64| TimestampMs((ns / 1_000_000) as i64);
         Self { time_ms: ms(time_ns), start_ms: ms(start_ns), is_end: flags & NO_VALUE != 0 }
     }
 }
@@ -46,7 +46,7 @@ pub(crate) trait DataPoint {
     fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String>;
 
     /// Returns its time in ms.
-    fn time_ms(&self) -> i64 {
+    fn time_ms(&self) -> TimestampMs {
         self.when().time_ms
     }
 }
@@ -67,7 +67,7 @@ macro_rules! common {
 fn add_float(out: &mut SeriesCollector<'_>, labels: LabelSet, when: PointTimes, value: f64) {
     let series = out.series(labels);
     series.samples.push((when.time_ms, if when.is_end { model::stale_nan() } else { value }));
-    if when.start_ms != 0 && !when.is_end {
+    if when.start_ms != TimestampMs::ZERO && !when.is_end {
         series.starts.push((when.time_ms, when.start_ms));
     }
 }
@@ -152,7 +152,7 @@ impl DataPoint for SummaryDataPoint {
             let shown = model::float::format_plain(quantile.quantile);
             let labels = label_set(labels, family, Some(("quantile", &shown)));
             // A quantile does not count, so it has no start.
-            add_float(out, labels, PointTimes { start_ms: 0, ..when }, quantile.value);
+            add_float(out, labels, PointTimes { start_ms: TimestampMs::ZERO, ..when }, quantile.value);
         }
         Ok(())
     }
@@ -183,6 +183,6 @@ fn exemplar(sent: &SentExemplar) -> Exemplar {
     Exemplar {
         labels: LabelSet::from_pairs(labels),
         value,
-        time_ms: (sent.time_unix_nano / 1_000_000) as i64,
+        time_ms: TimestampMs((sent.time_unix_nano / 1_000_000) as i64),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use config::OtlpConfig;
-use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType};
+use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
 use crate::labels::{ScopeLabels, label_set};
@@ -55,7 +55,7 @@ pub fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> T
     translation
 }
 
-fn in_time_order<T>(points: &mut [T], time_ms: impl Fn(&T) -> i64) {
+fn in_time_order<T>(points: &mut [T], time_ms: impl Fn(&T) -> TimestampMs) {
     if !points.is_sorted_by_key(&time_ms) {
         points.sort_by_key(time_ms);
     }
@@ -68,7 +68,7 @@ pub(crate) struct SeriesCollector<'a> {
     label_bytes: usize,
     translation: TranslatedRequest,
     /// The first and the last time of the present resource.
-    times: Option<(i64, i64)>,
+    times: Option<(TimestampMs, TimestampMs)>,
 }
 
 impl SeriesCollector<'_> {
@@ -99,13 +99,13 @@ impl SeriesCollector<'_> {
     pub(crate) fn histogram(
         &mut self,
         labels: LabelSet,
-        time_ms: i64,
-        start_ms: i64,
+        time_ms: TimestampMs,
+        start_ms: TimestampMs,
         histogram: FloatHistogram,
     ) -> &mut SeriesWrite {
         let series = self.series(labels);
         series.histograms.push((time_ms, Arc::new(histogram)));
-        if start_ms != 0 {
+        if start_ms != TimestampMs::ZERO {
             series.starts.push((time_ms, start_ms));
         }
         series
@@ -186,7 +186,7 @@ impl SeriesCollector<'_> {
         let Some((first, last)) = self.times else { return Ok(()) };
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
-        let times = (first..last).step_by(TARGET_INFO_STEP_MS as usize).chain([last]);
+        let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
         let series = self.series(label_set(&labels, "target_info", None));
         for time_ms in times {
             // Several resources may have the same labels.

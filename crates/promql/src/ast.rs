@@ -11,7 +11,7 @@ mod operator;
 
 pub use duration::{DurationError, DurationExpr, DurationOp, DurationSpec};
 pub(crate) use duration::{format_seconds, is_in_range};
-use model::Matcher;
+use model::{Matcher, TimestampMs};
 pub use operator::{AggregateOp, BinaryOp, UnaryOp};
 
 use crate::function::FunctionSpec;
@@ -82,7 +82,7 @@ impl ValueType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AtModifier {
     /// Milliseconds since the epoch.
-    Time(i64),
+    Time(TimestampMs),
     /// The start of the query.
     Start,
     /// The end of the query.

@@ -14,6 +14,7 @@ mod workers;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TimestampMs;
 use parking_lot::RwLock;
 use storage::{MemoryPool, QueryMemory, Queryable};
 
@@ -101,7 +102,7 @@ impl Engine {
         &self,
         data: Arc<dyn Queryable>,
         query: &str,
-        time_ms: i64,
+        time_ms: TimestampMs,
         options: &QueryOptions,
     ) -> Result<QueryResult, QueryError> {
         let plan = {
@@ -120,7 +121,7 @@ impl Engine {
     pub async fn explain_instant(
         &self,
         query: &str,
-        time_ms: i64,
+        time_ms: TimestampMs,
         options: &QueryOptions,
     ) -> Result<QueryExplanation, QueryError> {
         let options = options.clone();
@@ -140,8 +141,8 @@ impl Engine {
         &self,
         data: Arc<dyn Queryable>,
         query: &str,
-        start_ms: i64,
-        end_ms: i64,
+        start_ms: TimestampMs,
+        end_ms: TimestampMs,
         step_ms: i64,
         options: &QueryOptions,
     ) -> Result<QueryResult, QueryError> {
@@ -162,8 +163,8 @@ impl Engine {
     pub async fn explain_range(
         &self,
         query: &str,
-        start_ms: i64,
-        end_ms: i64,
+        start_ms: TimestampMs,
+        end_ms: TimestampMs,
         step_ms: i64,
         options: &QueryOptions,
     ) -> Result<QueryExplanation, QueryError> {

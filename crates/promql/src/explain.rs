@@ -4,6 +4,7 @@
 //! The tree is a list, leaves first, whose entries name their children by index: queries may be deeper than JSON readers
 //! like to go.
 
+use model::TimestampMs;
 use storage::ClusterRead;
 
 use crate::ast::{Expr, NodeId, NodeKind, UnaryOp};
@@ -46,7 +47,7 @@ pub struct ExplainedNode {
     /// Its operands, by index.
     pub children: Vec<usize>,
     /// The first step, ms.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// The distance of steps, ms; 0 when there is one.
     pub step_ms: i64,
     /// How many steps.
@@ -67,9 +68,9 @@ pub struct ExplainedSelect {
     /// The matchers, as a selector.
     pub selector: String,
     /// First ms needed.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// Last ms needed.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// The nodes that use it, by index.
     pub nodes: Vec<usize>,
     /// How many series it yielded, when it was run here.
@@ -84,8 +85,8 @@ impl QueryExplanation {
             let matchers: Vec<String> = request.matchers.iter().map(ToString::to_string).collect();
             ExplainedSelect {
                 selector: format!("{{{}}}", matchers.join(",")),
-                start_ms: request.range.start.0,
-                end_ms: request.range.end.0,
+                start_ms: request.range.start,
+                end_ms: request.range.end,
                 nodes: Vec::new(),
                 series: None,
             }

@@ -13,7 +13,7 @@ mod slots;
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
 
-use model::{Matcher, TimeRange};
+use model::{Matcher, TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest, WantedSamples};
 
 pub(crate) use self::node::NodePlan;
@@ -27,18 +27,18 @@ const SUBQUERY_STEPS_MAX: i64 = 10_000_000;
 /// Times at which something is evaluated: `start, start + step, ...`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StepGrid {
-    pub(crate) start_ms: i64,
+    pub(crate) start_ms: TimestampMs,
     /// 0 only when there is one step.
     pub(crate) step_ms: i64,
     pub(crate) steps: usize,
 }
 
 impl StepGrid {
-    pub(crate) fn time(&self, step: usize) -> i64 {
+    pub(crate) fn time(&self, step: usize) -> TimestampMs {
         self.start_ms.saturating_add(self.step_ms.saturating_mul(step as i64))
     }
 
-    pub(crate) fn end_ms(&self) -> i64 {
+    pub(crate) fn end_ms(&self) -> TimestampMs {
         self.time(self.steps.saturating_sub(1))
     }
 }
@@ -68,7 +68,7 @@ pub(crate) enum ResultForm {
 /// How the evaluation time of a selector or subquery follows from the time of a step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TimeReference {
-    pub(crate) at_ms: Option<i64>,
+    pub(crate) at_ms: Option<TimestampMs>,
     pub(crate) offset_ms: i64,
     /// How far back: the lookback, or the range.
     pub(crate) range_ms: i64,
@@ -84,12 +84,12 @@ pub(crate) struct TimeReference {
 
 impl TimeReference {
     /// Returns the end of what is looked at from a step; the window is open at `end - range_ms` and closed here.
-    pub(crate) fn window_end(&self, time_ms: i64) -> i64 {
+    pub(crate) fn window_end(&self, time_ms: TimestampMs) -> TimestampMs {
         self.at_ms.unwrap_or(time_ms).saturating_sub(self.offset_ms)
     }
 
     /// Returns how far back from a window's end an instant selector looks: as far as a slot, where there are slots.
-    pub(crate) fn lookback_ms(&self, end_ms: i64) -> i64 {
+    pub(crate) fn lookback_ms(&self, end_ms: TimestampMs) -> i64 {
         match self.coarse {
             Some(DownsampledSpan { resolution_ms, until_ms })
                 if end_ms.saturating_sub(self.range_ms) < until_ms =>
@@ -120,7 +120,7 @@ pub(crate) struct QueryPlan {
     /// The whole query's grid.
     pub(crate) query: StepGrid,
     /// The end that was asked for; the last step may lie before it.
-    pub(crate) query_end_ms: i64,
+    pub(crate) query_end_ms: TimestampMs,
     /// How far back instant selectors look.
     pub(crate) lookback_ms: i64,
     /// How coarse samples may be, when the query says so itself.
@@ -145,7 +145,7 @@ impl QueryPlan {
     pub(crate) fn new(
         expr: &Expr,
         query: StepGrid,
-        query_end_ms: i64,
+        query_end_ms: TimestampMs,
         (lookback_ms, resolution_max_ms): (i64, Option<i64>),
         config: &EngineConfig,
     ) -> Result<Self, QueryError> {
@@ -238,7 +238,7 @@ impl QueryPlan {
     }
 
     fn resolve(&self, duration: &DurationSpec) -> Result<i64, QueryError> {
-        let range_ms = self.query_end_ms.saturating_sub(self.query.start_ms);
+        let range_ms = self.query_end_ms.ms_since(self.query.start_ms);
         duration.resolve(self.query.step_ms, range_ms).map_err(|error| QueryError::Invalid(error.to_string()))
     }
 
@@ -249,7 +249,7 @@ impl QueryPlan {
         }
     }
 
-    fn at(&self, at: Option<AtModifier>) -> Option<i64> {
+    fn at(&self, at: Option<AtModifier>) -> Option<TimestampMs> {
         at.map(|at| match at {
             AtModifier::Time(ms) => ms,
             AtModifier::Start => self.query.start_ms,
@@ -339,11 +339,11 @@ impl QueryPlan {
         let open = reference.window_end(parent.start_ms).saturating_sub(reference.range_ms);
         let end = reference.window_end(parent.end_ms());
         // The first multiple of the step after the open end.
-        let start_ms = open.div_euclid(step_ms).saturating_add(1).saturating_mul(step_ms);
+        let start_ms = open.saturating_add(step_ms - open.phase_ms(step_ms));
         if start_ms > end {
             return Ok(StepGrid { start_ms, step_ms, steps: 0 });
         }
-        let steps = end.saturating_sub(start_ms) / step_ms + 1;
+        let steps = end.ms_since(start_ms) / step_ms + 1;
         if steps > SUBQUERY_STEPS_MAX {
             let text = "query processing would load too many samples into memory in query execution: a subquery may have";
             return Err(QueryError::Execution(format!("{text} {SUBQUERY_STEPS_MAX} steps at most")));

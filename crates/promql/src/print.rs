@@ -6,6 +6,7 @@ mod pretty;
 
 use std::fmt;
 
+use model::TimestampMs;
 use model::float::format_general;
 use model::labels::quote;
 
@@ -174,7 +175,7 @@ fn print_aggregate(aggregate: &AggregateExpr, names: FeatureGate, parts: &mut Ve
 
 fn at_text(at: Option<AtModifier>) -> String {
     match at {
-        Some(AtModifier::Time(ms)) => {
+        Some(AtModifier::Time(TimestampMs(ms))) => {
             let sign = if ms < 0 { "-" } else { "" };
             let ms = ms.unsigned_abs();
             format!(" @ {sign}{}.{:03}", ms / 1000, ms % 1000)

@@ -263,7 +263,7 @@ fn name_warnings(origin: &str, warnings: &mut [String]) {
 pub(crate) fn needed(plan: &QueryPlan) -> TimeRange {
     let ranges = plan.selects.iter().map(|select| select.range);
     let union = |a: TimeRange, b: TimeRange| TimeRange { start: a.start.min(b.start), end: a.end.max(b.end) };
-    ranges.reduce(union).unwrap_or(TimeRange::new(0, -1))
+    ranges.reduce(union).unwrap_or(TimeRange::from_ms(0, -1))
 }
 
 /// Returns whether evaluation here would fail in the same way, or must not be tried.

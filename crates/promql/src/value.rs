@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{FloatHistogram, LabelSet};
+use model::{FloatHistogram, LabelSet, TimestampMs};
 use storage::MemoryReservation;
 
 use crate::explain::QueryExplanation;
@@ -56,14 +56,14 @@ pub enum QueryValue {
     /// A float without labels.
     Scalar {
         /// The query's time.
-        time_ms: i64,
+        time_ms: TimestampMs,
         /// The value at that time.
         value: f64,
     },
     /// A string literal as the whole query.
     String {
         /// The query's time.
-        time_ms: i64,
+        time_ms: TimestampMs,
         /// The text; bytes that are not UTF-8 are replaced.
         value: String,
     },
@@ -91,7 +91,7 @@ pub struct VectorSample {
     /// The labels of the result, which may be empty.
     pub labels: LabelSet,
     /// The query's time.
-    pub time_ms: i64,
+    pub time_ms: TimestampMs,
     /// The float; without meaning when there is a histogram.
     pub value: f64,
     /// The histogram, if the sample is one.
@@ -104,9 +104,9 @@ pub struct MatrixSeries {
     /// The labels of the result, which may be empty.
     pub labels: LabelSet,
     /// `(ms, value)` in time order.
-    pub points: Vec<(i64, f64)>,
+    pub points: Vec<(TimestampMs, f64)>,
     /// `(ms, histogram)` in time order.
-    pub histograms: Vec<(i64, Arc<FloatHistogram>)>,
+    pub histograms: Vec<(TimestampMs, Arc<FloatHistogram>)>,
 }
 
 impl VectorSample {
@@ -119,8 +119,8 @@ impl VectorSample {
 impl MatrixSeries {
     /// Returns what the series takes, labels that it shares left out.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let points = self.points.capacity() * size_of::<(i64, f64)>();
-        let histograms = self.histograms.capacity() * size_of::<(i64, Arc<FloatHistogram>)>();
+        let points = self.points.capacity() * size_of::<(TimestampMs, f64)>();
+        let histograms = self.histograms.capacity() * size_of::<(TimestampMs, Arc<FloatHistogram>)>();
         let heap: usize = self.histograms.iter().map(|(_, histogram)| unshared_bytes(histogram)).sum();
         (size_of::<Self>() + self.labels.unshared_bytes() + points + histograms + heap) as u64
     }

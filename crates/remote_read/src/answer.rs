@@ -10,7 +10,7 @@ use http_client::HttpResponse;
 use model::histogram::{CounterResetHint, HistogramSpan, SentHistogram, SentSide};
 use model::protobuf::{FieldValue, MessageFields};
 use model::varint::ByteCursor;
-use model::{FloatHistogram, LabelSet, SampleValue, Samples, TimeRange};
+use model::{FloatHistogram, LabelSet, SampleValue, Samples, TimeRange, TimestampMs};
 use prost::Message as _;
 use proto::prometheus::histogram::{Count, ResetHint, ZeroCount};
 use proto::prometheus::{
@@ -158,7 +158,7 @@ fn add_chunks(series: ChunkedSeries, all: &mut Vec<(LabelSet, ReadSamples)>) -> 
         let code = u8::try_from(chunk.r#type).unwrap_or(u8::MAX);
         chunks.push(ReadChunk {
             encoding: ChunkEncoding::of_code(code).map_err(|error| error.to_string())?,
-            range: TimeRange::new(chunk.min_time_ms, chunk.max_time_ms),
+            range: TimeRange::from_ms(chunk.min_time_ms, chunk.max_time_ms),
             data: chunk.data,
         });
     }
@@ -174,15 +174,18 @@ fn labels(labels: &[Label]) -> Result<LabelSet, String> {
 
 /// Puts floats and histograms into one run in time order; of several at one time the first one counts.
 fn samples(series: &TimeSeries) -> Result<Samples, String> {
-    let mut points: Vec<(i64, SampleValue)> =
-        series.samples.iter().map(|sample| (sample.timestamp, SampleValue::Float(sample.value))).collect();
+    let mut points: Vec<(TimestampMs, SampleValue)> = series
+        .samples
+        .iter()
+        .map(|sample| (TimestampMs(sample.timestamp), SampleValue::Float(sample.value)))
+        .collect();
     for sent in &series.histograms {
-        points.push((sent.timestamp, SampleValue::Histogram(Arc::new(histogram(sent)?))));
+        points.push((TimestampMs(sent.timestamp), SampleValue::Histogram(Arc::new(histogram(sent)?))));
     }
     points.sort_by_key(|(time_ms, _)| *time_ms);
     points.dedup_by_key(|(time_ms, _)| *time_ms);
     let mut samples = Samples::default();
-    points.into_iter().for_each(|(time_ms, value)| samples.push_value(time_ms, 0, value));
+    points.into_iter().for_each(|(time_ms, value)| samples.push_value(time_ms, TimestampMs::ZERO, value));
     Ok(samples)
 }
 

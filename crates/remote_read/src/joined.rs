@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
+use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimestampMs};
 use selection::ExternalLabels;
 use storage::{
     ClusterRead, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SelectRequest, SeriesSet,
@@ -20,7 +20,7 @@ pub(crate) struct JoinedQueryable {
     pub(crate) own: Arc<dyn Queryable>,
     pub(crate) servers: Arc<Vec<ReadServer>>,
     pub(crate) external: Arc<ExternalLabels>,
-    pub(crate) own_start_ms: Option<i64>,
+    pub(crate) own_start_ms: Option<TimestampMs>,
 }
 
 /// Merges two sorted lists; a series of both has the samples of both.

@@ -17,6 +17,7 @@ mod server;
 use std::sync::Arc;
 
 use config::RemoteRead;
+use model::TimestampMs;
 use parking_lot::RwLock;
 use selection::ExternalLabels;
 use storage::Queryable;
@@ -50,7 +51,7 @@ impl RemoteReads {
         &self,
         own: Arc<dyn Queryable>,
         external: Arc<ExternalLabels>,
-        own_start_ms: Option<i64>,
+        own_start_ms: Option<TimestampMs>,
     ) -> Arc<dyn Queryable> {
         let servers = Arc::clone(&self.servers.read());
         if servers.is_empty() {

@@ -94,8 +94,8 @@ fn overlap(a: TimeRange, b: TimeRange) -> bool {
 
 /// Returns the samples within a range.
 fn within(samples: &Samples, range: TimeRange) -> Samples {
-    let start = samples.timestamps.partition_point(|time_ms| *time_ms < range.start.0);
-    let end = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end.0);
+    let start = samples.timestamps.partition_point(|time_ms| *time_ms < range.start);
+    let end = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end);
     let mut found = Samples::default();
     found.extend_from(samples, start..end.max(start));
     found
@@ -129,11 +129,13 @@ fn joined(mut first: Samples, second: Samples) -> Samples {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
 
     fn samples(pairs: &[(i64, f64)]) -> Samples {
         let mut samples = Samples::default();
-        pairs.iter().for_each(|(time_ms, value)| samples.push(*time_ms, *value));
+        pairs.iter().for_each(|(time_ms, value)| samples.push(TimestampMs(*time_ms), *value));
         samples
     }
 
@@ -157,7 +159,7 @@ mod tests {
     #[test]
     fn only_what_is_asked_for_is_read() {
         let samples = samples(&[(1, 1.0), (2, 2.0), (3, 3.0)]);
-        assert_eq!(within(&samples, TimeRange::new(2, 3)).timestamps, [2, 3]);
-        assert!(within(&samples, TimeRange::new(4, 9)).is_empty());
+        assert_eq!(within(&samples, TimeRange::from_ms(2, 3)).timestamps, [2, 3].map(TimestampMs));
+        assert!(within(&samples, TimeRange::from_ms(4, 9)).is_empty());
     }
 }

@@ -80,7 +80,7 @@ impl ReadServer {
         &self,
         request: &SelectRequest,
         external: &ExternalLabels,
-        own_start_ms: Option<i64>,
+        own_start_ms: Option<TimestampMs>,
         memory: &QueryMemory,
     ) -> Result<Vec<QuerySeries>, ReadFault> {
         let Some(range) = self.range(request.range, own_start_ms) else { return Ok(Vec::new()) };
@@ -106,8 +106,8 @@ impl ReadServer {
     }
 
     /// Returns the times that the server is asked for: without `read_recent` only those before the own data begin.
-    fn range(&self, asked: TimeRange, own_start_ms: Option<i64>) -> Option<TimeRange> {
-        match own_start_ms.map(TimestampMs).filter(|_| !self.config.reads_recent) {
+    fn range(&self, asked: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
+        match own_start_ms.filter(|_| !self.config.reads_recent) {
             Some(own_start) if asked.start > own_start => None,
             Some(own_start) => Some(TimeRange { end: asked.end.min(own_start), ..asked }),
             None => Some(asked),

@@ -26,7 +26,10 @@ struct LocalData;
 impl SeriesSelector for LocalData {
     async fn select(&self, request: &SelectRequest, _: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let labels = LabelSet::from_pairs([("__name__", "up"), ("instance", "own")]);
-        let part = PartSeries { labels, chunks: vec![chunk::encode(&[20, 30], &[2.0, 3.0])] };
+        let part = PartSeries {
+            labels,
+            chunks: vec![chunk::encode(&[TimestampMs(20), TimestampMs(30)], &[2.0, 3.0])],
+        };
         let series = merge_series(vec![vec![part]], &external(), &request.matchers).await?;
         Ok(SeriesSet { series, ..SeriesSet::default() })
     }
@@ -57,7 +60,7 @@ fn chunked() -> Vec<u8> {
     let mut body = Vec::new();
     for (instance, time) in [("other", 10), ("own", 10), ("own", 20)] {
         let mut samples = Samples::default();
-        samples.push(time, -1.0);
+        samples.push(TimestampMs(time), -1.0);
         let data = tsdb::encode(&samples, 0..1).data;
         let chunks = vec![Chunk { min_time_ms: time, max_time_ms: time, r#type: 1, data }];
         let chunked_series = vec![ChunkedSeries { labels: labels(instance), chunks }];
@@ -105,10 +108,11 @@ async fn select_within(
     let config = config::parse(&format!("remote_read: [{section}]"), sources).expect(section);
     let reads = RemoteReads::default();
     reads.set(&config.remote_read);
-    let view = reads.beside(Arc::new(SelectOnlyStorage(LocalData)), external(), Some(own_start_ms));
+    let view =
+        reads.beside(Arc::new(SelectOnlyStorage(LocalData)), external(), Some(TimestampMs(own_start_ms)));
     let request = SelectRequest {
         matchers: vec![Matcher::equal("__name__", "up")],
-        range: TimeRange::new(0, 40),
+        range: TimeRange::from_ms(0, 40),
         wanted: WantedSamples::All,
         aggregate: SlotAggregate::Last,
         resolution: ResolutionRange::default(),
@@ -117,7 +121,7 @@ async fn select_within(
     let set = view.select(&request, &memory).await?;
     let shown = |series: &storage::QuerySeries| {
         let mut samples = Samples::default();
-        series.samples.read(TimeRange::new(0, 40), &mut samples).expect("sound samples");
+        series.samples.read(TimeRange::from_ms(0, 40), &mut samples).expect("sound samples");
         let pairs: Vec<String> = samples
             .timestamps
             .iter()

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use config::RemoteWriteMessage;
 use model::varint::{push_bytes, push_unsigned};
-use model::{Exemplar, LabelSet, MetricMetadata, MetricType, SampleValue};
+use model::{Exemplar, LabelSet, MetricMetadata, MetricType, SampleValue, TimestampMs};
 use prost::Message as _;
 use proto::convert::histogram_to_prometheus;
 
@@ -127,13 +127,13 @@ fn first(items: &[RemoteItem]) -> Vec<u8> {
                 2
             }
             RemoteValue::Sample { time_ms, value: SampleValue::Histogram(histogram), .. } => {
-                part = histogram_to_prometheus(*time_ms, histogram).encode_to_vec();
+                part = histogram_to_prometheus(time_ms.0, histogram).encode_to_vec();
                 4
             }
             RemoteValue::Exemplar(exemplar) => {
                 labels(&mut part, &exemplar.labels);
                 double(&mut part, 2, exemplar.value);
-                varint(&mut part, 3, exemplar.time_ms as u64);
+                varint(&mut part, 3, exemplar.time_ms.0 as u64);
                 3
             }
         };
@@ -143,9 +143,9 @@ fn first(items: &[RemoteItem]) -> Vec<u8> {
     out
 }
 
-fn sample(out: &mut Vec<u8>, time_ms: i64, value: f64) {
+fn sample(out: &mut Vec<u8>, time_ms: TimestampMs, value: f64) {
     double(out, 1, value);
-    varint(out, 2, time_ms as u64);
+    varint(out, 2, time_ms.0 as u64);
 }
 
 fn labels(out: &mut Vec<u8>, labels: &LabelSet) {
@@ -215,18 +215,18 @@ fn point<'a>(what: &'a RemoteValue, symbols: &mut RequestSymbols<'a>) -> (u64, V
     match what {
         RemoteValue::Sample { time_ms, start_ms, value: SampleValue::Float(value) } => {
             sample(&mut part, *time_ms, *value);
-            varint(&mut part, 3, *start_ms as u64);
+            varint(&mut part, 3, start_ms.0 as u64);
             (2, part)
         }
         RemoteValue::Sample { time_ms, start_ms, value: SampleValue::Histogram(histogram) } => {
-            part = histogram_to_prometheus(*time_ms, histogram).encode_to_vec();
-            varint(&mut part, 17, *start_ms as u64);
+            part = histogram_to_prometheus(time_ms.0, histogram).encode_to_vec();
+            varint(&mut part, 17, start_ms.0 as u64);
             (3, part)
         }
         RemoteValue::Exemplar(Exemplar { labels, value, time_ms }) => {
             bytes(&mut part, 1, &symbols.labels(labels));
             double(&mut part, 2, *value);
-            varint(&mut part, 3, *time_ms as u64);
+            varint(&mut part, 3, time_ms.0 as u64);
             (4, part)
         }
     }
@@ -265,12 +265,20 @@ mod tests {
         let item = |what| RemoteItem { labels: labels.clone(), what };
         let histogram = Arc::new(FloatHistogram { count: 2.0, zero_count: 2.0, ..FloatHistogram::default() });
         vec![
-            item(RemoteValue::Sample { time_ms: 7, start_ms: 3, value: SampleValue::Float(1.5) }),
-            item(RemoteValue::Sample { time_ms: 8, start_ms: 0, value: SampleValue::Histogram(histogram) }),
+            item(RemoteValue::Sample {
+                time_ms: TimestampMs(7),
+                start_ms: TimestampMs(3),
+                value: SampleValue::Float(1.5),
+            }),
+            item(RemoteValue::Sample {
+                time_ms: TimestampMs(8),
+                start_ms: TimestampMs(0),
+                value: SampleValue::Histogram(histogram),
+            }),
             item(RemoteValue::Exemplar(Exemplar {
                 labels: LabelSet::from_pairs([("id", "x")]),
                 value: 0.5,
-                time_ms: 9,
+                time_ms: TimestampMs(9),
             })),
         ]
     }
@@ -311,8 +319,8 @@ mod tests {
         let histogram = |schema| {
             let histogram = FloatHistogram { schema, ..FloatHistogram::default() };
             let what = RemoteValue::Sample {
-                time_ms: 1,
-                start_ms: 0,
+                time_ms: TimestampMs(1),
+                start_ms: TimestampMs(0),
                 value: SampleValue::Histogram(Arc::new(histogram)),
             };
             RemoteItem { labels: LabelSet::from_pairs([("__name__", "h")]), what }

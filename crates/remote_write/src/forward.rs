@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::SampleValue;
+use model::{SampleValue, TimestampMs};
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 
 use crate::{RemoteItem, RemoteReceivers, RemoteValue};
@@ -39,9 +39,9 @@ fn items(series: &SeriesWrite) -> impl Iterator<Item = RemoteItem> {
     let floats = series.samples.iter().map(|(time_ms, value)| (*time_ms, SampleValue::Float(*value)));
     let histograms = series.histograms.iter();
     let histograms = histograms.map(|(time_ms, value)| (*time_ms, SampleValue::Histogram(Arc::clone(value))));
-    let start_of = |time_ms: i64| {
+    let start_of = |time_ms: TimestampMs| {
         let start = series.starts.iter().find(|(of_ms, _)| *of_ms == time_ms);
-        start.map_or(0, |(_, start_ms)| *start_ms)
+        start.map_or(TimestampMs::ZERO, |(_, start_ms)| *start_ms)
     };
     let samples = floats.chain(histograms).map(move |(time_ms, value)| RemoteValue::Sample {
         time_ms,

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use model::{Exemplar, LabelSet, SampleValue};
+use model::{Exemplar, LabelSet, SampleValue, TimestampMs};
 
 /// A sample or exemplar to send.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,9 +23,9 @@ pub enum RemoteValue {
     /// A float or histogram sample.
     Sample {
         /// Timestamp in milliseconds.
-        time_ms: i64,
+        time_ms: TimestampMs,
         /// Since when it has been counting; 0 when that is not known.
-        start_ms: i64,
+        start_ms: TimestampMs,
         /// Float or histogram.
         value: SampleValue,
     },
@@ -147,7 +147,11 @@ mod tests {
         let labels = LabelSet::from_pairs([("series", series.to_string())]);
         RemoteItem {
             labels,
-            what: RemoteValue::Sample { time_ms, start_ms: 0, value: SampleValue::Float(0.0) },
+            what: RemoteValue::Sample {
+                time_ms: TimestampMs(time_ms),
+                start_ms: TimestampMs(0),
+                value: SampleValue::Float(0.0),
+            },
         }
     }
 
@@ -182,7 +186,7 @@ mod tests {
     fn exemplars_stay_with_their_samples() {
         let now = Instant::now();
         let mut lanes = SendQueue::new(1, 10, 2, DEADLINE);
-        let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: 1 };
+        let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: TimestampMs(1) };
         let exemplar = RemoteItem { what: RemoteValue::Exemplar(exemplar), ..item(1, 1) };
         let all = [item(1, 0), item(1, 1), exemplar.clone(), exemplar, item(1, 2)];
         all.iter().for_each(|item| assert!(lanes.push(item.clone(), now)));
@@ -192,7 +196,7 @@ mod tests {
     #[test]
     fn exemplars_that_come_last_join_their_samples() {
         let exemplar = |series| {
-            let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: 1 };
+            let exemplar = Exemplar { labels: LabelSet::empty(), value: 1.0, time_ms: TimestampMs(1) };
             RemoteItem { what: RemoteValue::Exemplar(exemplar), ..item(series, 1) }
         };
         let mut items = [item(2, 1), item(1, 2), item(1, 1), exemplar(1), exemplar(2)];

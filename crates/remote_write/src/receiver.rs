@@ -287,7 +287,7 @@ impl RemoteReceiver {
         if age_max_ms == 0 {
             return;
         }
-        let now = TimestampMs::now().0;
+        let now = TimestampMs::now();
         let before = batch.items.len();
         batch.items.retain(|item| {
             let time_ms = match &item.what {

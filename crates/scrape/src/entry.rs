@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use model::samples::SampleValue;
-use model::{LabelSet, MetricType};
+use model::{LabelSet, MetricType, TimestampMs};
 
 /// An entry of an exposition.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,15 +41,15 @@ pub struct ExposedSample {
     /// The value; a float that is NaN has the one bit pattern of results, so it is never a staleness marker.
     pub value: SampleValue,
     /// Milliseconds since the epoch, when the target says so.
-    pub time_ms: Option<i64>,
+    pub time_ms: Option<TimestampMs>,
     /// Since when it has been counting (ms since the epoch), 0 for unknown. Texts before OpenMetrics 2.0 say that in series of their own.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
 }
 
 impl ExposedSample {
     /// Makes a sample that has a float and says nothing of its start.
-    pub(crate) fn float(value: f64, time_ms: Option<i64>) -> Self {
-        Self { value: SampleValue::Float(value), time_ms, start_ms: 0 }
+    pub(crate) fn float(value: f64, time_ms: Option<TimestampMs>) -> Self {
+        Self { value: SampleValue::Float(value), time_ms, start_ms: TimestampMs::ZERO }
     }
 }
 
@@ -61,5 +61,5 @@ pub struct SampleExemplar {
     /// The value; a NaN has the one bit pattern of results.
     pub value: f64,
     /// Milliseconds since the epoch, when the target says so.
-    pub time_ms: Option<i64>,
+    pub time_ms: Option<TimestampMs>,
 }

@@ -1,5 +1,6 @@
 //! Numbers of the exposition formats, read as Go does.
 
+use model::TimestampMs;
 use model::sample::NORMAL_NAN_BITS;
 
 use crate::quote::quote;
@@ -27,9 +28,11 @@ pub(crate) fn parse(text: &[u8]) -> Result<f64, String> {
 }
 
 /// Reads a timestamp in whole milliseconds.
-pub(crate) fn parse_millis(text: &[u8]) -> Result<i64, String> {
+pub(crate) fn parse_millis(text: &[u8]) -> Result<TimestampMs, String> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| format!("strconv.ParseInt: parsing {}: value out of range", quote(text)))
+    number
+        .map(TimestampMs)
+        .ok_or_else(|| format!("strconv.ParseInt: parsing {}: value out of range", quote(text)))
 }
 
 #[cfg(test)]

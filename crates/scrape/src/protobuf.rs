@@ -10,9 +10,9 @@ mod metric;
 
 use std::borrow::Cow;
 
-use model::LabelSetBuilder;
 use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, MessageFields};
+use model::{LabelSetBuilder, TimestampMs};
 
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::{ParseError, ParsePosition};
@@ -153,7 +153,7 @@ impl<'a> ProtobufReader<'a> {
         self.key.push(part.name as u8);
         self.key.extend_from_slice(&part.bound.to_bits().to_le_bytes());
         let value = part.value().map_err(|message| self.error(message))?;
-        let time_ms = (self.metric.time_ms != 0).then_some(self.metric.time_ms);
+        let time_ms = (self.metric.time_ms != TimestampMs::ZERO).then_some(self.metric.time_ms);
         Ok(ExpositionEntry::Sample(ExposedSample { value, time_ms, start_ms: self.metric.start_ms }))
     }
 

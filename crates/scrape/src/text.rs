@@ -13,7 +13,7 @@ mod quick;
 use std::borrow::Cow;
 
 use model::labels::METRIC_NAME;
-use model::{LabelSetBuilder, MetricType};
+use model::{LabelSetBuilder, MetricType, TimestampMs};
 
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::ParseError;
@@ -68,7 +68,7 @@ pub(crate) struct TextReader<'a> {
     labels: Vec<ByteSpan>,
     /// Of the last sample's exemplar: names and values of its labels by turns, value and timestamp.
     exemplar_labels: Vec<ByteSpan>,
-    exemplar: Option<(f64, Option<i64>)>,
+    exemplar: Option<(f64, Option<TimestampMs>)>,
 }
 
 /// What a pair of braces belongs to.
@@ -451,7 +451,7 @@ impl<'a> TextReader<'a> {
     }
 
     /// Reads the last token as a timestamp: milliseconds in the classic format, seconds in OpenMetrics.
-    fn timestamp(&mut self, what: &str) -> Result<i64, ParseError> {
+    fn timestamp(&mut self, what: &str) -> Result<TimestampMs, ParseError> {
         if self.dialect == TextDialect::Classic {
             return float::parse_millis(self.number()).map_err(|message| self.cursor.while_parsing(message));
         }
@@ -460,7 +460,7 @@ impl<'a> TextReader<'a> {
             let printed = model::float::format_plain(seconds);
             return Err(self.cursor.error(format!("invalid {what} {printed}")));
         }
-        Ok((seconds * 1000.0) as i64)
+        Ok(TimestampMs((seconds * 1000.0) as i64))
     }
 
     /// Returns the last token's number; in OpenMetrics the space before it belongs to the token.

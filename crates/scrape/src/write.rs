@@ -4,8 +4,8 @@
 
 use std::fmt::Write as _;
 
-use model::MetricType;
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
+use model::{MetricType, TimestampMs};
 
 /// Appends a `HELP` line.
 pub fn help_line(out: &mut String, family: &str, help: &str) {
@@ -36,7 +36,7 @@ pub fn sample_line<'a>(
     out: &mut String,
     labels: impl Iterator<Item = (&'a str, &'a str)> + Clone,
     value: f64,
-    time_ms: Option<i64>,
+    time_ms: Option<TimestampMs>,
 ) {
     let name = labels.clone().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, name)| name);
     let is_bare = is_legacy_metric_name(name);
@@ -107,8 +107,8 @@ mod tests {
         let labels = |pairs: &[(&str, &str)]| LabelSet::from_pairs(pairs.iter().copied());
         sample_line(&mut out, labels(&[("__name__", "up")]).iter(), 1e7, None);
         let odd = [("__name__", "up"), ("a", "\"x\"\n"), ("b.c", "y")];
-        sample_line(&mut out, labels(&odd).iter(), f64::NAN, Some(-5));
-        sample_line(&mut out, labels(&[("__name__", "a.b"), ("a", "1")]).iter(), 0.5, Some(7));
+        sample_line(&mut out, labels(&odd).iter(), f64::NAN, Some(TimestampMs(-5)));
+        sample_line(&mut out, labels(&[("__name__", "a.b"), ("a", "1")]).iter(), 0.5, Some(TimestampMs(7)));
         sample_line(&mut out, labels(&[("__name__", "a.b")]).iter(), f64::INFINITY, None);
         let expected = "# HELP up Is \"up\",\\nor \\\\ not.\n# TYPE up gauge\n# TYPE \"a.b\" untyped\nup 1e+07\n\
                         up{a=\"\\\"x\\\"\\n\",\"b.c\"=\"y\"} NaN -5\n{\"a.b\",a=\"1\"} 0.5 7\n{\"a.b\"} +Inf\n";
@@ -120,11 +120,11 @@ mod tests {
         fn what_is_written_is_read(name in "[a-z.é]{1,9}", label in "[a-z.\"\\\\]{1,9}", value in "\\PC{1,9}\n?", number: f64) {
             let labels = LabelSet::from_pairs([(METRIC_NAME, &*name), (&*label, &*value)]);
             let mut out = String::new();
-            sample_line(&mut out, labels.iter(), number, Some(7));
+            sample_line(&mut out, labels.iter(), number, Some(TimestampMs(7)));
             let mut parser = ExpositionParser::new(ExpositionFormat::Text, HistogramForm::Classic, out.as_bytes());
             let entry = parser.next_entry().unwrap().unwrap();
             let ExpositionEntry::Sample(sample) = entry else { panic!("{entry:?}") };
-            prop_assert_eq!(sample.time_ms, Some(7));
+            prop_assert_eq!(sample.time_ms, Some(TimestampMs(7)));
             prop_assert_eq!(parser.labels().unwrap().build(), labels);
             let model::SampleValue::Float(read) = sample.value else { panic!("a histogram") };
             prop_assert!(read == number || read.is_nan() && number.is_nan());

@@ -1,5 +1,6 @@
 //! Expositions: what they say, and how malformed ones are refused.
 
+use model::TimestampMs;
 use model::samples::SampleValue;
 use model::varint::push_bytes;
 use proptest::prelude::*;
@@ -165,7 +166,7 @@ fn a_known_series_is_read_without_its_labels() {
         assert_eq!(parser.next_sample_of(other), None);
     }
     let sample = parser.next_sample_of(b"a{b=\"c\"}").expect("it is the next one");
-    assert_eq!((sample.value, sample.time_ms), (SampleValue::Float(1.0), Some(5)));
+    assert_eq!((sample.value, sample.time_ms), (SampleValue::Float(1.0), Some(TimestampMs(5))));
     assert_eq!(parser.series(), b"a{b=\"c\"}");
     assert!(parser.next_sample_of(b"a").is_some());
     assert_eq!(parser.next_sample_of(b"a{b=\"c\"}"), None, "a line written otherwise is left to be read");
@@ -453,7 +454,7 @@ proptest! {
             let Some(ExpositionEntry::Sample(sample)) = parser.next_entry().expect("valid") else { panic!("a sample") };
             prop_assert_eq!(parser.labels().expect("text").build(), expected.clone());
             prop_assert!(sample.value.is_same(&SampleValue::Float(value)));
-            prop_assert_eq!(sample.time_ms, time_ms.map(|t| i64::from(t) * scale));
+            prop_assert_eq!(sample.time_ms, time_ms.map(|t| TimestampMs(i64::from(t) * scale)));
             prop_assert_eq!(parser.next_entry(), Ok(None));
         }
     }

@@ -75,7 +75,7 @@ mod tests {
             Matcher::new(*op, *name, *value).expect("it compiles")
         };
         let selectors = vec![matchers.iter().map(matcher).collect()];
-        Arc::new(SeriesDelete { selectors, range: TimeRange::new(start_ms, end_ms) })
+        Arc::new(SeriesDelete { selectors, range: TimeRange::from_ms(start_ms, end_ms) })
     }
 
     #[test]
@@ -106,8 +106,8 @@ mod tests {
             let deletes = DeleteSet::new(Arc::default(), vec![delete.at_resolution(resolution_ms)]);
             deletes.of(&labels).as_slice().to_vec()
         };
-        assert_eq!(times(0), [TimeRange::new(100, 899)]);
-        assert_eq!(times(300), [TimeRange::new(300, 899)]);
+        assert_eq!(times(0), [TimeRange::from_ms(100, 899)]);
+        assert_eq!(times(300), [TimeRange::from_ms(300, 899)]);
         assert_eq!(times(1000), []);
     }
 

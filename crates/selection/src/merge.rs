@@ -101,7 +101,7 @@ fn merged(parts: Vec<Vec<PartSeries>>, external: &ExternalLabels, matchers: &[Ma
 
 #[cfg(test)]
 mod tests {
-    use model::TimeRange;
+    use model::{TimeRange, TimestampMs};
     use storage::Samples;
 
     use super::*;
@@ -110,7 +110,7 @@ mod tests {
         let values: Vec<f64> = times.iter().map(|t| *t as f64).collect();
         PartSeries {
             labels: LabelSet::from_pairs(labels.iter().copied()),
-            chunks: vec![chunk::encode(times, &values)],
+            chunks: vec![chunk::encode(&times.iter().copied().map(TimestampMs).collect::<Vec<_>>(), &values)],
         }
     }
 
@@ -119,7 +119,7 @@ mod tests {
             let series = readable(series.clone());
             let mut samples = Samples::default();
             series.samples.read(TimeRange::ALL, &mut samples).unwrap();
-            (series.labels.to_string(), samples.timestamps)
+            (series.labels.to_string(), samples.timestamps.iter().map(|time| time.0).collect())
         };
         series.iter().map(read).collect()
     }

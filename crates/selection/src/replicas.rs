@@ -5,7 +5,7 @@
 //!
 //! Source: Thanos `pkg/dedup`, of which the tests are a table of cases.
 
-use model::{SampleValue, Samples, SlotAggregate};
+use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
 
 /// How much later the next sample of the unused replica must be at the first switch, ms.
 const FIRST_PENALTY_MS: i64 = 5_000;
@@ -76,7 +76,7 @@ pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
             SampleValue::Float(value) => SampleValue::Float((value - above).min(shown)),
             histogram => histogram,
         };
-        moved.push_value(*time_ms, 0, value);
+        moved.push_value(*time_ms, TimestampMs::ZERO, value);
     }
     moved
 }
@@ -84,7 +84,7 @@ pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
 fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
     let mut samples = Samples::default();
     while cursor.advance() {
-        samples.push_value(cursor.time_ms(), 0, cursor.value());
+        samples.push_value(cursor.time_ms(), TimestampMs::ZERO, cursor.value());
     }
     samples
 }
@@ -100,7 +100,7 @@ pub fn chain(first: Samples, second: Samples) -> Samples {
         let two = time_ms(&second, other);
         let is_first = two.is_none_or(|two| one.is_some_and(|one| one <= two));
         let (samples, position) = if is_first { (&first, at) } else { (&second, other) };
-        merged.push_value(samples.timestamps[position], 0, samples.value(position));
+        merged.push_value(samples.timestamps[position], TimestampMs::ZERO, samples.value(position));
         at += usize::from(is_first);
         other += usize::from(!is_first || one == two);
     }
@@ -112,8 +112,8 @@ trait ReplicaCursor {
     /// Goes to the next sample, if there is one.
     fn advance(&mut self) -> bool;
     /// Goes on to the first sample at or after a time, and stays where that is now.
-    fn seek(&mut self, time_ms: i64) -> bool;
-    fn time_ms(&self) -> i64;
+    fn seek(&mut self, time_ms: TimestampMs) -> bool;
+    fn time_ms(&self) -> TimestampMs;
     fn value(&self) -> SampleValue;
     /// Raises this and all later floats to a last value, if this one is below.
     fn raise(&mut self, last: f64);
@@ -155,7 +155,7 @@ fn without_resets(samples: &Samples) -> Samples {
             }
             histogram => histogram,
         };
-        risen.push_value(*time_ms, 0, value);
+        risen.push_value(*time_ms, TimestampMs::ZERO, value);
     }
     risen
 }
@@ -166,7 +166,7 @@ impl ReplicaCursor for SingleReplica {
         self.next <= self.samples.len()
     }
 
-    fn seek(&mut self, time_ms: i64) -> bool {
+    fn seek(&mut self, time_ms: TimestampMs) -> bool {
         self.next = self.next.max(1);
         while self.next <= self.samples.len() && self.time_ms() < time_ms {
             self.next += 1;
@@ -174,7 +174,7 @@ impl ReplicaCursor for SingleReplica {
         self.next <= self.samples.len()
     }
 
-    fn time_ms(&self) -> i64 {
+    fn time_ms(&self) -> TimestampMs {
         self.samples.timestamps[self.next - 1]
     }
 
@@ -199,7 +199,7 @@ struct ReplicaPair {
     first: PairSide,
     second: PairSide,
     /// The sample that was taken last; `None` before the first.
-    last_ms: Option<i64>,
+    last_ms: Option<TimestampMs>,
     is_first_taken: bool,
 }
 
@@ -217,7 +217,7 @@ impl PairSide {
         Self { cursor, is_there, penalty_ms: 0 }
     }
 
-    fn skip(&mut self, last_ms: i64) {
+    fn skip(&mut self, last_ms: TimestampMs) {
         self.is_there = self.is_there && self.cursor.seek(last_ms.saturating_add(1 + self.penalty_ms));
     }
 
@@ -281,7 +281,7 @@ impl ReplicaCursor for ReplicaPair {
         true
     }
 
-    fn seek(&mut self, time_ms: i64) -> bool {
+    fn seek(&mut self, time_ms: TimestampMs) -> bool {
         while self.last_ms.is_none_or(|last_ms| last_ms < time_ms) {
             if !self.advance() {
                 return false;
@@ -290,7 +290,7 @@ impl ReplicaCursor for ReplicaPair {
         true
     }
 
-    fn time_ms(&self) -> i64 {
+    fn time_ms(&self) -> TimestampMs {
         self.taken().cursor.time_ms()
     }
 
@@ -317,7 +317,7 @@ mod tests {
         for sample in text.split_whitespace() {
             let (time, value) = sample.split_once(':').unwrap_or((sample, sample));
             let seconds: i64 = time.parse().expect("seconds");
-            samples.push(seconds * 1000, value.parse().expect("a number"));
+            samples.push(TimestampMs(seconds * 1000), value.parse().expect("a number"));
         }
         samples
     }
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn values_keep_their_bits() {
         let mut ended = samples("0:1 15:-0");
-        ended.push(30_000, model::stale_nan());
+        ended.push(TimestampMs(30_000), model::stale_nan());
         for dedup in [ReplicaDedup::Penalty, ReplicaDedup::Chain] {
             let merged = merge_replicas(vec![ended.clone(), samples("0:1")], dedup, SeriesKind::Any);
             let bits =

@@ -43,7 +43,7 @@ impl CoveredElsewhere {
 /// and the slot that is the newest one of a step may end as long before it as it is long.
 pub fn reach(meta: &BlockMeta, range: TimeRange) -> TimeRange {
     let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms };
-    TimeRange { start: TimestampMs(range.start.0.saturating_sub(slack_ms)), ..range }
+    TimeRange { start: range.start.saturating_sub(slack_ms), ..range }
 }
 
 /// Chooses among blocks of any shards; see the module. In the order of shards, then as the wish prefers them.
@@ -79,7 +79,7 @@ pub fn choose<'a>(
 pub fn coarse_of(chosen: &[ChosenBlock<'_>]) -> Option<DownsampledSpan> {
     let coarse = || chosen.iter().map(|chosen| chosen.meta).filter(|meta| meta.resolution_ms > 0);
     let resolution_ms = coarse().map(|meta| meta.resolution_ms).max()?;
-    let until_ms = coarse().map(|meta| meta.range.end.0).max()?;
+    let until_ms = coarse().map(|meta| meta.range.end).max()?;
     Some(DownsampledSpan { resolution_ms, until_ms })
 }
 
@@ -114,7 +114,7 @@ mod tests {
         BlockMeta {
             id: BlockId(id as u128),
             shard: ShardId(1),
-            range: BlockRange::new(range.0, range.1),
+            range: BlockRange::from_ms(range.0, range.1),
             series: 1,
             samples: 1,
             resolution_ms,
@@ -125,7 +125,7 @@ mod tests {
 
     fn shown(blocks: &[BlockMeta], range: (i64, i64), wish_ms: i64, most_ms: i64) -> Vec<(u128, (i64, i64))> {
         let resolution = ResolutionRange { wish_ms, most_ms };
-        let chosen = choose(blocks.iter(), TimeRange::new(range.0, range.1), resolution);
+        let chosen = choose(blocks.iter(), TimeRange::from_ms(range.0, range.1), resolution);
         chosen.iter().map(|one| (one.meta.id.0, (one.range.start.0, one.range.end.0))).collect()
     }
 
@@ -152,10 +152,13 @@ mod tests {
         assert_eq!(shown(kept, (0, 199), 0, i64::MAX), [(2, (100, 199)), (3, (0, 99))]);
         assert_eq!(shown(kept, (0, 199), 0, 0), [(2, (100, 199))]);
         assert_eq!(shown(&blocks[3..], (0, 199), 0, i64::MAX), [(4, (0, 49))]);
-        let chosen = choose(kept.iter(), TimeRange::new(0, 199), ResolutionRange::default());
-        assert_eq!(coarse_of(&chosen), Some(DownsampledSpan { resolution_ms: 5, until_ms: 150 }));
+        let chosen = choose(kept.iter(), TimeRange::from_ms(0, 199), ResolutionRange::default());
         assert_eq!(
-            coarse_of(&choose(blocks.iter(), TimeRange::new(0, 199), ResolutionRange::default())),
+            coarse_of(&chosen),
+            Some(DownsampledSpan { resolution_ms: 5, until_ms: TimestampMs(150) })
+        );
+        assert_eq!(
+            coarse_of(&choose(blocks.iter(), TimeRange::from_ms(0, 199), ResolutionRange::default())),
             None
         );
     }
@@ -192,7 +195,7 @@ mod tests {
                 block(id, resolution, (start * 10, (start + length) * 10), series)
             };
             let blocks: Vec<BlockMeta> = shapes.into_iter().enumerate().map(shape).collect();
-            let range = TimeRange::new(15, 120);
+            let range = TimeRange::from_ms(15, 120);
             let chosen = choose(blocks.iter(), range, ResolutionRange { wish_ms, most_ms });
             for metric in ["a", "b", "c", "d"] {
                 let labels = LabelSet::from_pairs([("__name__", metric)]);
@@ -200,19 +203,19 @@ mod tests {
                     meta.range.contains(time_ms) && meta.sort_range.contains(metric, || labels.stable_hash())
                 };
                 for time_ms in 15..=120 {
-                    let there = blocks.iter().filter(|meta| holds(meta, time_ms) && meta.resolution_ms <= most_ms);
+                    let there = blocks.iter().filter(|meta| holds(meta, TimestampMs(time_ms)) && meta.resolution_ms <= most_ms);
                     let (fine, coarse): (Vec<i64>, Vec<i64>) =
                         there.map(|meta| meta.resolution_ms).partition(|resolution| *resolution <= wish_ms);
                     let expected = fine.into_iter().max().or(coarse.into_iter().min());
                     let answers = |one: &&ChosenBlock<'_>| {
-                        holds(one.meta, time_ms)
-                            && one.range.contains(time_ms)
-                            && !one.others.times_of(&labels).contains(time_ms)
+                        holds(one.meta, TimestampMs(time_ms))
+                            && one.range.contains(TimestampMs(time_ms))
+                            && !one.others.times_of(&labels).contains(TimestampMs(time_ms))
                     };
                     let answering: BTreeSet<i64> =
                         chosen.iter().filter(answers).map(|one| one.meta.resolution_ms).collect();
                     prop_assert_eq!(answering.into_iter().collect::<Vec<_>>(), Vec::from_iter(expected));
-                    let all = blocks.iter().filter(|meta| holds(meta, time_ms) && Some(meta.resolution_ms) == expected);
+                    let all = blocks.iter().filter(|meta| holds(meta, TimestampMs(time_ms)) && Some(meta.resolution_ms) == expected);
                     prop_assert_eq!(chosen.iter().filter(answers).count(), all.count());
                 }
             }

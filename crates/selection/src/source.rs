@@ -13,8 +13,8 @@ pub(crate) struct ChunkSource {
 
 impl SampleSource for ChunkSource {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        let start_ms = range.start.0;
-        let end_ms = range.end.0;
+        let start_ms = range.start;
+        let end_ms = range.end;
         let read = chunk::read_merged(&self.chunks, start_ms, end_ms, out);
         read.map_err(|error| {
             let text = format!("a chunk of series {} is damaged: {error}", self.labels);
@@ -29,16 +29,24 @@ impl SampleSource for ChunkSource {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
 
     #[test]
     fn reads_across_chunks_and_names_the_series_of_a_damaged_one() {
-        let chunks = vec![chunk::encode(&[30, 40], &[3.0, 4.0]), chunk::encode(&[10, 20], &[1.0, 2.0])];
+        let chunks = vec![
+            chunk::encode(&[TimestampMs(30), TimestampMs(40)], &[3.0, 4.0]),
+            chunk::encode(&[TimestampMs(10), TimestampMs(20)], &[1.0, 2.0]),
+        ];
         let mut source = ChunkSource { labels: LabelSet::from_pairs([("__name__", "up")]), chunks };
         assert_eq!(source.sample_count_max(), 4);
         let mut samples = Samples::default();
-        source.read(TimeRange::new(20, 30), &mut samples).unwrap();
-        assert_eq!((samples.timestamps, samples.floats), (vec![20, 30], vec![2.0, 3.0]));
+        source.read(TimeRange::from_ms(20, 30), &mut samples).unwrap();
+        assert_eq!(
+            (samples.timestamps, samples.floats),
+            ([20, 30].map(TimestampMs).to_vec(), vec![2.0, 3.0])
+        );
         source.chunks[0].data = source.chunks[0].data.slice(..3);
         let error = source.read(TimeRange::ALL, &mut Samples::default()).unwrap_err();
         assert_eq!(error.kind, ErrorKind::Corrupt);

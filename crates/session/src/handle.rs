@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId};
+use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use storage::SeriesLabels;
 
@@ -84,7 +84,7 @@ pub struct HandleSample {
     /// Series to which the sample belongs.
     pub series: SeriesHandle,
     /// Unix time in milliseconds.
-    pub time_ms: i64,
+    pub time_ms: TimestampMs,
     /// Float value; the staleness marker ends the series. Ignored for histograms.
     pub value: f64,
     /// Data other than the float; `None` for most samples.
@@ -104,14 +104,14 @@ pub struct HandleExemplar {
 #[derive(Clone, Debug, Default)]
 pub struct WideValue {
     /// Start of counting in ms; 0 if unknown.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// Value of a histogram sample; it must be [`FloatHistogram::is_storable`].
     pub histogram: Option<Arc<FloatHistogram>>,
 }
 
 impl HandleSample {
     /// Returns a float sample without a start timestamp.
-    pub fn float(series: SeriesHandle, time_ms: i64, value: f64) -> Self {
+    pub fn float(series: SeriesHandle, time_ms: TimestampMs, value: f64) -> Self {
         Self { series, time_ms, value, wide: None }
     }
 

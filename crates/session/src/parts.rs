@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster::ShardMap;
-use model::{LabelSet, MetricMetadata, ShardId};
+use model::{LabelSet, MetricMetadata, ShardId, TimestampMs};
 
 use crate::handle::{HandleExemplar, HandleSample};
 
@@ -101,7 +101,7 @@ pub fn divide(map: &ShardMap, all: AppendData) -> Result<Vec<ShardPart>, AppendD
         let family = LabelSet::from_pairs([(model::labels::METRIC_NAME, entry.family.as_str())]);
         let text_bytes = entry.family.len() + entry.help.len() + entry.unit.len();
         // Metadata stay with the first owner of a family: two shards would report old and new.
-        let shard = owner(family.stable_hash(), i64::MIN);
+        let shard = owner(family.stable_hash(), TimestampMs::MIN);
         division.add(shard, PartSize { samples: 0, text_bytes }, |data| data.metadata.push(entry));
     }
     division.full.extend(division.open.into_values());

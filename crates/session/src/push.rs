@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, SeriesWrite, WriteRequest};
 
@@ -87,15 +87,15 @@ impl PushedSeriesPlaces {
 fn push_samples(
     samples: &mut Vec<HandleSample>,
     handle: &SeriesHandle,
-    floats: Vec<(i64, f64)>,
-    histograms: Vec<(i64, Arc<FloatHistogram>)>,
-    starts: &[(i64, i64)],
+    floats: Vec<(TimestampMs, f64)>,
+    histograms: Vec<(TimestampMs, Arc<FloatHistogram>)>,
+    starts: &[(TimestampMs, TimestampMs)],
 ) {
     let before = samples.len();
     let float = |(time_ms, value)| HandleSample::float(handle.clone(), time_ms, value);
     samples.extend(floats.into_iter().map(float));
     let histogram = |(time_ms, histogram)| HandleSample {
-        wide: Some(Box::new(WideValue { start_ms: 0, histogram: Some(histogram) })),
+        wide: Some(Box::new(WideValue { start_ms: TimestampMs::ZERO, histogram: Some(histogram) })),
         ..HandleSample::float(handle.clone(), time_ms, 0.0)
     };
     samples.extend(histograms.into_iter().map(histogram));
@@ -103,7 +103,7 @@ fn push_samples(
 }
 
 /// Sets the start timestamps of one series' samples, matched by time.
-fn set_starts(samples: &mut [HandleSample], starts: &[(i64, i64)]) {
+fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)]) {
     if starts.is_empty() {
         return;
     }

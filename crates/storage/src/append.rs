@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimestampMs};
 
 use crate::{SeriesLabels, StorageError};
 
@@ -13,12 +13,12 @@ pub struct SeriesWrite {
     /// Full labels of the series, without external labels.
     pub labels: SeriesLabels,
     /// `(ms, value)` in time order.
-    pub samples: Vec<(i64, f64)>,
+    pub samples: Vec<(TimestampMs, f64)>,
     /// `(ms, native histogram)` in time order. They must be [`FloatHistogram::is_storable`].
-    pub histograms: Vec<(i64, Arc<FloatHistogram>)>,
+    pub histograms: Vec<(TimestampMs, Arc<FloatHistogram>)>,
     /// When the counters of samples started: `(ms of the sample, ms of its start)` in time order, floats and histograms
     /// alike. Samples without an entry have no start.
-    pub starts: Vec<(i64, i64)>,
+    pub starts: Vec<(TimestampMs, TimestampMs)>,
     /// In time order. The outcome does not count them: they help people, and no sample depends on them.
     pub exemplars: Vec<Exemplar>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 
 /// A moment in the history of all samples, as those who hold them count it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +27,6 @@ pub struct ShardMark {
 pub struct DataChanges {
     /// The moment of the answer. Whatever is read through the view later shows all changes up to it.
     pub now: DataMark,
-    /// All samples before this time (exclusive, ms) are as they were at the mark; `i64::MIN` when that is not known.
-    pub unchanged_until_ms: i64,
+    /// All samples before this time (exclusive, ms) are as they were at the mark; `TimestampMs::MIN` when that is not known.
+    pub unchanged_until_ms: TimestampMs,
 }

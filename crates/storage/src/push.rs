@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::TimeRange;
+use model::{TimeRange, TimestampMs};
 
 use crate::{MemoryReservation, QueryMemory, Queryable, StorageError};
 
@@ -17,14 +17,14 @@ use crate::{MemoryReservation, QueryMemory, Queryable, StorageError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seam {
     /// The evaluator before it has all samples before this time, ms.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// The evaluator behind it has all samples from this time on, ms. Not later than `end_ms`.
-    pub begin_ms: i64,
+    pub begin_ms: TimestampMs,
 }
 
 impl Seam {
     /// Returns a seam where one evaluator ends and the next one begins.
-    pub fn at(time_ms: i64) -> Self {
+    pub fn at(time_ms: TimestampMs) -> Self {
         Self { end_ms: time_ms, begin_ms: time_ms }
     }
 }

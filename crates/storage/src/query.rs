@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use model::{
     LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars, SlotAggregate, TimeRange,
+    TimestampMs,
 };
 
 use crate::{
@@ -54,7 +55,7 @@ pub struct DownsampledSpan {
     /// The length of the longest of them, ms.
     pub resolution_ms: i64,
     /// All slots end before it, ms.
-    pub until_ms: i64,
+    pub until_ms: TimestampMs,
 }
 
 /// How coarse samples may be.

@@ -100,8 +100,7 @@ impl SeriesCursor<'_> {
         let Self { block, chunks, scratch, .. } = self;
         scratch.clear();
         let mut overlaps = false;
-        let wanted =
-            |chunk: &&crate::ChunkRef| chunk.start_ms <= range.end.0 && chunk.end_ms >= range.start.0;
+        let wanted = |chunk: &&crate::ChunkRef| chunk.start_ms <= range.end && chunk.end_ms >= range.start;
         for chunk in series.chunks.iter().filter(wanted) {
             let (encoding, data, place) = chunks.read(chunk.reference)?;
             let before = scratch.len();
@@ -122,8 +121,8 @@ impl SeriesCursor<'_> {
             *scratch = sorted;
         }
         block.tombstones.apply(series.reference, scratch);
-        let start = scratch.timestamps.partition_point(|time_ms| *time_ms < range.start.0);
-        let end = scratch.timestamps.partition_point(|time_ms| *time_ms <= range.end.0);
+        let start = scratch.timestamps.partition_point(|time_ms| *time_ms < range.start);
+        let end = scratch.timestamps.partition_point(|time_ms| *time_ms <= range.end);
         out.extend_from(scratch, start..end.max(start));
         Ok(())
     }

@@ -11,7 +11,7 @@ pub(crate) mod xor;
 
 use std::ops::Range;
 
-use model::Samples;
+use model::{Samples, TimestampMs};
 
 use crate::error::ChunkFault;
 
@@ -120,7 +120,7 @@ pub struct TsdbChunk {
     /// What [`decode`] reads.
     pub data: Vec<u8>,
     /// First and last timestamp, both inclusive.
-    pub range_ms: (i64, i64),
+    pub range_ms: (TimestampMs, TimestampMs),
     /// How many samples.
     pub samples: usize,
 }

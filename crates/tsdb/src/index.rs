@@ -7,8 +7,8 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use model::LabelSet;
 use model::varint::{ByteCursor, ReadError};
+use model::{LabelSet, TimestampMs};
 
 use crate::error::TsdbError;
 
@@ -34,9 +34,9 @@ const LENGTH_BYTES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRef {
     /// First sample, ms.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// Last sample, ms.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// Segment in the upper half, offset in the lower.
     pub reference: u64,
 }
@@ -191,7 +191,7 @@ fn parse_chunks(cursor: &mut ByteCursor<'_>) -> Result<Vec<ChunkRef>, ReadError>
     let mut chunks: Vec<ChunkRef> = Vec::with_capacity(count);
     for _ in 0..count {
         let start_ms = match chunks.last() {
-            None => Some(cursor.signed()?),
+            None => Some(TimestampMs(cursor.signed()?)),
             // Where chunks overlap, the difference is negative, and written as the number of 64 bits that it wraps to.
             Some(last) => last.end_ms.checked_add(cursor.unsigned()? as i64),
         };

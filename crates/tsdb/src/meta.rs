@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
+use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 use crate::error::TsdbError;
@@ -23,9 +24,9 @@ pub struct TsdbMeta {
     /// The block's name.
     pub ulid: String,
     /// First millisecond, inclusive.
-    pub min_time: i64,
+    pub min_time: TimestampMs,
     /// First millisecond after the block, exclusive.
-    pub max_time: i64,
+    pub max_time: TimestampMs,
     /// Of the format of the directory.
     pub version: u32,
     /// How much there is.

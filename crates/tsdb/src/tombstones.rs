@@ -58,7 +58,7 @@ impl BlockTombstones {
             let mut read = || Ok((cursor.unsigned()?, cursor.signed()?, cursor.signed()?));
             let read: Result<_, model::varint::ReadError> = read();
             let (series, start_ms, end_ms) = read.map_err(|error| corrupt(at, &error.to_string()))?;
-            by_series.entry(series).or_default().push(TimeRange::new(start_ms, end_ms));
+            by_series.entry(series).or_default().push(TimeRange::from_ms(start_ms, end_ms));
         }
         Ok(Self { by_series })
     }
@@ -79,8 +79,8 @@ impl BlockTombstones {
     /// Takes the samples of a series away that are deleted.
     pub fn apply(&self, series: u64, samples: &mut Samples) {
         for range in self.by_series.get(&series).into_iter().flatten() {
-            let start = samples.timestamps.partition_point(|time_ms| *time_ms < range.start.0);
-            let end = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end.0);
+            let start = samples.timestamps.partition_point(|time_ms| *time_ms < range.start);
+            let end = samples.timestamps.partition_point(|time_ms| *time_ms <= range.end);
             samples.remove(start..end.max(start));
         }
     }
@@ -88,6 +88,7 @@ impl BlockTombstones {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
     use model::varint::{push_signed, push_unsigned};
 
     use super::*;
@@ -107,10 +108,10 @@ mod tests {
         let bytes = file(&[(7, 10, 20), (9, 0, 5), (7, 30, 99), (7, 50, 40)]);
         let tombstones = BlockTombstones::parse(Path::new("t"), &bytes).expect("valid");
         let mut samples = Samples::default();
-        (0..50).step_by(5).for_each(|time| samples.push(time, 1.0));
+        (0..50).step_by(5).for_each(|time| samples.push(TimestampMs(time), 1.0));
         let mut other = samples.clone();
         tombstones.apply(7, &mut samples);
-        assert_eq!(samples.timestamps, [0, 5, 25]);
+        assert_eq!(samples.timestamps, [0, 5, 25].map(TimestampMs));
         tombstones.apply(8, &mut other);
         assert_eq!(other.len(), 10);
         assert_eq!(

@@ -107,8 +107,8 @@ impl BlockWriter {
         let name = self.id.to_string();
         let meta = TsdbMeta {
             ulid: name.clone(),
-            min_time: self.range.start.0,
-            max_time: self.range.end.0,
+            min_time: self.range.start,
+            max_time: self.range.end,
             version: 1,
             stats: self.stats,
             compaction: TsdbCompaction { level: 1, sources: vec![name], failed: false },
@@ -234,7 +234,7 @@ fn push_chunks(body: &mut Vec<u8>, chunks: &[ChunkRef]) {
     let mut before: Option<&ChunkRef> = None;
     for chunk in chunks {
         match before {
-            None => push_signed(body, chunk.start_ms),
+            None => push_signed(body, chunk.start_ms.0),
             Some(before) => push_unsigned(body, (chunk.start_ms - before.end_ms) as u64),
         }
         push_unsigned(body, (chunk.end_ms - chunk.start_ms) as u64);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, HistogramSpan};
-use model::{BlockId, BlockRange, FloatHistogram, LabelSet, Samples, TimeRange};
+use model::{BlockId, BlockRange, FloatHistogram, LabelSet, Samples, TimeRange, TimestampMs};
 use proptest::prelude::*;
 use tsdb::{BlockWriter, TsdbBlock, decode, encode, runs};
 
@@ -59,21 +59,22 @@ fn series() -> Vec<(LabelSet, Samples)> {
         for step in 0..(number * 9 + 1) {
             let time = 1000 + step * 15_000 + (step * number) % 7;
             match number % 4 {
-                0 => samples.push(time, (step * number) as f64),
-                1 => samples.push(time, if step % 50 == 49 { stale } else { (step as f64).sqrt() }),
+                0 => samples.push(TimestampMs(time), (step * number) as f64),
+                1 => samples
+                    .push(TimestampMs(time), if step % 50 == 49 { stale } else { (step as f64).sqrt() }),
                 2 => {
                     let mut histogram = counter(step % 200, number % 8 == 2, number % 3 == 0);
                     if step % 60 == 59 {
                         histogram = FloatHistogram { sum: stale, ..FloatHistogram::default() };
                     }
-                    samples.push_histogram(time, Arc::new(histogram));
+                    samples.push_histogram(TimestampMs(time), Arc::new(histogram));
                 }
                 _ if step % 5 == 0 => {
                     let mut histogram = counter(300 - step, false, true);
                     histogram.reset_hint = CounterResetHint::Gauge;
-                    samples.push_histogram(time, Arc::new(histogram));
+                    samples.push_histogram(TimestampMs(time), Arc::new(histogram));
                 }
-                _ => samples.push(time, f64::from_bits(0x7ff8_0000_dead_0000 | step as u64)),
+                _ => samples.push(TimestampMs(time), f64::from_bits(0x7ff8_0000_dead_0000 | step as u64)),
             }
         }
         all.push((labels, samples));
@@ -83,7 +84,7 @@ fn series() -> Vec<(LabelSet, Samples)> {
 
 fn write(parent: &Path, series: &[(LabelSet, Samples)]) -> std::path::PathBuf {
     let id = BlockId(0x0190_0000_0000 << 80 | 7);
-    let mut writer = BlockWriter::create(parent, id, BlockRange::new(0, 7_200_000)).expect("writable");
+    let mut writer = BlockWriter::create(parent, id, BlockRange::from_ms(0, 7_200_000)).expect("writable");
     for (labels, samples) in series.iter().rev() {
         writer.add(labels, samples).expect("writable");
     }
@@ -135,8 +136,8 @@ fn what_was_written_is_read() {
         }
     };
     check(TimeRange::ALL);
-    check(TimeRange::new(400_000, 1_000_000));
-    check(TimeRange::new(500, 900));
+    check(TimeRange::from_ms(400_000, 1_000_000));
+    check(TimeRange::from_ms(500, 900));
 }
 
 #[test]
@@ -241,8 +242,8 @@ proptest! {
         let mut samples = Samples::default();
         for (time, (float, histogram)) in times.into_iter().zip(values) {
             match histogram {
-                None => samples.push(time, float),
-                Some(histogram) => samples.push_histogram(time, Arc::new(histogram)),
+                None => samples.push(TimestampMs(time), float),
+                Some(histogram) => samples.push_histogram(TimestampMs(time), Arc::new(histogram)),
             }
         }
         let mut back = Samples::default();

@@ -7,7 +7,7 @@ use block::{BlockInput, BlockSpec, BuiltBlock};
 use cluster::{ClusterSettings, ControlCommand, ControlResponse, LeaseFence, MemberRole};
 use model::{
     BlockId, BlockMeta, BlockRange, Epoch, LabelSet, MetricMetadata, MetricType, NodeId, Samples, ShardId,
-    SortKey,
+    SortKey, TimestampMs,
 };
 use object_store::memory::InMemory;
 use object_store::{ObjectStoreExt, path::Path as ObjectPath};
@@ -60,7 +60,7 @@ fn samples(pod: usize, range: BlockRange) -> Vec<(i64, f64)> {
 
 /// A block of one hour with one metric and so many pods.
 fn block_of(hour: i64, metric: &str, pods: usize) -> BuiltBlock {
-    let range = BlockRange::new(hour * HOUR_MS, (hour + 1) * HOUR_MS);
+    let range = BlockRange::from_ms(hour * HOUR_MS, (hour + 1) * HOUR_MS);
     let spec = BlockSpec {
         id: BlockId((range.end.0 as u128) << 80 | 7),
         // In several shards, so that several gateways own some.
@@ -81,7 +81,9 @@ fn block_of(hour: i64, metric: &str, pods: usize) -> BuiltBlock {
     let series: Vec<(LabelSet, Samples)> = (0..pods)
         .map(|pod| {
             let mut all = Samples::default();
-            samples(pod, range).into_iter().for_each(|(time_ms, value)| all.push(time_ms, value));
+            samples(pod, range)
+                .into_iter()
+                .for_each(|(time_ms, value)| all.push(TimestampMs(time_ms), value));
             (labels(metric, pod), all)
         })
         .collect();
@@ -184,7 +186,8 @@ impl GatewayBench {
         let ControlResponse::Leased { epoch } = self.apply(acquire) else { panic!("nobody else holds it") };
         let fence = LeaseFence { lease, epoch };
         let ids = vec![meta.id];
-        let tombstone = ControlCommand::TombstoneBlocks { ids, at_ms: 1, reason: "retention".into(), fence };
+        let tombstone =
+            ControlCommand::TombstoneBlocks { ids, at_ms: TimestampMs(1), reason: "retention".into(), fence };
         assert_eq!(self.apply(tombstone), ControlResponse::Done);
     }
 
@@ -209,7 +212,10 @@ impl GatewayBench {
                 for chunk in &chunks {
                     chunk::decode(chunk, &mut samples).expect("whole");
                 }
-                answer.insert(labels, samples.timestamps.into_iter().zip(samples.floats).collect());
+                answer.insert(
+                    labels,
+                    samples.timestamps.into_iter().map(|time| time.0).zip(samples.floats).collect(),
+                );
             }
         }
         Ok((answer, sizes))
@@ -274,7 +280,7 @@ async fn one_series_of_two_blocks_has_the_chunks_of_both_in_time_order() {
     let pod = Matcher { name: "pod".into(), value: "pod-001".into(), ..Default::default() };
     let request = SelectRequest { matchers: vec![pod], ..select_all(&[&late.meta, &early.meta]) };
     let (answer, _) = bench.select(request.clone()).await.expect("healthy");
-    let range = BlockRange::new(4 * HOUR_MS, 6 * HOUR_MS);
+    let range = BlockRange::from_ms(4 * HOUR_MS, 6 * HOUR_MS);
     assert!(answer == BTreeMap::from([(labels("a", 1), samples(1, range))]));
     let (answer, _) =
         bench.select(SelectRequest { end_ms: 5 * HOUR_MS - 1, ..request }).await.expect("healthy");
@@ -385,8 +391,13 @@ async fn deleted_samples_are_left_out_at_once() {
     };
     let delete = |id: u128, pod: &str, start_ms: i64, end_ms: i64| {
         let selectors = vec![vec![matcher(pod)]];
-        let order = cluster::DeleteOrder { id: cluster::DeleteId(id), selectors, start_ms, end_ms };
-        bench.apply(ControlCommand::RequestDelete { order, shards: Vec::new(), at_ms: 1 })
+        let order = cluster::DeleteOrder {
+            id: cluster::DeleteId(id),
+            selectors,
+            start_ms: TimestampMs(start_ms),
+            end_ms: TimestampMs(end_ms),
+        };
+        bench.apply(ControlCommand::RequestDelete { order, shards: Vec::new(), at_ms: TimestampMs(1) })
     };
     let half = 5 * HOUR_MS - HOUR_MS / 2;
     assert_eq!(delete(1, "001", half, 5 * HOUR_MS + 1), ControlResponse::Done);
@@ -395,7 +406,7 @@ async fn deleted_samples_are_left_out_at_once() {
     let request = select_all(&[&late.meta, &early.meta]);
     let request = SelectRequest { scope: scope(&[&late.meta, &early.meta], version), ..request };
     let (answer, _) = bench.select(request.clone()).await.expect("healthy");
-    let range = BlockRange::new(4 * HOUR_MS, 6 * HOUR_MS);
+    let range = BlockRange::from_ms(4 * HOUR_MS, 6 * HOUR_MS);
     let keep = |pod: usize, time_ms: i64| match pod {
         1 => !(half..=5 * HOUR_MS + 1).contains(&time_ms),
         _ => time_ms >= 5 * HOUR_MS,

@@ -200,7 +200,7 @@ mod tests {
         let epoch = with_holder(&mut machine);
         let take = |epoch| {
             let right = GroupRight { group: LEASE.to_owned(), epoch };
-            BookCommand::Take { right, at_ms: 1 }.encode()
+            BookCommand::Take { right, at_ms: TimestampMs(1) }.encode()
         };
         let before = freeze(&mut machine);
         assert_eq!(before, machine.state.encode(), "without a book the snapshot is as it always was");

@@ -67,7 +67,7 @@ fn role_of_lease(lease: &str) -> MemberRole {
 
 #[cfg(test)]
 mod tests {
-    use model::Epoch;
+    use model::{Epoch, TimestampMs};
 
     use super::*;
 
@@ -82,7 +82,7 @@ mod tests {
         let fence = LeaseFence { lease: "compactor/retention".to_owned(), epoch: Epoch(1) };
         let tombstone = ControlCommand::TombstoneBlocks {
             ids: Vec::new(),
-            at_ms: 0,
+            at_ms: TimestampMs(0),
             reason: String::new(),
             fence: fence.clone(),
         };
@@ -93,7 +93,7 @@ mod tests {
             (lease("compactor/retention"), &["compactor"]),
             (ControlCommand::ReleaseLease { fence }, &["compactor"]),
             (tombstone, &["compactor"]),
-            (ControlCommand::CleanDeletes { at_ms: 0 }, &["querier"]),
+            (ControlCommand::CleanDeletes { at_ms: TimestampMs(0) }, &["querier"]),
             (drain, &[]),
         ] {
             for role in MemberRole::ALL {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster::{ControlCommand, ControlResponse, ElectedReplica};
 use consensus::RaftGroup;
-use model::ErrorKind;
+use model::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, SessionError};
 use storage::StorageError;
@@ -35,7 +35,7 @@ impl HaPairsPort {
     }
 
     /// Returns the elected replica, if hearing `replica` now changes nothing.
-    fn standing(&self, pair: &str, replica: &str, now_ms: i64) -> Option<String> {
+    fn standing(&self, pair: &str, replica: &str, now_ms: TimestampMs) -> Option<String> {
         self.known(pair).filter(|elected| elected.stands(replica, now_ms)).map(|elected| elected.replica)
     }
 }

@@ -11,7 +11,7 @@ use api::{Fate, Intake, Protocol};
 use consensus::RaftGroup;
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
-use model::{LabelSet, MetricMetadata, SampleValue};
+use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 use storage::{SeriesWrite, WriteRequest};
 use tokio::time::MissedTickBehavior;
@@ -63,12 +63,12 @@ impl PushedGroupSampler {
     }
 }
 
-fn series(labels: LabelSet, time_ms: i64, value: f64) -> SeriesWrite {
+fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
     SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
 }
 
 /// Makes one sample of each series. Two groups may have the same series; the first one wins.
-fn sample(groups: &[Arc<PushedGroup>], time_ms: i64) -> (WriteRequest, HashSet<LabelSet>) {
+fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (WriteRequest, HashSet<LabelSet>) {
     let mut request = WriteRequest::default();
     let mut current = HashSet::new();
     let mut add = |labels: LabelSet, value: f64| {
@@ -81,7 +81,7 @@ fn sample(groups: &[Arc<PushedGroup>], time_ms: i64) -> (WriteRequest, HashSet<L
             [("push_time_seconds", group.pushed_ms), ("push_failure_time_seconds", group.failed_ms)]
         {
             let own = group.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            add(LabelSet::from_pairs(own.chain([(METRIC_NAME, name)])), pushed_ms as f64 / 1000.0);
+            add(LabelSet::from_pairs(own.chain([(METRIC_NAME, name)])), pushed_ms.seconds());
         }
         for family in group.families.values() {
             let mut parser = ExpositionParser::new(
@@ -123,13 +123,13 @@ mod tests {
             Arc::new(PushedGroup {
                 labels: [("job".to_owned(), job.to_owned())].into(),
                 families: [("x".to_owned(), family(samples))].into(),
-                pushed_ms: 1500,
-                failed_ms: 0,
+                pushed_ms: TimestampMs(1500),
+                failed_ms: TimestampMs(0),
             })
         };
         let groups =
             [group("a", "x{job=\"a\"} 1\nx{job=\"a\",y=\"z\"} 2.5\n"), group("b", "x{job=\"a\"} 3\n")];
-        let (request, current) = sample(&groups, 7);
+        let (request, current) = sample(&groups, TimestampMs(7));
         let found: Vec<_> = request
             .series
             .iter()

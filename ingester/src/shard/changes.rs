@@ -9,7 +9,7 @@ use std::hash::BuildHasher;
 
 use batch::{AppendBatch, BatchOutcome};
 use cluster::DeleteOrder;
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::store::{ChangeMark, ShardChanges};
 
@@ -27,7 +27,7 @@ struct CountedChanges {
     /// How many changes there were.
     count: u64,
     /// The number of a change, and the oldest time (ms) that it or a later one touched. Both ascend.
-    oldest: VecDeque<(u64, i64)>,
+    oldest: VecDeque<(u64, TimestampMs)>,
 }
 
 impl CountedChanges {
@@ -35,7 +35,7 @@ impl CountedChanges {
         Self { memory: RandomState::new().hash_one(0), count: 0, oldest: VecDeque::new() }
     }
 
-    fn add(&mut self, time_ms: i64) {
+    fn add(&mut self, time_ms: TimestampMs) {
         self.count += 1;
         while self.oldest.pop_back_if(|(_, known_ms)| *known_ms >= time_ms).is_some() {}
         self.oldest.push_back((self.count, time_ms));
@@ -47,7 +47,7 @@ impl CountedChanges {
     /// Joins neighbours, the more of them the older they are. The later number with the earlier time errs on the safe side: more
     /// seems to have changed.
     fn join_older(&mut self) {
-        let mut joined: VecDeque<(u64, i64)> = VecDeque::new();
+        let mut joined: VecDeque<(u64, TimestampMs)> = VecDeque::new();
         // The last change before those of the last entry.
         let mut before = 0;
         for (number, time_ms) in self.oldest.drain(..) {
@@ -63,7 +63,7 @@ impl CountedChanges {
         self.oldest = joined;
     }
 
-    fn oldest_since(&self, count: u64) -> Option<i64> {
+    fn oldest_since(&self, count: u64) -> Option<TimestampMs> {
         let next = self.oldest.partition_point(|(number, _)| *number <= count);
         self.oldest.get(next).map(|(_, time_ms)| *time_ms)
     }
@@ -103,7 +103,7 @@ impl ChangeLog {
         ShardChanges {
             now: Some(ChangeMark { shard: shard.0, memory: changes.memory, count: changes.count }),
             unchanged_until_ms: known
-                .map_or(i64::MIN, |mark| changes.oldest_since(mark.count).unwrap_or(i64::MAX)),
+                .map_or(i64::MIN, |mark| changes.oldest_since(mark.count).unwrap_or(TimestampMs::MAX).0),
         }
     }
 }
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn another_memory_knows_nothing() {
         let log = ChangeLog::default();
-        log.0.lock().add(5);
+        log.0.lock().add(TimestampMs(5));
         let mark = now(&log);
         assert_eq!(since(&log, mark), i64::MAX);
         assert_eq!(log.since(ShardId(2), &[mark]).unchanged_until_ms, i64::MIN);
@@ -139,7 +139,7 @@ mod tests {
         let last = 300_000;
         for time_ms in 0..last {
             marks.push((time_ms, now(&log)));
-            log.0.lock().add(time_ms);
+            log.0.lock().add(TimestampMs(time_ms));
         }
         assert!(log.0.lock().oldest.len() <= CHANGES_MAX);
         for (time_ms, mark) in marks {
@@ -159,7 +159,7 @@ mod tests {
         let times: Vec<i64> = (0..20_000).map(|at| at - late(at)).collect();
         let mut marks = vec![now(&log)];
         for time_ms in &times {
-            log.0.lock().add(*time_ms);
+            log.0.lock().add(TimestampMs(*time_ms));
             marks.push(now(&log));
         }
         let mut expected = i64::MAX;

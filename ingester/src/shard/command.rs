@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{ClusterLevel, ShardLimits};
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 
 /// The version of the encoding; the first byte of each entry.
 const FORMAT: u8 = 1;
@@ -41,7 +41,7 @@ pub(crate) enum ShardCommand {
     /// Batches of several writers, in this order.
     Append {
         /// The leader's clock, ms: the only "now" that apply knows.
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
         /// Batches in their own encoding.
         batches: Vec<Bytes>,
         /// The newest shard that all their writers knew.
@@ -50,40 +50,40 @@ pub(crate) enum ShardCommand {
     /// Freezes everything before `end_ms`, so that it can become a block.
     Cut {
         /// A window's end, exclusive.
-        end_ms: i64,
+        end_ms: TimestampMs,
         /// The leader's clock, ms. A group that went on from one survivor may give an index twice; the block's name must differ.
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
     },
     /// Everything before `end_ms` is published: forgets what is older than `keep_from_ms`.
     Drop {
         /// The published range's end, exclusive.
-        end_ms: i64,
+        end_ms: TimestampMs,
         /// From when on samples stay, though blocks hold them. `end_ms` where none do.
-        keep_from_ms: i64,
+        keep_from_ms: TimestampMs,
     },
     /// Deletes samples that the head holds.
     Delete {
         /// The leader's clock, ms.
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
         /// What is deleted: a [`cluster::DeleteOrder`], encoded as in the control commands.
         order: Bytes,
     },
     /// Has every replica compute a digest of the head as it is here, so that they can be compared.
     Digest {
         /// The leader's clock, ms.
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
     },
     /// Refuses samples of slots that another shard gets, from a time on.
     HandOver {
         /// The first ms, where a window begins.
-        from_ms: i64,
+        from_ms: TimestampMs,
         /// Who gets them.
         to: ShardId,
     },
     /// Limits the series that are added from here on.
     Limit {
         /// The leader's clock, ms.
-        stamp_ms: i64,
+        stamp_ms: TimestampMs,
         /// The new limits.
         limits: ShardLimits,
     },
@@ -97,39 +97,39 @@ impl ShardCommand {
             Self::Append { stamp_ms, batches, newest } => {
                 out.reserve(batches.iter().map(|batch| batch.len() + 4).sum::<usize>() + 16);
                 out.put_u8(KIND_APPEND);
-                out.put_i64_le(*stamp_ms);
+                out.put_i64_le(stamp_ms.0);
                 put_list(&mut out, batches);
                 out.put_u32_le(newest.0);
             }
             Self::Cut { end_ms, stamp_ms } => {
                 out.put_u8(KIND_CUT);
-                out.put_i64_le(*end_ms);
-                out.put_i64_le(*stamp_ms);
+                out.put_i64_le(end_ms.0);
+                out.put_i64_le(stamp_ms.0);
             }
             Self::Drop { end_ms, keep_from_ms } => {
                 out.put_u8(KIND_DROP);
-                out.put_i64_le(*end_ms);
+                out.put_i64_le(end_ms.0);
                 if keep_from_ms < end_ms {
-                    out.put_i64_le(*keep_from_ms);
+                    out.put_i64_le(keep_from_ms.0);
                 }
             }
             Self::Delete { stamp_ms, order } => {
                 out.put_u8(KIND_DELETE);
-                out.put_i64_le(*stamp_ms);
+                out.put_i64_le(stamp_ms.0);
                 out.extend_from_slice(order);
             }
             Self::Digest { stamp_ms } => {
                 out.put_u8(KIND_DIGEST);
-                out.put_i64_le(*stamp_ms);
+                out.put_i64_le(stamp_ms.0);
             }
             Self::HandOver { from_ms, to } => {
                 out.put_u8(KIND_HAND_OVER);
-                out.put_i64_le(*from_ms);
+                out.put_i64_le(from_ms.0);
                 out.put_u32_le(to.0);
             }
             Self::Limit { stamp_ms, limits } => {
                 out.put_u8(KIND_LIMIT);
-                out.put_i64_le(*stamp_ms);
+                out.put_i64_le(stamp_ms.0);
                 out.extend_from_slice(&limits.encode());
             }
         }
@@ -157,11 +157,11 @@ impl ShardCommand {
     }
 
     /// Returns the leader's clock of an entry that appends samples, without reading them.
-    pub(crate) fn appended_at(bytes: &[u8]) -> Option<i64> {
+    pub(crate) fn appended_at(bytes: &[u8]) -> Option<TimestampMs> {
         let (head, rest) = bytes.split_first_chunk::<2>()?;
         let is_append = matches!(*head, [FORMAT | FORMAT_COMPRESSED, KIND_APPEND]);
         let stamp = rest.first_chunk::<8>().filter(|_| is_append)?;
-        Some(i64::from_le_bytes(*stamp))
+        Some(TimestampMs(i64::from_le_bytes(*stamp)))
     }
 
     /// Reads an entry as a member does that reads up to `level`.
@@ -194,7 +194,7 @@ impl ShardCommand {
             return None;
         }
         let kind = input.get_u8();
-        let time_ms = input.get_i64_le();
+        let time_ms = TimestampMs(input.get_i64_le());
         match kind {
             KIND_APPEND => {
                 let batches = take_list(&mut input)?;
@@ -203,10 +203,12 @@ impl ShardCommand {
                 Some(Self::Append { stamp_ms: time_ms, batches, newest: newest? })
             }
             KIND_HAND_OVER => Some(Self::HandOver { from_ms: time_ms, to: take_shard(&input)? }),
-            KIND_CUT if input.len() == 8 => Some(Self::Cut { end_ms: time_ms, stamp_ms: input.get_i64_le() }),
+            KIND_CUT if input.len() == 8 => {
+                Some(Self::Cut { end_ms: time_ms, stamp_ms: TimestampMs(input.get_i64_le()) })
+            }
             KIND_DROP if input.is_empty() => Some(Self::Drop { end_ms: time_ms, keep_from_ms: time_ms }),
             KIND_DROP if input.len() == 8 => {
-                Some(Self::Drop { end_ms: time_ms, keep_from_ms: input.get_i64_le() })
+                Some(Self::Drop { end_ms: time_ms, keep_from_ms: TimestampMs(input.get_i64_le()) })
             }
             KIND_DIGEST if input.is_empty() => Some(Self::Digest { stamp_ms: time_ms }),
             KIND_DELETE => Some(Self::Delete { stamp_ms: time_ms, order: input }),
@@ -293,33 +295,33 @@ mod tests {
     #[test]
     fn entries_round_trip_and_have_golden_bytes() {
         let batches = vec![Bytes::from_static(b"ab"), Bytes::new()];
-        let append = ShardCommand::Append { stamp_ms: -2, batches, newest: ShardId(5) };
+        let append = ShardCommand::Append { stamp_ms: TimestampMs(-2), batches, newest: ShardId(5) };
         let golden = [
             1, 1, 254, 255, 255, 255, 255, 255, 255, 255, 2, 0, 0, 0, 2, 0, 0, 0, 97, 98, 0, 0, 0, 0, 5, 0,
             0, 0,
         ];
         assert_eq!(append.encode().as_ref(), golden);
-        assert_eq!(ShardCommand::appended_at(&golden), Some(-2));
+        assert_eq!(ShardCommand::appended_at(&golden), Some(TimestampMs(-2)));
         let older = decode(&golden[..golden.len() - 4]);
         assert!(matches!(older, Some(ShardCommand::Append { newest: ShardId(0), .. })));
-        let hand_over = ShardCommand::HandOver { from_ms: 3, to: ShardId(9) };
+        let hand_over = ShardCommand::HandOver { from_ms: TimestampMs(3), to: ShardId(9) };
         assert_eq!(hand_over.encode().as_ref(), [1, 6, 3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0]);
         assert_eq!(decode(&hand_over.encode()), Some(hand_over));
         assert_eq!(decode_misplaced(&encode_misplaced(ShardId(9))), Some(ShardId(9)));
-        let delete = ShardCommand::Delete { stamp_ms: 3, order: Bytes::from_static(b"{}") };
+        let delete = ShardCommand::Delete { stamp_ms: TimestampMs(3), order: Bytes::from_static(b"{}") };
         assert_eq!(delete.encode().as_ref(), [1, 4, 3, 0, 0, 0, 0, 0, 0, 0, b'{', b'}']);
-        let digest = ShardCommand::Digest { stamp_ms: 5 };
+        let digest = ShardCommand::Digest { stamp_ms: TimestampMs(5) };
         assert_eq!(digest.encode().as_ref(), [1, 5, 5, 0, 0, 0, 0, 0, 0, 0]);
-        let cut = ShardCommand::Cut { end_ms: 7_200_000, stamp_ms: 9 };
-        let drop = ShardCommand::Drop { end_ms: 4, keep_from_ms: 4 };
+        let cut = ShardCommand::Cut { end_ms: TimestampMs(7_200_000), stamp_ms: TimestampMs(9) };
+        let drop = ShardCommand::Drop { end_ms: TimestampMs(4), keep_from_ms: TimestampMs(4) };
         assert_eq!(drop.encode().as_ref(), [1, 3, 4, 0, 0, 0, 0, 0, 0, 0]);
-        let keep = ShardCommand::Drop { end_ms: 4, keep_from_ms: 3 };
+        let keep = ShardCommand::Drop { end_ms: TimestampMs(4), keep_from_ms: TimestampMs(3) };
         let golden = [1, 3, 4, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!(keep.encode().as_ref(), golden);
         let refusal = ShardCommand::decode(&golden, LEVEL_COMPRESSED).expect_err("too new");
         assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
         let limits = ShardLimits { slots: 7, ..ShardLimits::default() };
-        let limit = ShardCommand::Limit { stamp_ms: 2, limits };
+        let limit = ShardCommand::Limit { stamp_ms: TimestampMs(2), limits };
         let golden = b"\x01\x07\x02\0\0\0\0\0\0\0{\"series\":0,\"total\":0,\"slots\":7}";
         assert_eq!(limit.encode().as_ref(), golden);
         let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new");
@@ -332,7 +334,7 @@ mod tests {
     #[test]
     fn every_truncation_is_refused() {
         let batches = vec![Bytes::from_static(b"abc")];
-        let whole = ShardCommand::Append { stamp_ms: 1, batches, newest: ShardId(1) }.encode();
+        let whole = ShardCommand::Append { stamp_ms: TimestampMs(1), batches, newest: ShardId(1) }.encode();
         let older = whole.len() - 4;
         for length in (0..whole.len()).filter(|length| *length != older) {
             assert_eq!(decode(&whole[..length]), None, "{length} bytes");
@@ -346,12 +348,16 @@ mod tests {
     fn appends_are_compressed_where_all_members_can_read_that() {
         let batch: Bytes =
             (0..4000u32).flat_map(|number| (number / 7).to_le_bytes()).collect::<Vec<u8>>().into();
-        let append = ShardCommand::Append { stamp_ms: 77, batches: vec![batch; 2], newest: ShardId(3) };
+        let append =
+            ShardCommand::Append { stamp_ms: TimestampMs(77), batches: vec![batch; 2], newest: ShardId(3) };
         let plain = append.encode_at(ClusterLevel::FIRST);
         assert_eq!(plain, append.encode(), "the first release reads it");
         let packed = append.encode_at(LEVEL_COMPRESSED);
         assert!(packed.len() * 4 < plain.len(), "{} of {} bytes", packed.len(), plain.len());
-        assert_eq!((ShardCommand::appended_at(&packed), decode(&packed)), (Some(77), Some(append)));
+        assert_eq!(
+            (ShardCommand::appended_at(&packed), decode(&packed)),
+            (Some(TimestampMs(77)), Some(append))
+        );
         let refusal = ShardCommand::decode(&packed, ClusterLevel::FIRST).expect_err("too new");
         assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
         for length in 0..packed.len() {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use block::{BlockSeries, BlockSpec, MergedBlock};
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use head::HeadSeries;
-use model::{BlockId, BlockRange, ShardId};
+use model::{BlockId, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
@@ -113,7 +113,7 @@ impl WindowCutter {
         let quiet_ms = quiet.since.elapsed().as_millis() as i64;
         let now_ms = self.replica.group.now_ms().await?;
         if let Some(end_ms) = window_over(&self.settings, first_ms, last_ms, now_ms, quiet_ms) {
-            info!(shard = %self.replica.shard, end_ms, "cutting a window");
+            info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window");
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
         }
         Ok(())
@@ -122,7 +122,7 @@ impl WindowCutter {
     /// Brings a frozen window into the catalogue and out of the head.
     async fn finish(&self, window: SealedWindow, shutdown: &CancellationToken) -> Result<(), StepError> {
         let shard = self.replica.shard;
-        let end_ms = window.range.end.0;
+        let end_ms = window.range.end;
         if self.session.state().catalogue.published_until_ms(shard) < end_ms {
             self.publish(window).await?;
         }
@@ -136,7 +136,7 @@ impl WindowCutter {
     }
 
     /// Returns from when on a published window stays in the head.
-    fn keep_from_ms(&self, end_ms: i64) -> i64 {
+    fn keep_from_ms(&self, end_ms: TimestampMs) -> TimestampMs {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
         // Where nothing follows, or memory is short, nothing stays.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
@@ -191,13 +191,13 @@ impl WindowCutter {
 /// come; else, when the clock is a window past that and nothing comes any more, behind the newest sample if that is earlier.
 fn window_over(
     settings: &ClusterSettings,
-    first_ms: i64,
-    last_ms: i64,
-    now_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
+    now_ms: TimestampMs,
     quiet_ms: i64,
-) -> Option<i64> {
+) -> Option<TimestampMs> {
     let duration_ms = settings.block_duration_ms;
-    let end_ms = BlockRange::window_of(first_ms, duration_ms).end.0;
+    let end_ms = BlockRange::window_of(first_ms, duration_ms).end;
     let closed_ms = end_ms.saturating_add(settings.out_of_order_window_ms);
     // Samples of a sender whose clock is ahead must not close the window that all others write to.
     let passed = last_ms.min(now_ms) >= closed_ms;
@@ -242,23 +242,51 @@ mod tests {
     #[test]
     fn a_window_is_over_by_its_samples_or_when_abandoned() {
         let over = |first, last, now, quiet| window_over(&settings(), first, last, now, quiet);
-        assert_eq!(over(100, 1299, 1299, 0), None, "late samples may still come");
-        assert_eq!(over(100, 1300, 1300, 0), Some(1000));
-        assert_eq!(over(100, 9000, 9000, 0), Some(1000), "one window at a time");
-        assert_eq!(over(100, 9000, 1299, 0), None, "one sender's clock is ahead");
-        assert_eq!(over(100, 200, 2299, 5000), None);
-        assert_eq!(over(100, 200, 2300, 1000), Some(201), "nothing comes any more");
-        assert_eq!(over(100, 1100, 2300, 1000), Some(1000), "a cut is within one window");
-        assert_eq!(over(201, 900, 3300, 1000), Some(901), "what came after the pause");
-        assert_eq!(over(100, 200, 99_000, 10), None, "old samples still come");
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(1299), TimestampMs(1299), 0),
+            None,
+            "late samples may still come"
+        );
+        assert_eq!(over(TimestampMs(100), TimestampMs(1300), TimestampMs(1300), 0), Some(TimestampMs(1000)));
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(9000), TimestampMs(9000), 0),
+            Some(TimestampMs(1000)),
+            "one window at a time"
+        );
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(9000), TimestampMs(1299), 0),
+            None,
+            "one sender's clock is ahead"
+        );
+        assert_eq!(over(TimestampMs(100), TimestampMs(200), TimestampMs(2299), 5000), None);
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(200), TimestampMs(2300), 1000),
+            Some(TimestampMs(201)),
+            "nothing comes any more"
+        );
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(1100), TimestampMs(2300), 1000),
+            Some(TimestampMs(1000)),
+            "a cut is within one window"
+        );
+        assert_eq!(
+            over(TimestampMs(201), TimestampMs(900), TimestampMs(3300), 1000),
+            Some(TimestampMs(901)),
+            "what came after the pause"
+        );
+        assert_eq!(
+            over(TimestampMs(100), TimestampMs(200), TimestampMs(99_000), 10),
+            None,
+            "old samples still come"
+        );
     }
 
     #[test]
     fn a_block_name_follows_from_its_content_and_sorts_by_time() {
         let window = |end, cut_index| SealedWindow {
-            range: BlockRange::new(end - 1000, end),
+            range: BlockRange::from_ms(end - 1000, end),
             cut_index,
-            cut_at_ms: 0,
+            cut_at_ms: TimestampMs(0),
         };
         let id = |end, index| block_id("u", ShardId(1), window(end, index));
         assert_eq!(id(1000, 7), id(1000, 7));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{DeleteId, DeleteOrder};
 use head::Head;
-use model::{LabelSet, Matcher};
+use model::{LabelSet, Matcher, TimestampMs};
 use selection::ExternalLabels;
 
 /// How many of the latest deletes are remembered.
@@ -26,7 +26,7 @@ pub(crate) struct TakenDelete {
     /// Its entry's index.
     pub(crate) index: u64,
     /// The end (exclusive, ms) of the window that was frozen then.
-    pub(crate) frozen_until_ms: Option<i64>,
+    pub(crate) frozen_until_ms: Option<TimestampMs>,
 }
 
 /// The deletes of a shard that were taken last.
@@ -116,7 +116,7 @@ fn encode_taken(taken: TakenDelete) -> Bytes {
     out.put_u8(TAKEN);
     out.put_u64_le(taken.index);
     out.put_u8(u8::from(taken.frozen_until_ms.is_some()));
-    out.put_i64_le(taken.frozen_until_ms.unwrap_or_default());
+    out.put_i64_le(taken.frozen_until_ms.unwrap_or_default().0);
     out.freeze()
 }
 
@@ -128,7 +128,7 @@ pub(crate) fn decode_answer(bytes: &[u8]) -> Option<Result<TakenDelete, String>>
             let index = rest.get_u64_le();
             let is_frozen = rest.get_u8();
             let end_ms = rest.get_i64_le();
-            Some(Ok(TakenDelete { index, frozen_until_ms: (is_frozen == 1).then_some(end_ms) }))
+            Some(Ok(TakenDelete { index, frozen_until_ms: (is_frozen == 1).then_some(TimestampMs(end_ms)) }))
         }
         REFUSED => Some(Err(String::from_utf8_lossy(rest).into_owned())),
         _ => None,
@@ -147,20 +147,24 @@ mod tests {
     fn order(id: u128, name: &str, op: &str, value: &str) -> Vec<u8> {
         let matcher = MatcherText { name: name.into(), op: op.into(), value: value.into() };
         let selectors = vec![vec![matcher]];
-        DeleteOrder { id: DeleteId(id), selectors, start_ms: 0, end_ms: 100 }.encode()
+        DeleteOrder { id: DeleteId(id), selectors, start_ms: TimestampMs(0), end_ms: TimestampMs(100) }
+            .encode()
     }
 
     fn write(head: &Head, time_ms: i64) {
         let mut builder = BatchBuilder::new();
         for labels in [&[("__name__", "up")][..], &[("__name__", "up"), ("cluster", "b")]] {
             let series = builder.declare(&LabelSet::from_pairs(labels.iter().copied()));
-            builder.push_declared(series, time_ms, 1.0);
+            builder.push_declared(series, TimestampMs(time_ms), 1.0);
         }
-        head.apply(1000, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+        head.apply(
+            TimestampMs(1000),
+            &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+        );
     }
 
     fn seen(head: &Head) -> Vec<(String, usize)> {
-        let series = head.select(&[], TimeRange::ALL, i64::MIN, 10).expect("few series");
+        let series = head.select(&[], TimeRange::ALL, TimestampMs::MIN, 10).expect("few series");
         let count =
             |series: &head::HeadSeries| series.chunks.iter().map(|chunk| chunk.samples as usize).sum();
         series.iter().map(|series| (series.labels.get("cluster").to_owned(), count(series))).collect()
@@ -176,7 +180,7 @@ mod tests {
         (head, ShardDeletes::new(external))
     }
 
-    const HERE: TakenDelete = TakenDelete { index: 7, frozen_until_ms: Some(-5) };
+    const HERE: TakenDelete = TakenDelete { index: 7, frozen_until_ms: Some(TimestampMs(-5)) };
 
     #[test]
     fn a_delete_is_done_once_also_after_a_restart() {

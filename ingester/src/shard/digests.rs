@@ -132,15 +132,18 @@ impl DigestJob {
 mod tests {
     use batch::{AppendBatch, BatchBuilder};
     use head::HeadConfig;
-    use model::LabelSet;
+    use model::{LabelSet, TimestampMs};
 
     use super::*;
 
     fn append(head: &Head, time_ms: i64) {
         let mut builder = BatchBuilder::new();
         let series = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));
-        builder.push_declared(series, time_ms, 1.0);
-        head.apply(time_ms, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+        builder.push_declared(series, TimestampMs(time_ms), 1.0);
+        head.apply(
+            TimestampMs(time_ms),
+            &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+        );
     }
 
     impl HeadDigests {

@@ -8,19 +8,19 @@ use std::io::{self, Read, Write};
 use batch::AppendBatch;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use head::Head;
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 
 /// How often one shard can be halved, and some more.
 const SPLITS_MAX: usize = 64;
 
 /// What was given away, the latest last.
 #[derive(Debug, Default)]
-pub(crate) struct HandedOver(Vec<(ShardId, i64)>);
+pub(crate) struct HandedOver(Vec<(ShardId, TimestampMs)>);
 
 impl HandedOver {
     /// Takes an order, unless the head has samples from its time on already. For a shard that got its slots before, the answer
     /// is the first one.
-    pub(crate) fn apply(&mut self, head: &Head, to: ShardId, from_ms: i64) -> Bytes {
+    pub(crate) fn apply(&mut self, head: &Head, to: ShardId, from_ms: TimestampMs) -> Bytes {
         let known = self.0.iter().find(|(shard, _)| *shard == to).map(|(_, from_ms)| *from_ms);
         let is_free =
             || head.stats().max_ms.is_none_or(|max_ms| max_ms < from_ms) && self.0.len() < SPLITS_MAX;
@@ -30,7 +30,7 @@ impl HandedOver {
         }
         let mut out = BytesMut::new();
         if let Some(from_ms) = taken {
-            out.put_i64_le(from_ms);
+            out.put_i64_le(from_ms.0);
         }
         out.freeze()
     }
@@ -41,7 +41,7 @@ impl HandedOver {
         let samples = batch.samples().iter().map(|sample| sample.time_ms);
         let times = samples.chain(batch.exemplars().iter().map(|of| of.exemplar.time_ms));
         let latest_ms = times.max()?;
-        let is_behind = |(shard, from_ms): &(ShardId, i64)| newest < *shard && latest_ms >= *from_ms;
+        let is_behind = |(shard, from_ms): &(ShardId, TimestampMs)| newest < *shard && latest_ms >= *from_ms;
         self.0.iter().filter(|of| is_behind(of)).map(|(shard, _)| *shard).max()
     }
 
@@ -49,7 +49,7 @@ impl HandedOver {
         out.write_all(&(self.0.len() as u32).to_le_bytes())?;
         for (shard, from_ms) in &self.0 {
             out.write_all(&shard.0.to_le_bytes())?;
-            out.write_all(&from_ms.to_le_bytes())?;
+            out.write_all(&from_ms.0.to_le_bytes())?;
         }
         Ok(())
     }
@@ -67,15 +67,15 @@ impl HandedOver {
             let mut entry = [0; 12];
             input.read_exact(&mut entry)?;
             let mut entry = entry.as_slice();
-            self.0.push((ShardId(entry.get_u32_le()), entry.get_i64_le()));
+            self.0.push((ShardId(entry.get_u32_le()), TimestampMs(entry.get_i64_le())));
         }
         Ok(())
     }
 }
 
 /// Reads the answer to an order: from when on it holds, `None` when it came too late.
-pub(crate) fn decode_taken(answer: &[u8]) -> Option<i64> {
-    answer.try_into().ok().map(i64::from_le_bytes)
+pub(crate) fn decode_taken(answer: &[u8]) -> Option<TimestampMs> {
+    answer.try_into().ok().map(i64::from_le_bytes).map(TimestampMs)
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
     fn batch(times_ms: &[i64]) -> AppendBatch {
         let mut builder = BatchBuilder::new();
         let series = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));
-        times_ms.iter().for_each(|time_ms| builder.push_declared(series, *time_ms, 1.0));
+        times_ms.iter().for_each(|time_ms| builder.push_declared(series, TimestampMs(*time_ms), 1.0));
         AppendBatch::decode(&builder.finish()).expect("a builder writes batches")
     }
 
@@ -98,12 +98,20 @@ mod tests {
         let config =
             HeadConfig { out_of_order_window_ms: 0, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
         let head = Head::new(config);
-        head.apply(1000, &batch(&[500]));
+        head.apply(TimestampMs(1000), &batch(&[500]));
         let mut given = HandedOver::default();
-        assert_eq!(decode_taken(&given.apply(&head, ShardId(3), 500)), None, "a sample lies there already");
+        assert_eq!(
+            decode_taken(&given.apply(&head, ShardId(3), TimestampMs(500))),
+            None,
+            "a sample lies there already"
+        );
         assert_eq!(given.misplaced(&batch(&[900]), ShardId(1)), None);
-        assert_eq!(decode_taken(&given.apply(&head, ShardId(3), 501)), Some(501));
-        assert_eq!(decode_taken(&given.apply(&head, ShardId(3), 900)), Some(501), "as the first time");
+        assert_eq!(decode_taken(&given.apply(&head, ShardId(3), TimestampMs(501))), Some(TimestampMs(501)));
+        assert_eq!(
+            decode_taken(&given.apply(&head, ShardId(3), TimestampMs(900))),
+            Some(TimestampMs(501)),
+            "as the first time"
+        );
         let mut snapshot = Vec::new();
         given.write(&mut snapshot).expect("memory");
         let mut restored = HandedOver::default();

@@ -36,7 +36,7 @@ pub(crate) struct SealedWindow {
     /// The log index of its cut: with the shard it names the block.
     pub(crate) cut_index: u64,
     /// When the cut was proposed, by the leader's clock, ms.
-    pub(crate) cut_at_ms: i64,
+    pub(crate) cut_at_ms: TimestampMs,
 }
 
 /// What apply shares with the rest of the replica.
@@ -117,7 +117,12 @@ impl ShardMachine {
         (machine, shared)
     }
 
-    fn append(&self, stamp_ms: i64, batches: &[Bytes], newest: ShardId) -> Result<Bytes, NewerFormat> {
+    fn append(
+        &self,
+        stamp_ms: TimestampMs,
+        batches: &[Bytes],
+        newest: ShardId,
+    ) -> Result<Bytes, NewerFormat> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
         let batches: Result<Vec<AppendBatch>, _> =
@@ -140,7 +145,7 @@ impl ShardMachine {
         Ok(encode_outcomes(&outcomes))
     }
 
-    fn cut(&mut self, index: u64, end_ms: i64, stamp_ms: i64) {
+    fn cut(&mut self, index: u64, end_ms: TimestampMs, stamp_ms: TimestampMs) {
         let head = self.shared.head.load();
         // One window at a time: the next cut is proposed again when this one is published.
         if self.sealed.is_some() || end_ms <= head.sealed_until_ms() {
@@ -149,8 +154,8 @@ impl ShardMachine {
         if let Some(first_ms) = head.stats().min_ms.filter(|first| *first < end_ms) {
             // A window that was cut before its end begins anew there.
             let start = BlockRange::window_of(first_ms, self.block_duration_ms).start;
-            let start = start.max(TimestampMs(head.sealed_until_ms()));
-            let range = BlockRange { start, end: TimestampMs(end_ms) };
+            let start = start.max(head.sealed_until_ms());
+            let range = BlockRange { start, end: end_ms };
             self.sealed = Some(SealedWindow { range, cut_index: index, cut_at_ms: stamp_ms });
         }
         head.cut(end_ms);
@@ -162,9 +167,9 @@ impl ShardMachine {
         self.shared.limits.store(Arc::new(limits));
     }
 
-    fn forget(&mut self, end_ms: i64, keep_from_ms: i64) {
+    fn forget(&mut self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
         self.shared.head.load().drop_published(end_ms, keep_from_ms);
-        self.sealed = self.sealed.filter(|sealed| sealed.range.end.0 > end_ms);
+        self.sealed = self.sealed.filter(|sealed| sealed.range.end > end_ms);
         self.shared.sealed.send_replace(self.sealed);
         self.shared.drops.send_modify(|drops| *drops += 1);
     }
@@ -200,7 +205,7 @@ impl StateMachine for ShardMachine {
                 Bytes::new()
             }
             ShardCommand::Delete { order, .. } => {
-                let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end.0);
+                let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
                 let here = TakenDelete { index, frozen_until_ms };
                 let answer = self.deletes.apply(&self.shared.head.load(), &order, here);
                 self.shared.changes.deleted(&order);
@@ -223,7 +228,7 @@ impl StateMachine for ShardMachine {
         let format = if has_limits { SNAPSHOT_FORMAT_LIMITS } else { SNAPSHOT_FORMAT };
         out.write_all(&[format, u8::from(self.sealed.is_some())])?;
         let numbers = self.sealed.map_or([0; 4], |SealedWindow { range, cut_index, cut_at_ms }| {
-            [range.start.0, range.end.0, cut_index as i64, cut_at_ms]
+            [range.start.0, range.end.0, cut_index as i64, cut_at_ms.0]
         });
         for number in numbers {
             out.write_all(&number.to_le_bytes())?;
@@ -251,9 +256,9 @@ impl StateMachine for ShardMachine {
         }
         let number = |at: usize| i64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
         let sealed = SealedWindow {
-            range: BlockRange::new(number(2), number(10)),
+            range: BlockRange::from_ms(number(2), number(10)),
             cut_index: number(18) as u64,
-            cut_at_ms: number(26),
+            cut_at_ms: TimestampMs(number(26)),
         };
         self.deletes.restore(input)?;
         self.handed_over.restore(input)?;
@@ -306,15 +311,19 @@ mod tests {
         fn append(&mut self, time_ms: i64) -> bool {
             let mut builder = BatchBuilder::new();
             let index = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));
-            builder.push_declared(index, time_ms, 1.0);
+            builder.push_declared(index, TimestampMs(time_ms), 1.0);
             let batches = vec![builder.finish()];
-            let answer = self.apply(&ShardCommand::Append { stamp_ms: 10_000, batches, newest: ShardId(1) });
+            let answer = self.apply(&ShardCommand::Append {
+                stamp_ms: TimestampMs(10_000),
+                batches,
+                newest: ShardId(1),
+            });
             let outcomes = super::super::command::decode_outcomes(answer).expect("outcomes");
             BatchOutcome::decode(&outcomes[0]).expect("an outcome").accepted == 1
         }
 
         fn cut(&mut self, end_ms: i64) -> Option<BlockRange> {
-            self.apply(&ShardCommand::Cut { end_ms, stamp_ms: 0 });
+            self.apply(&ShardCommand::Cut { end_ms: TimestampMs(end_ms), stamp_ms: TimestampMs(0) });
             self.0.sealed.map(|sealed| sealed.range)
         }
     }
@@ -333,14 +342,14 @@ mod tests {
         );
         let mut log = TestLog(machine, 0);
         assert!(log.append(100) && log.append(200));
-        assert_eq!(log.cut(201), Some(BlockRange::new(0, 201)));
+        assert_eq!(log.cut(201), Some(BlockRange::from_ms(0, 201)));
         assert!(log.append(300), "its writer goes on, while the block is built or later");
         assert!(!log.append(150), "what is cut is cut");
-        log.apply(&ShardCommand::Drop { end_ms: 201, keep_from_ms: 150 });
-        assert_eq!(log.cut(1000), Some(BlockRange::new(201, 1000)), "blocks do not overlap");
-        log.apply(&ShardCommand::Drop { end_ms: 1000, keep_from_ms: 1000 });
+        log.apply(&ShardCommand::Drop { end_ms: TimestampMs(201), keep_from_ms: TimestampMs(150) });
+        assert_eq!(log.cut(1000), Some(BlockRange::from_ms(201, 1000)), "blocks do not overlap");
+        log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(1000) });
         assert!(log.append(1500));
-        assert_eq!(log.cut(2000), Some(BlockRange::new(1000, 2000)));
+        assert_eq!(log.cut(2000), Some(BlockRange::from_ms(1000, 2000)));
     }
 
     struct NoFiles;
@@ -378,9 +387,10 @@ mod tests {
         let mut builder = BatchBuilder::new();
         let labels = [("__name__", name), ("team", team)];
         let index = builder.declare(&LabelSet::from_pairs(labels));
-        builder.push_declared(index, 10_000 + log.1 as i64, 1.0);
+        builder.push_declared(index, TimestampMs(10_000 + log.1 as i64), 1.0);
         let batches = vec![builder.finish()];
-        let answer = log.apply(&ShardCommand::Append { stamp_ms: 90_000, batches, newest: ShardId(1) });
+        let answer =
+            log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(90_000), batches, newest: ShardId(1) });
         let outcomes = super::super::command::decode_outcomes(answer).expect("outcomes");
         BatchOutcome::decode(&outcomes[0]).expect("an outcome").first_refusal.map(|(_, kind)| kind)
     }
@@ -399,7 +409,7 @@ mod tests {
         assert_eq!(append_of_team(&mut log, "a", "y"), None);
         let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
         let limits = ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, is_full: false };
-        log.apply(&ShardCommand::Limit { stamp_ms: 0, limits });
+        log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
         let written = snapshot(&mut log.0);
         let refused = machine(ClusterLevel(1)).restore(&mut written.as_slice(), &NoFiles);
         assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 5")));

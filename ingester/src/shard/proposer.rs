@@ -10,7 +10,7 @@ use consensus::{AppliedCommand, ConsensusError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{ErrorKind, ShardId};
+use model::{ErrorKind, ShardId, TimestampMs};
 use proto::ingest::Failure;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -73,7 +73,7 @@ struct PendingProposal {
 
 impl PendingProposal {
     /// Proposes it at this time, ms, and answers its writers.
-    async fn run(self, now_ms: Result<i64, ConsensusError>, addresses: Arc<PeerAddresses>) {
+    async fn run(self, now_ms: Result<TimestampMs, ConsensusError>, addresses: Arc<PeerAddresses>) {
         let proposed = async { self.propose(now_ms?).await }.await;
         match proposed {
             Ok(applied) => answer_all(self.gathered, decode_outcomes(applied.response)),
@@ -87,7 +87,7 @@ impl PendingProposal {
         }
     }
 
-    async fn propose(&self, stamp_ms: i64) -> Result<AppliedCommand, ConsensusError> {
+    async fn propose(&self, stamp_ms: TimestampMs) -> Result<AppliedCommand, ConsensusError> {
         self.begin_behind_blocks(stamp_ms).await?;
         let batches = self.gathered.iter().map(|submission| submission.batch.clone()).collect();
         let newest = self.gathered.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));
@@ -97,7 +97,7 @@ impl PendingProposal {
 
     /// Makes sure that a head takes nothing that belongs before the published blocks. One that began anew on the blocks of a
     /// lost cluster does not know of them.
-    async fn begin_behind_blocks(&self, stamp_ms: i64) -> Result<(), ConsensusError> {
+    async fn begin_behind_blocks(&self, stamp_ms: TimestampMs) -> Result<(), ConsensusError> {
         let end_ms = self.feed.state().catalogue.published_until_ms(self.replica.shard);
         if self.replica.head().sealed_until_ms() < end_ms {
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms }.encode()).await?;

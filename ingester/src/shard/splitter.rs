@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cluster::{ClusterSettings, ControlCommand, ControlState, split};
 use consensus::ConsensusError;
-use model::{BlockRange, ShardId};
+use model::{BlockRange, ShardId, TimestampMs};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -68,9 +68,9 @@ impl ShardSplitter {
     }
 
     /// Asks the log to hand slots over; returns from when on it does.
-    async fn order(&self, child: ShardId) -> Result<Option<i64>, ConsensusError> {
+    async fn order(&self, child: ShardId) -> Result<Option<TimestampMs>, ConsensusError> {
         let group = &self.replica.group;
-        let last_ms = self.replica.head().stats().max_ms.unwrap_or(i64::MIN);
+        let last_ms = self.replica.head().stats().max_ms.unwrap_or(TimestampMs::MIN);
         let from_ms = border_after(group.now_ms().await?.max(last_ms), self.settings.block_duration_ms);
         let order = ShardCommand::HandOver { from_ms, to: child }.encode();
         Ok(decode_taken(&group.propose(order).await?.response))
@@ -85,7 +85,7 @@ impl ShardSplitter {
         // Samples of the future came in between: the next round looks further ahead.
         let Some(from_ms) = taken else { return };
         match self.session.propose(&ControlCommand::BeginShard { shard: child, from_ms }).await {
-            Ok(_) => info!(%shard, %child, from_ms, "half of the slots go to a new shard"),
+            Ok(_) => info!(%shard, %child, from_ms = from_ms.0, "half of the slots go to a new shard"),
             Err(error) => {
                 warn!(%shard, %child, %error, "the control group does not know of the new shard yet")
             }
@@ -100,8 +100,8 @@ fn due(state: &ControlState, shard: ShardId) -> Option<ShardId> {
 }
 
 /// Returns where the next window begins that is far enough ahead.
-fn border_after(time_ms: i64, window_ms: i64) -> i64 {
-    BlockRange::window_of(time_ms.saturating_add(window_ms / AHEAD_PART), window_ms).end.0
+fn border_after(time_ms: TimestampMs, window_ms: i64) -> TimestampMs {
+    BlockRange::window_of(time_ms.saturating_add(window_ms / AHEAD_PART), window_ms).end
 }
 
 #[cfg(test)]
@@ -111,8 +111,8 @@ mod tests {
     #[test]
     fn everybody_has_time_to_hear_of_the_border() {
         assert_eq!(
-            [0, 874, 875, 999, 1000].map(|time_ms| border_after(time_ms, 1000)),
-            [1000, 1000, 2000, 2000, 2000]
+            [0, 874, 875, 999, 1000].map(|time_ms| border_after(TimestampMs(time_ms), 1000)),
+            [1000, 1000, 2000, 2000, 2000].map(TimestampMs)
         );
     }
 }

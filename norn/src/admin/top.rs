@@ -5,6 +5,7 @@ use std::io::{IsTerminal as _, Write};
 use std::time::Instant;
 
 use api::{ClusterStatus, ReplicaStatus, ShardStatus};
+use model::TimestampMs;
 
 use super::{AdminClient, tables};
 use crate::cli::{OutputFormat, TopFlags};
@@ -31,18 +32,18 @@ pub(super) async fn run(
     let mut screen = TerminalScreen::open(out)?;
     let mut counted: Counted = (Instant::now(), samples(&first));
     let mut shown = view(&first, None)?;
-    let mut since = jiff::Timestamp::now();
+    let mut since = TimestampMs::now();
     screen.draw(out, &shown)?;
     while screen.pause(flags.interval).await {
         match admin.status().await {
             Ok(status) => {
                 let now = (Instant::now(), samples(&status));
                 shown = view(&status, Some(rate(&counted, &now)))?;
-                (counted, since) = (now, jiff::Timestamp::now());
+                (counted, since) = (now, TimestampMs::now());
                 screen.draw(out, &shown)?;
             }
             Err(EarlyStop::Fault(fault)) => {
-                let since = time(since.as_second() * 1000);
+                let since = time(since.align_down(1000));
                 screen.draw(out, &format!("◆ not updated since {since}: {fault}\n{shown}"))?;
             }
             Err(stop) => return Err(stop),

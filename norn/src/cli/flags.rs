@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use config::units::parse_size_bytes;
+use model::TimestampMs;
 use model::time::{format_duration_ms, parse_duration_ms};
 
 use super::web::{HttpFlags, WebFlags};
@@ -432,10 +433,10 @@ pub(crate) struct ExportFlags {
     pub(crate) selectors: Vec<String>,
     /// First sample, as RFC 3339 or in seconds since 1970
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
-    pub(crate) start_ms: i64,
+    pub(crate) start_ms: TimestampMs,
     /// Last sample, in the same forms
     #[arg(long = "end", value_name = "TIME", value_parser = time_ms, default_value = "now")]
-    pub(crate) end_ms: i64,
+    pub(crate) end_ms: TimestampMs,
 }
 
 /// `norn export openmetrics`.
@@ -462,17 +463,17 @@ pub(crate) struct ExportBlocksFlags {
 }
 
 /// Reads a time: `now`, seconds since 1970, or RFC 3339.
-pub(super) fn time_ms(text: &str) -> Result<i64, String> {
+pub(super) fn time_ms(text: &str) -> Result<TimestampMs, String> {
     if text == "now" {
-        return Ok(jiff::Timestamp::now().as_millisecond());
+        return Ok(TimestampMs::now());
     }
     if let Ok(seconds) = text.parse::<f64>() {
         let ms = (seconds * 1000.0).round();
         let in_range = ms.abs() < 9e15;
-        return if in_range { Ok(ms as i64) } else { Err("a time out of range".to_owned()) };
+        return if in_range { Ok(TimestampMs(ms as i64)) } else { Err("a time out of range".to_owned()) };
     }
     let time: Result<jiff::Timestamp, _> = text.parse();
-    time.map(jiff::Timestamp::as_millisecond)
+    time.map(|time| TimestampMs(time.as_millisecond()))
         .map_err(|_| "a time is RFC 3339 or seconds since 1970".to_owned())
 }
 

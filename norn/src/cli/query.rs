@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use model::TimestampMs;
 
 use super::admin::ClusterPlace;
 use super::flags::{duration, time_ms};
@@ -34,7 +35,7 @@ pub(crate) struct EvaluateFlags {
     pub(crate) http: HttpFlags,
     /// When to evaluate, as RFC 3339 or in seconds since 1970; of a range the end
     #[arg(long = "time", value_name = "TIME", value_parser = time_ms, default_value = "now")]
-    pub(crate) time_ms: i64,
+    pub(crate) time_ms: TimestampMs,
     /// Evaluate over the time before, such as 1h, and not at one moment
     #[arg(long = "range", value_name = "DURATION", value_parser = duration)]
     pub(crate) range: Option<Duration>,

@@ -7,7 +7,7 @@ use std::fmt;
 use std::io::{self, Write};
 
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
-use model::{LabelSet, Samples, is_stale};
+use model::{LabelSet, Samples, TimestampMs, is_stale};
 
 /// How much was written, and how much there is no text for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -90,10 +90,10 @@ fn value(number: f64) -> String {
     }
 }
 
-fn seconds(time_ms: i64) -> String {
-    let sign = if time_ms < 0 { "-" } else { "" };
-    let whole = time_ms.unsigned_abs() / 1000;
-    let rest = time_ms.unsigned_abs() % 1000;
+fn seconds(time_ms: TimestampMs) -> String {
+    let sign = if time_ms < TimestampMs::ZERO { "-" } else { "" };
+    let whole = time_ms.0.unsigned_abs() / 1000;
+    let rest = time_ms.0.unsigned_abs() % 1000;
     if rest == 0 { format!("{sign}{whole}") } else { format!("{sign}{whole}.{rest:03}") }
 }
 
@@ -109,14 +109,14 @@ mod tests {
         for (time, value) in
             [(-1500, 0.1), (0, 1e300), (5, -0.0), (1000, f64::NAN), (2000, f64::INFINITY), (3000, 123456.0)]
         {
-            samples.push(time, value);
+            samples.push(TimestampMs(time), value);
         }
-        samples.push(4000, f64::from_bits(0x7ff0_0000_0000_0002));
-        samples.push_histogram(5000, Arc::default());
+        samples.push(TimestampMs(4000), f64::from_bits(0x7ff0_0000_0000_0002));
+        samples.push_histogram(TimestampMs(5000), Arc::default());
         let labels = [("__name__", "up"), ("a.b", "x\"\n\\"), ("job", "j")];
         let plain = (LabelSet::from_pairs(labels), samples);
         let mut one = Samples::default();
-        one.push(7, 5e-324);
+        one.push(TimestampMs(7), 5e-324);
         let mut left = WrittenCounts::default();
         let mut out = Vec::new();
         let quoted = (LabelSet::from_pairs([("__name__", "my.metric")]), one.clone());

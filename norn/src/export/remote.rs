@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName};
 use model::histogram::{CounterResetHint, HistogramSpan};
-use model::{FloatHistogram, LabelSet, MatchOp, Matcher, Samples, TimeRange};
+use model::{FloatHistogram, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs};
 use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{
@@ -52,9 +52,10 @@ impl RemoteWriteServer {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<Vec<String>, ReadError> {
-        let seconds = |time_ms: i64| format!("{}.{:03}", time_ms.div_euclid(1000), time_ms.rem_euclid(1000));
-        let start = seconds(range.start.0);
-        let end = seconds(range.end.0);
+        let seconds =
+            |time_ms: TimestampMs| format!("{}.{:03}", time_ms.whole_seconds(), time_ms.phase_ms(1000));
+        let start = seconds(range.start);
+        let end = seconds(range.end);
         let selectors = selectors.iter().map(|selector| {
             let matchers: Vec<String> = selector.iter().map(Matcher::to_string).collect();
             format!("{{{}}}", matchers.join(","))
@@ -127,7 +128,7 @@ fn decode_series(wire: TimeSeries) -> Result<(LabelSet, Samples), String> {
     let labels = LabelSet::from_pairs(wire.labels.into_iter().map(|label| (label.name, label.value)));
     let mut samples = Samples::default();
     let mut histograms = wire.histograms.into_iter().peekable();
-    let mut push = |time_ms: i64, value: Result<f64, FloatHistogram>| {
+    let mut push = |time_ms: TimestampMs, value: Result<f64, FloatHistogram>| {
         if samples.timestamps.last().is_some_and(|last| *last >= time_ms) {
             return Err(format!("samples of {labels} do not ascend at {time_ms}"));
         }
@@ -139,12 +140,12 @@ fn decode_series(wire: TimeSeries) -> Result<(LabelSet, Samples), String> {
     };
     for sample in wire.samples {
         while let Some(histogram) = histograms.next_if(|histogram| histogram.timestamp < sample.timestamp) {
-            push(histogram.timestamp, Err(decode_histogram(histogram)?))?;
+            push(TimestampMs(histogram.timestamp), Err(decode_histogram(histogram)?))?;
         }
-        push(sample.timestamp, Ok(sample.value))?;
+        push(TimestampMs(sample.timestamp), Ok(sample.value))?;
     }
     for histogram in histograms {
-        push(histogram.timestamp, Err(decode_histogram(histogram)?))?;
+        push(TimestampMs(histogram.timestamp), Err(decode_histogram(histogram)?))?;
     }
     Ok((labels, samples))
 }

@@ -149,7 +149,7 @@ impl ImportSession {
         epoch: Epoch,
         blocks: Vec<BlockMeta>,
     ) -> Result<(), SessionError> {
-        let at_ms = TimestampMs::now().0;
+        let at_ms = TimestampMs::now();
         let command = ControlCommand::CommitImport { unit: unit.clone(), epoch, blocks, at_ms };
         self.propose(&command).await.map(drop)
     }

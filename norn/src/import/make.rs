@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use block::{BlockSpec, BuiltBlock, SeriesInput};
 use chunk::ChunkError;
 use cluster::ShardMap;
-use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortRange, TimeRange};
+use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortRange, TimeRange, TimestampMs};
 use tsdb::{SeriesCursor, TsdbBlock, TsdbError};
 
 use super::plan::AddedLabels;
@@ -47,7 +47,7 @@ pub(super) fn divide(
 }
 
 /// Returns the division as it was at a time, before later shards got their slots from earlier ones.
-pub(super) fn division_at(division: &ShardSeries, shards: &ShardMap, time_ms: i64) -> ShardSeries {
+pub(super) fn division_at(division: &ShardSeries, shards: &ShardMap, time_ms: TimestampMs) -> ShardSeries {
     let mut owners = BTreeMap::<ShardId, Vec<u32>>::new();
     for (shard, series) in division {
         owners.entry(shards.owner_at(*shard, time_ms)).or_default().extend(series);
@@ -169,7 +169,7 @@ mod tests {
             let step = 1 + (next(state) % 9000) as i64;
             for _ in 0..1 + next(state) % 300 {
                 if time < 412_000 {
-                    samples.push(time, f64::from_bits(next(state) << 40 | next(state)));
+                    samples.push(TimestampMs(time), f64::from_bits(next(state) << 40 | next(state)));
                 }
                 time += 1 + step * (next(state) % 3) as i64;
             }
@@ -189,7 +189,10 @@ mod tests {
                 let mut samples = Samples::default();
                 series.read(TimeRange::ALL, &mut samples).expect("undamaged");
                 let bits = samples.floats.iter().map(|float| float.to_bits());
-                found.entry(series.labels).or_default().extend(samples.timestamps.into_iter().zip(bits));
+                found
+                    .entry(series.labels)
+                    .or_default()
+                    .extend(samples.timestamps.into_iter().map(|time| time.0).zip(bits));
             }
         }
         found
@@ -201,7 +204,7 @@ mod tests {
             let mut state = seed;
             let series = series(&mut state);
             let dir = tempfile::tempdir().expect("a directory");
-            let range = BlockRange::new(12_345, 412_000);
+            let range = BlockRange::from_ms(12_345, 412_000);
             let mut writer = BlockWriter::create(dir.path(), BlockId(7), range).expect("writable");
             series.iter().for_each(|(labels, samples)| writer.add(labels, samples).expect("writable"));
             let source = TsdbBlock::open(&writer.finish().expect("writable").dir).expect("just written");
@@ -250,7 +253,12 @@ mod tests {
                 builder.build()
             };
             let bits = |samples: &Samples| {
-                samples.timestamps.iter().copied().zip(samples.floats.iter().map(|f| f.to_bits())).collect()
+                samples
+                    .timestamps
+                    .iter()
+                    .map(|time| time.0)
+                    .zip(samples.floats.iter().map(|f| f.to_bits()))
+                    .collect()
             };
             let expected: BTreeMap<LabelSet, Vec<(i64, u64)>> = series
                 .iter()

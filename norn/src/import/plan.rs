@@ -15,7 +15,7 @@ pub(super) fn units(meta: &TsdbMeta, window_ms: i64) -> Vec<ImportUnit> {
     let mut units = Vec::new();
     let mut start_ms = meta.min_time;
     while start_ms < meta.max_time {
-        let end_ms = BlockRange::window_of(start_ms, window_ms).end.0.min(meta.max_time);
+        let end_ms = BlockRange::window_of(start_ms, window_ms).end.min(meta.max_time);
         units.push(ImportUnit { source: meta.ulid.clone(), range: BlockRange::new(start_ms, end_ms) });
         start_ms = end_ms;
     }
@@ -94,6 +94,7 @@ impl AddedLabels {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
     use tsdb::{ThanosMeta, TsdbCompaction, TsdbStats};
 
     use super::*;
@@ -102,8 +103,8 @@ mod tests {
         let sources = sources.iter().map(|source| (*source).to_owned()).collect();
         TsdbMeta {
             ulid: ulid.to_owned(),
-            min_time: range.0,
-            max_time: range.1,
+            min_time: TimestampMs(range.0),
+            max_time: TimestampMs(range.1),
             version: 1,
             stats: TsdbStats::default(),
             compaction: TsdbCompaction { level: 1, sources, failed: false },

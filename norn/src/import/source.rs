@@ -154,17 +154,17 @@ async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, Strin
 
 #[cfg(test)]
 mod tests {
-    use model::{BlockId, BlockRange, LabelSet, Samples};
+    use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
     use tsdb::{BlockWriter, TsdbBlock};
 
     use super::*;
 
     /// Writes a block of one sample below a directory; returns its name.
     fn write(parent: &Path, number: u128, end_ms: i64) -> String {
-        let range = BlockRange::new(end_ms - 1000, end_ms);
+        let range = BlockRange::from_ms(end_ms - 1000, end_ms);
         let mut writer = BlockWriter::create(parent, BlockId(number), range).expect("writable");
         let mut samples = Samples::default();
-        samples.push(end_ms - 1, 1.0);
+        samples.push(TimestampMs(end_ms - 1), 1.0);
         writer.add(&LabelSet::from_pairs([("__name__", "up")]), &samples).expect("writable");
         writer.finish().expect("writable").meta.ulid
     }

@@ -1,6 +1,6 @@
 //! What a server answers to a query.
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use serde_json::Value;
 
 /// A series of a result.
@@ -8,7 +8,7 @@ use serde_json::Value;
 pub(super) struct ResultSeries {
     pub(super) labels: LabelSet,
     /// Times in ms, and values as the server wrote them.
-    pub(super) samples: Vec<(i64, String)>,
+    pub(super) samples: Vec<(TimestampMs, String)>,
 }
 
 /// Result of a query with its warnings.
@@ -52,7 +52,7 @@ fn series(value: &Value) -> Result<ResultSeries, String> {
     Ok(ResultSeries { labels: LabelSet::from_pairs(labels), samples })
 }
 
-fn sample(value: &Value) -> Result<(i64, String), String> {
+fn sample(value: &Value) -> Result<(TimestampMs, String), String> {
     let seconds = value[0].as_f64().ok_or("a sample without a time")?;
     let text = match &value[1] {
         Value::String(text) => text.clone(),
@@ -62,7 +62,7 @@ fn sample(value: &Value) -> Result<(i64, String), String> {
         }
         _ => return Err("a sample without a value".to_owned()),
     };
-    Ok(((seconds * 1000.0).round() as i64, text))
+    Ok((TimestampMs((seconds * 1000.0).round() as i64), text))
 }
 
 #[cfg(test)]
@@ -77,14 +77,14 @@ mod tests {
     #[test]
     fn all_kinds_of_results_are_read() {
         let scalar = read(r#"{"resultType":"scalar","result":[1.5,"2"]}"#).expect("a scalar");
-        assert_eq!(scalar[0].samples, [(1500, "2".to_owned())]);
+        assert_eq!(scalar[0].samples, [(TimestampMs(1500), "2".to_owned())]);
         let vector = r#"{"resultType":"vector","result":[{"metric":{"__name__":"up"},"value":[1,"+Inf"]}]}"#;
         let vector = read(vector).expect("a vector");
         assert_eq!((vector[0].labels.to_string(), &*vector[0].samples[0].1), ("up".to_owned(), "+Inf"));
         let matrix = r#"{"resultType":"matrix","result":[{"metric":{},"values":[[1,"1"],[3,"3"]],
             "histograms":[[2,{"count":"4","sum":"5"}]]}]}"#;
         let times: Vec<i64> =
-            read(matrix).expect("a matrix")[0].samples.iter().map(|sample| sample.0).collect();
+            read(matrix).expect("a matrix")[0].samples.iter().map(|sample| sample.0.0).collect();
         assert_eq!(times, [1000, 2000, 3000]);
         assert!(read("[]").is_err());
     }

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 
+use model::TimestampMs;
+
 use super::answer::ResultSeries;
 use crate::tools::screen;
 
@@ -19,7 +21,7 @@ const AXIS_WIDTH: usize = 10;
 const HEIGHT_MAX: usize = 20;
 
 /// A series with what of it can be drawn.
-type PlottedSeries<'a> = (&'a ResultSeries, Vec<(i64, f64)>);
+type PlottedSeries<'a> = (&'a ResultSeries, Vec<(TimestampMs, f64)>);
 
 /// What is drawn on, and what time it covers.
 #[derive(Clone, Debug)]
@@ -28,8 +30,8 @@ pub(super) struct PlotFrame {
     pub(super) width: usize,
     pub(super) height: usize,
     pub(super) is_coloured: bool,
-    pub(super) start_ms: i64,
-    pub(super) end_ms: i64,
+    pub(super) start_ms: TimestampMs,
+    pub(super) end_ms: TimestampMs,
     pub(super) step_ms: i64,
     /// How many series are drawn, the largest first.
     pub(super) lines: usize,
@@ -37,7 +39,12 @@ pub(super) struct PlotFrame {
 
 impl PlotFrame {
     /// Fits a frame into the terminal, with its axes and names.
-    pub(super) fn of_terminal(start_ms: i64, end_ms: i64, step_ms: i64, lines: usize) -> Self {
+    pub(super) fn of_terminal(
+        start_ms: TimestampMs,
+        end_ms: TimestampMs,
+        step_ms: i64,
+        lines: usize,
+    ) -> Self {
         let (columns, rows) = screen::size();
         Self {
             width: columns.saturating_sub(AXIS_WIDTH + 2).max(20),
@@ -65,10 +72,10 @@ struct PlotCanvas<'a> {
 
 impl PlotCanvas<'_> {
     /// Returns where a sample lies, in dots from the upper left.
-    fn place(&self, time_ms: i64, value: f64) -> (i64, i64) {
+    fn place(&self, time_ms: TimestampMs, value: f64) -> (i64, i64) {
         let PlotFrame { width, height, start_ms, end_ms, .. } = self.frame;
         let (low, high) = self.range;
-        let across = (time_ms - start_ms) as f64 / (end_ms - start_ms).max(1) as f64;
+        let across = (time_ms - *start_ms) as f64 / (*end_ms - *start_ms).max(1) as f64;
         let up = (value - low) / (high - low);
         let wide = width * DOTS_WIDE - 1;
         let tall = height * DOTS_HIGH - 1;
@@ -96,9 +103,9 @@ impl PlotCanvas<'_> {
 }
 
 /// Returns the samples that can be drawn.
-fn points(series: &ResultSeries) -> Vec<(i64, f64)> {
+fn points(series: &ResultSeries) -> Vec<(TimestampMs, f64)> {
     let parsed = series.samples.iter().filter_map(|(time_ms, value)| Some((*time_ms, value.parse().ok()?)));
-    parsed.filter(|(_, value): &(i64, f64)| value.is_finite()).collect()
+    parsed.filter(|(_, value): &(TimestampMs, f64)| value.is_finite()).collect()
 }
 
 /// Draws the largest series over each other. Steps without a sample are gaps.
@@ -108,7 +115,7 @@ pub(super) fn draw(series: &[ResultSeries], frame: &PlotFrame) -> String {
         |(_, points): &PlottedSeries<'_>| points.iter().map(|(_, value)| value.abs()).fold(0.0, f64::max);
     lines.sort_by(|a, b| peak(b).total_cmp(&peak(a)));
     lines.truncate(frame.lines.min(COLOURS.len()));
-    let drawn: Vec<&Vec<(i64, f64)>> = lines.iter().map(|(_, points)| points).collect();
+    let drawn: Vec<&Vec<(TimestampMs, f64)>> = lines.iter().map(|(_, points)| points).collect();
     let values = || drawn.iter().copied().flatten().map(|(_, value)| *value);
     let low = values().fold(f64::INFINITY, f64::min);
     let high = values().fold(f64::NEG_INFINITY, f64::max);
@@ -120,10 +127,10 @@ pub(super) fn draw(series: &[ResultSeries], frame: &PlotFrame) -> String {
     let cells = vec![(BLANK, 0); frame.width * frame.height];
     let mut canvas = PlotCanvas { frame, cells, range: (low - room, high + room) };
     for (index, points) in drawn.iter().enumerate() {
-        let mut before: Option<(i64, f64)> = None;
+        let mut before: Option<(TimestampMs, f64)> = None;
         for (time_ms, value) in *points {
             let to = canvas.place(*time_ms, *value);
-            let near = before.filter(|(then_ms, _)| time_ms - then_ms <= frame.step_ms + frame.step_ms / 2);
+            let near = before.filter(|(then_ms, _)| *time_ms - *then_ms <= frame.step_ms + frame.step_ms / 2);
             let from = near.map_or(to, |(then_ms, value)| canvas.place(then_ms, value));
             canvas.line(from, to, index);
             before = Some((*time_ms, *value));
@@ -185,8 +192,8 @@ fn short(value: f64) -> String {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
-fn clock(time_ms: i64) -> String {
-    let time = jiff::Timestamp::from_millisecond(time_ms);
+fn clock(time_ms: TimestampMs) -> String {
+    let time = jiff::Timestamp::from_millisecond(time_ms.0);
     time.map_or_else(|_| String::new(), |time| time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
 }
 
@@ -197,7 +204,7 @@ mod tests {
     use super::*;
 
     fn series(values: &[f64]) -> ResultSeries {
-        let sample = |(at, value): (usize, &f64)| (at as i64 * 1000, value.to_string());
+        let sample = |(at, value): (usize, &f64)| (TimestampMs(at as i64 * 1000), value.to_string());
         ResultSeries {
             labels: LabelSet::from_pairs([("__name__", "up")]),
             samples: values.iter().enumerate().map(sample).filter(|(_, value)| value != "NaN").collect(),
@@ -209,8 +216,8 @@ mod tests {
             width: 4,
             height: 2,
             is_coloured: false,
-            start_ms: 0,
-            end_ms: 7000,
+            start_ms: TimestampMs(0),
+            end_ms: TimestampMs(7000),
             step_ms: 1000,
             lines: 2,
         }

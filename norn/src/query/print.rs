@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 
+use model::TimestampMs;
+
 use super::answer::ResultSeries;
 use crate::tools::table::{TextTable, time};
 
@@ -47,8 +49,8 @@ pub(super) fn csv(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()
     Ok(())
 }
 
-fn seconds(time_ms: i64) -> String {
-    (time_ms as f64 / 1000.0).to_string()
+fn seconds(time_ms: TimestampMs) -> String {
+    (time_ms.seconds()).to_string()
 }
 
 /// Quotes what has a comma, a quote or a line end, as RFC 4180 says.
@@ -69,7 +71,10 @@ mod tests {
     fn printed(print: fn(&[ResultSeries], &mut dyn Write) -> io::Result<()>) -> String {
         let of = |pairs: &[(&str, &str)], samples: &[(i64, &str)]| ResultSeries {
             labels: LabelSet::from_pairs(pairs.iter().copied()),
-            samples: samples.iter().map(|(time_ms, value)| (*time_ms, (*value).to_owned())).collect(),
+            samples: samples
+                .iter()
+                .map(|(time_ms, value)| (TimestampMs(*time_ms), (*value).to_owned()))
+                .collect(),
         };
         let series = [
             of(&[("__name__", "up"), ("job", "a,b")], &[(1500, "1")]),

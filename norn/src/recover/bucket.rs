@@ -4,7 +4,7 @@ use std::io::Write;
 
 use cluster::ControlState;
 use ingester::founding::{self, BucketState};
-use model::ShardId;
+use model::{ShardId, TimestampMs};
 
 use crate::cli::{PlaceFlags, RecoverBucketFlags};
 use crate::fault::FatalError;
@@ -65,7 +65,7 @@ fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> 
 
 fn lost_after(state: &ControlState, shard: ShardId) -> String {
     match state.catalogue.published_until_ms(shard) {
-        i64::MIN => "everything".to_owned(),
+        TimestampMs::MIN => "everything".to_owned(),
         until_ms => time(until_ms),
     }
 }

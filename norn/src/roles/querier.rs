@@ -99,7 +99,7 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
     let directory = std::env::current_dir().unwrap_or_default();
     ProcessStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        started_ms: TimestampMs::now().0,
+        started_ms: TimestampMs::now(),
         working_directory: directory.display().to_string(),
         flags: settings.flags_in_force(),
         config: Arc::clone(&settings.shown),

@@ -10,7 +10,7 @@ use block::{BlockReader, BlockSeries, ObjectStoreConfig, ObjectStoreReader};
 use model::float::format_plain;
 use model::histogram::HistogramSpan;
 use model::labels::METRIC_NAME;
-use model::{BlockId, BlockMeta, FloatHistogram, Matcher, Samples, TimeRange};
+use model::{BlockId, BlockMeta, FloatHistogram, Matcher, Samples, TimeRange, TimestampMs};
 use serde_json::{Value, json};
 
 use super::EarlyStop;
@@ -78,7 +78,7 @@ async fn read(reader: Arc<ObjectStoreReader>, mut meta: BlockMeta) -> Result<Blo
 
 fn print_series(series: &BlockSeries, output: OutputFormat, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let mut samples = Samples::default();
-    chunk::read_merged(&series.chunks, i64::MIN, i64::MAX, &mut samples)
+    chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
         .map_err(|error| FatalError::failed(format!("{}: {error}", series.labels)))?;
     let values = (0..samples.len()).map(|at| (samples.timestamps[at], value(&samples, at)));
     match output {

@@ -51,7 +51,7 @@ fn summary(meta: &BlockMeta, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let bytes = meta.series_object.size_bytes + meta.chunks_object.size_bytes;
     writeln!(out, "block    {}", meta.id)?;
     writeln!(out, "shard    {}, level {}, {}", meta.shard, meta.level, resolution(meta.resolution_ms))?;
-    writeln!(out, "range    {} to {}", time(meta.range.start.0), time(meta.range.end.0))?;
+    writeln!(out, "range    {} to {}", time(meta.range.start), time(meta.range.end))?;
     writeln!(out, "content  {} series, {} samples", meta.series, meta.samples)?;
     let mean = bytes_per_sample(bytes, meta.samples);
     let mean = if mean.is_empty() { mean } else { format!(", {mean} a sample") };

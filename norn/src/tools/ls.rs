@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use model::BlockMeta;
+use model::{BlockMeta, TimestampMs};
 use serde::Serialize;
 
 use super::place::{BlockStore, FoundBlock};
@@ -24,8 +24,8 @@ struct BlockFacts {
     shard: u32,
     level: u8,
     resolution_ms: i64,
-    start_ms: i64,
-    end_ms: i64,
+    start_ms: TimestampMs,
+    end_ms: TimestampMs,
     series: u64,
     samples: u64,
     bytes: u64,
@@ -38,8 +38,8 @@ impl ListedBlock {
             shard: meta.shard.0,
             level: meta.level,
             resolution_ms: meta.resolution_ms,
-            start_ms: meta.range.start.0,
-            end_ms: meta.range.end.0,
+            start_ms: meta.range.start,
+            end_ms: meta.range.end,
             series: meta.series,
             samples: meta.samples,
             bytes: bytes(meta),
@@ -76,8 +76,8 @@ pub(super) async fn run(flags: &LsFlags, out: &mut dyn Write) -> Result<(), Earl
             meta.shard.to_string(),
             meta.level.to_string(),
             resolution(meta.resolution_ms),
-            time(meta.range.start.0),
-            time(meta.range.end.0),
+            time(meta.range.start),
+            time(meta.range.end),
             meta.series.to_string(),
             meta.samples.to_string(),
             bytes(meta).to_string(),

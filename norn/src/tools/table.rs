@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use jiff::Timestamp;
+use model::TimestampMs;
 
 /// Rows of cells under a heading.
 pub(crate) struct TextTable {
@@ -45,8 +46,8 @@ impl TextTable {
 }
 
 /// Writes a time as people do, in UTC; milliseconds only where there are some.
-pub(crate) fn time(time_ms: i64) -> String {
-    Timestamp::from_millisecond(time_ms).map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
+pub(crate) fn time(time_ms: TimestampMs) -> String {
+    Timestamp::from_millisecond(time_ms.0).map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
 }
 
 /// Writes a resolution: `raw`, or the length of a slot.

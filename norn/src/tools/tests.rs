@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use block::{BlockInput, BlockSpec, BuiltBlock, ObjectStoreConfig};
-use model::{BlockId, BlockRange, FloatHistogram, LabelSet, Samples, ShardId, SortRange};
+use model::{BlockId, BlockRange, FloatHistogram, LabelSet, Samples, ShardId, SortRange, TimestampMs};
 use serde_json::Value;
 
 use super::{EarlyStop, dump, inspect, ls, verify};
@@ -11,7 +11,7 @@ use crate::cli::{DumpFlags, InspectFlags, LsFlags, OutputFormat, PlaceFlags, Ver
 
 fn samples(values: &[(i64, f64)]) -> Samples {
     let mut samples = Samples::default();
-    values.iter().for_each(|(time_ms, value)| samples.push(*time_ms, *value));
+    values.iter().for_each(|(time_ms, value)| samples.push(TimestampMs(*time_ms), *value));
     samples
 }
 
@@ -19,7 +19,7 @@ fn block(number: u128) -> BuiltBlock {
     let spec = BlockSpec {
         id: BlockId(number),
         shard: ShardId(number as u32),
-        range: BlockRange::new(0, 7_200_000),
+        range: BlockRange::from_ms(0, 7_200_000),
         level: 0,
         cut_index: 1,
         parents: Vec::new(),
@@ -29,7 +29,8 @@ fn block(number: u128) -> BuiltBlock {
         metadata: Vec::new(),
     };
     let mut histogram = Samples::default();
-    histogram.push_histogram(5, FloatHistogram { count: 2.0, sum: 0.5, ..Default::default() }.into());
+    histogram
+        .push_histogram(TimestampMs(5), FloatHistogram { count: 2.0, sum: 0.5, ..Default::default() }.into());
     let series = [
         (LabelSet::from_pairs([("__name__", "up"), ("job", "a")]), samples(&[(1000, 1.0), (2000, f64::NAN)])),
         (LabelSet::from_pairs([("__name__", "up"), ("job", "b")]), samples(&[(1000, 0.0)])),

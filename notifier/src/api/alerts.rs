@@ -175,7 +175,7 @@ impl PostedBody {
         if self.annotations.contains_key("") {
             return Err("invalid annotations: invalid name \"\"".to_owned());
         }
-        let ends_at = self.ends_at.unwrap_or(TimestampMs(now.0.saturating_add(resolve_timeout_ms)));
+        let ends_at = self.ends_at.unwrap_or(now.saturating_add(resolve_timeout_ms));
         let alert = PostedAlert {
             labels: LabelSet::from_pairs(labels),
             annotations: Arc::new(self.annotations),

@@ -39,7 +39,7 @@ impl NotifyRight {
             Self::None => false,
             Self::Held(lease) => session.has_lease(lease),
             // For the alert that says so: nobody else may be left to tell it.
-            Self::Lost(since) => TimestampMs::now().0 - since.0 >= PATIENCE_MS,
+            Self::Lost(since) => TimestampMs::now() - *since >= PATIENCE_MS,
         }
     }
 

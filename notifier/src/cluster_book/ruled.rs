@@ -69,8 +69,8 @@ impl RuledAlerts {
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
         // The former book is still there, so what has the same address is the same.
         let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
-        let touched_at = TimestampMs(book.touched_ms());
-        let ends_at_ms = touched_at.max(self.since).0.saturating_add(FIRING_MS);
+        let touched_at = book.touched_ms();
+        let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
         let mut alerts = Vec::new();
         for rule in book.rules().values() {
             for (labels, stored) in &rule.alerts {
@@ -113,13 +113,14 @@ mod tests {
             annotations: AlertAnnotations::default(),
             value: 0.0,
         });
-        memory.evaluate(found.collect(), slot_ms, &TERMS, &TIMES).expect("they differ");
+        memory.evaluate(found.collect(), TimestampMs(slot_ms), &TERMS, &TIMES).expect("they differ");
         let id = RuleId::new("Down", [], 0);
         let change = memory.changes(id).expect("something changed");
         memory.note_committed(&change);
         let rules = vec![RuleChange { source: "http://norn/graph".into(), ..change }];
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(1) };
-        book.apply(BookCommand::Take { right: right.clone(), at_ms: slot_ms }).expect("there is room");
+        book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
+            .expect("there is room");
         book.apply(BookCommand::Change { right, rules }).expect("there is room");
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::ReadCluster;
 use model::labels::quote;
-use model::{Matcher, TimeRange};
+use model::{Matcher, TimeRange, TimestampMs};
 use proto::clusters as wire;
 use storage::SelectRequest;
 
@@ -23,27 +23,27 @@ pub(crate) struct KnownCluster {
     /// By external label: the values of series that have a label of that name themselves. `None` for any.
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
     /// No sample is older, ms; `None` when that is not known.
-    pub(crate) start_ms: Option<i64>,
+    pub(crate) start_ms: Option<TimestampMs>,
     /// The queriers that pass on its answers, the nearest first.
     pub(crate) path: Vec<String>,
     /// From when on its samples count, ms, where another cluster with the same external labels has older ones.
-    pub(crate) since_ms: Option<i64>,
+    pub(crate) since_ms: Option<TimestampMs>,
     /// Before when its samples count, ms, where another one has newer ones.
-    pub(crate) until_ms: Option<i64>,
+    pub(crate) until_ms: Option<TimestampMs>,
 }
 
 impl KnownCluster {
     /// Tells whether there may be samples of a time that a selector selects.
     pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
-        self.start_ms.is_none_or(|start_ms| start_ms <= range.end.0)
+        self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
             && !self.times().intersect(&range).is_empty()
             && matchers.iter().all(|matcher| self.may_match(matcher))
     }
 
     /// Returns when its samples count.
     pub(crate) fn times(&self) -> TimeRange {
-        let end_ms = self.until_ms.map_or(i64::MAX, |until_ms| until_ms.saturating_sub(1));
-        TimeRange::new(self.since_ms.unwrap_or(i64::MIN), end_ms)
+        let end_ms = self.until_ms.map_or(TimestampMs::MAX, |until_ms| until_ms.saturating_sub(1));
+        TimeRange::new(self.since_ms.unwrap_or(TimestampMs::MIN), end_ms)
     }
 
     fn may_match(&self, matcher: &Matcher) -> bool {
@@ -94,10 +94,10 @@ impl From<&KnownCluster> for wire::Cluster {
             ready: known.ready,
             external_labels: known.external.clone().into_iter().collect(),
             own_values: known.own_values.iter().map(own).collect(),
-            start_ms: known.start_ms,
+            start_ms: known.start_ms.map(|time| time.0),
             path: known.path.clone(),
-            since_ms: known.since_ms,
-            until_ms: known.until_ms,
+            since_ms: known.since_ms.map(|time| time.0),
+            until_ms: known.until_ms.map(|time| time.0),
         }
     }
 }
@@ -111,10 +111,10 @@ impl From<wire::Cluster> for KnownCluster {
             ready: wire.ready,
             external: wire.external_labels.into_iter().collect(),
             own_values: wire.own_values.into_iter().map(own).collect(),
-            start_ms: wire.start_ms,
+            start_ms: wire.start_ms.map(TimestampMs),
             path: wire.path,
-            since_ms: wire.since_ms,
-            until_ms: wire.until_ms,
+            since_ms: wire.since_ms.map(TimestampMs),
+            until_ms: wire.until_ms.map(TimestampMs),
         }
     }
 }
@@ -177,7 +177,7 @@ mod tests {
         let own = |values: &[&str]| Some(values.iter().map(|value| (*value).to_owned()).collect());
         let mut eu = known("1", &[]);
         eu.external = [("cluster".to_owned(), "eu".to_owned())].into();
-        eu.start_ms = Some(1000);
+        eu.start_ms = Some(TimestampMs(1000));
         eu.own_values = [("cluster".to_owned(), own(&["us"]))].into();
         for (op, value, expected) in [
             (MatchOp::Equal, "eu", true),
@@ -189,8 +189,8 @@ mod tests {
             (MatchOp::NotRegex, "eu|us", false),
         ] {
             let matchers = [Matcher::equal("a", "b"), Matcher::new(op, "cluster", value).expect("compiles")];
-            assert_eq!(eu.may_have(&matchers, TimeRange::new(0, 1000)), expected, "{op:?} {value}");
-            assert!(!eu.may_have(&matchers, TimeRange::new(0, 999)));
+            assert_eq!(eu.may_have(&matchers, TimeRange::from_ms(0, 1000)), expected, "{op:?} {value}");
+            assert!(!eu.may_have(&matchers, TimeRange::from_ms(0, 999)));
         }
         eu.own_values = [("cluster".to_owned(), None)].into();
         let matchers = vec![Matcher::equal("cluster", "asia")];
@@ -206,13 +206,13 @@ mod tests {
     fn who_is_left_out_has_a_reason() {
         let mut us = known("1", &[]);
         us.external = [("cluster".to_owned(), "us".to_owned())].into();
-        us.start_ms = Some(1000);
+        us.start_ms = Some(TimestampMs(1000));
         us.own_values = [("cluster".to_owned(), Some(BTreeSet::new()))].into();
         let select = |cluster: &str, end_ms| {
             let matchers = vec![Matcher::equal("a", "b"), Matcher::equal("cluster", cluster)];
             SelectRequest {
                 matchers,
-                range: TimeRange::new(0, end_ms),
+                range: TimeRange::from_ms(0, end_ms),
                 wanted: WantedSamples::All,
                 aggregate: SlotAggregate::Last,
                 resolution: ResolutionRange::default(),
@@ -231,7 +231,7 @@ mod tests {
         sent.external = [("cluster".to_owned(), "eu".to_owned())].into();
         sent.own_values =
             [("cluster".to_owned(), None), ("x".to_owned(), Some(["y".to_owned()].into()))].into();
-        (sent.since_ms, sent.until_ms) = (Some(3), Some(4));
+        (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
         assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::Completeness;
 use cluster::ControlState;
-use model::TimeRange;
+use model::{TimeRange, TimestampMs};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -30,18 +30,18 @@ type OwnValues = Option<BTreeSet<String>>;
 /// The own cluster.
 pub(crate) struct OwnCluster {
     pub(crate) views: ClusterViews,
-    now_ms: fn() -> i64,
+    now_ms: fn() -> TimestampMs,
     /// By external label; one that was not looked at yet is missing. Values only come, so that none is missed.
     own_values: RwLock<BTreeMap<String, OwnValues>>,
 }
 
 /// Returns from when on there are samples in blocks; `None` while there is no block that says so.
-pub(super) fn start_ms(state: &ControlState) -> Option<i64> {
-    state.catalogue.active().map(|meta| meta.range.start.0).min()
+pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
+    state.catalogue.active().map(|meta| meta.range.start).min()
 }
 
 impl OwnCluster {
-    pub(crate) fn new(views: ClusterViews, now_ms: fn() -> i64) -> Self {
+    pub(crate) fn new(views: ClusterViews, now_ms: fn() -> TimestampMs) -> Self {
         Self { views, now_ms, own_values: RwLock::default() }
     }
 
@@ -55,7 +55,7 @@ impl OwnCluster {
         let own = |name: &String| (name.clone(), known.get(name).cloned().flatten());
         // A head that published nothing yet may have samples of any time.
         let all_published =
-            state.shard_ids().all(|shard| state.catalogue.published_until_ms(shard) > i64::MIN);
+            state.shard_ids().all(|shard| state.catalogue.published_until_ms(shard) > TimestampMs::MIN);
         Some(KnownCluster {
             uuid: if settings.uuid.is_empty() { settings.name.clone() } else { settings.uuid.clone() },
             name: settings.name.clone(),
@@ -75,7 +75,7 @@ impl OwnCluster {
             let range = if is_full {
                 TimeRange::ALL
             } else {
-                TimeRange::new((self.now_ms)().saturating_sub(LOOK_BACK_MS), i64::MAX)
+                TimeRange::new((self.now_ms)().saturating_sub(LOOK_BACK_MS), TimestampMs::MAX)
             };
             let pause = match self.look_at(range).await {
                 Some(()) => {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use model::labels::quote;
-use model::{ErrorKind, TimeRange};
+use model::{ErrorKind, TimeRange, TimestampMs};
 use proto::clusters::clusters_client::ClustersClient;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -96,7 +96,7 @@ impl RemoteQuerier {
     }
 
     /// Returns from when on the entry's samples count, where stores of Thanos have older ones.
-    pub(crate) fn since_ms(&self) -> Option<i64> {
+    pub(crate) fn since_ms(&self) -> Option<TimestampMs> {
         self.entry.config.since_ms
     }
 
@@ -313,7 +313,7 @@ impl RemoteQuerier {
             if part.resolution_ms > 0 {
                 set.coarse = Some(DownsampledSpan {
                     resolution_ms: part.resolution_ms,
-                    until_ms: part.coarse_until_ms,
+                    until_ms: TimestampMs(part.coarse_until_ms),
                 });
             }
             if let Some(packed) = part.frame {

@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, Samples, TimeRange};
+use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
 use selection::{PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series};
 use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, StorageError};
 
@@ -39,13 +39,13 @@ pub(super) fn leave_one(
 
 /// Sets from when until when the samples of clusters count of which others have the same external labels. Each comes with the time
 /// from which on the configuration says that it counts.
-pub(super) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<i64>)>) {
+pub(super) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<TimestampMs>)>) {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (known, since_ms) in clusters.filter(|(known, _)| known.ready) {
         groups.entry(known.external.clone()).or_default().push((known, since_ms));
     }
     for group in groups.into_values().filter(|group| group.len() > 1) {
-        let starts: BTreeSet<Option<i64>> = group.iter().map(|(_, since_ms)| *since_ms).collect();
+        let starts: BTreeSet<Option<TimestampMs>> = group.iter().map(|(_, since_ms)| *since_ms).collect();
         for (known, since_ms) in group {
             // Nobody has what is before the first one.
             let since_ms_here = since_ms.filter(|_| starts.first() != Some(&since_ms));
@@ -81,7 +81,7 @@ pub(super) fn alike<'a>(
 impl AlikeClusters<'_> {
     /// Names those that are merged as replicas, if there are any.
     pub(super) fn warning(&self) -> Option<String> {
-        let mut replicas: BTreeMap<Option<i64>, Vec<String>> = BTreeMap::new();
+        let mut replicas: BTreeMap<Option<TimestampMs>, Vec<String>> = BTreeMap::new();
         for (entry, known) in &self.members {
             replicas.entry(known.since_ms).or_default().push(quote(entry));
         }
@@ -141,7 +141,7 @@ fn join(
     #[derive(Default)]
     struct SeriesCopies {
         /// By the times for which they count.
-        replicas: BTreeMap<(i64, i64), Vec<Arc<dyn SampleSource>>>,
+        replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<Arc<dyn SampleSource>>>,
         /// Those of clusters that have other external labels.
         federated: Vec<SamplePart>,
     }
@@ -152,7 +152,7 @@ fn join(
             let copies = all.entry(labels).or_default();
             match times {
                 Some(TimeRange { start, end }) => {
-                    copies.replicas.entry((start.0, end.0)).or_default().push(samples);
+                    copies.replicas.entry((start, end)).or_default().push(samples);
                 }
                 None => copies.federated.push((TimeRange::ALL, samples)),
             }
@@ -205,7 +205,7 @@ fn as_one(
 }
 
 /// Returns the number that the first copy with a sample of a time has there.
-fn shown_at(copies: &[Arc<dyn SampleSource>], time_ms: i64) -> Result<Option<f64>, StorageError> {
+fn shown_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
     for copy in copies {
         let mut samples = Samples::default();
         copy.read(TimeRange::new(time_ms, time_ms), &mut samples)?;
@@ -262,12 +262,31 @@ mod tests {
     #[test]
     fn one_cluster_goes_on_where_the_other_ended() {
         let mut clusters = [known("eu"), known("eu"), known("eu"), known("us")];
-        set_times(clusters.iter_mut().zip([Some(20), None, Some(10), Some(5)]));
+        set_times(clusters.iter_mut().zip([
+            Some(TimestampMs(20)),
+            None,
+            Some(TimestampMs(10)),
+            Some(TimestampMs(5)),
+        ]));
         let times: Vec<_> = clusters.iter().map(|known| (known.since_ms, known.until_ms)).collect();
-        assert_eq!(times, [(Some(20), None), (None, Some(10)), (Some(10), Some(20)), (None, None)]);
+        assert_eq!(
+            times,
+            [
+                (Some(TimestampMs(20)), None),
+                (None, Some(TimestampMs(10))),
+                (Some(TimestampMs(10)), Some(TimestampMs(20))),
+                (None, None)
+            ]
+        );
         let [newest, oldest, ..] = &clusters;
-        assert!(newest.may_have(&[], TimeRange::new(0, 20)) && !newest.may_have(&[], TimeRange::new(0, 19)));
-        assert!(oldest.may_have(&[], TimeRange::new(9, 20)) && !oldest.may_have(&[], TimeRange::new(10, 20)));
+        assert!(
+            newest.may_have(&[], TimeRange::from_ms(0, 20))
+                && !newest.may_have(&[], TimeRange::from_ms(0, 19))
+        );
+        assert!(
+            oldest.may_have(&[], TimeRange::from_ms(9, 20))
+                && !oldest.may_have(&[], TimeRange::from_ms(10, 20))
+        );
         let found = alike(clusters.iter().map(|known| ("entry", known)));
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].warning(), None);

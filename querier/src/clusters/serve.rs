@@ -80,7 +80,7 @@ fn selectors(selectors: &[store::Selector]) -> Result<Vec<Vec<Matcher>>, Status>
 fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
     Ok(LabelRequest {
         selectors: selectors(&wire.selectors)?,
-        range: TimeRange::new(wire.start_ms, wire.end_ms),
+        range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         limit: (wire.limit > 0).then_some(wire.limit as usize),
     })
 }
@@ -89,7 +89,7 @@ fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
 fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, Status> {
     Ok(SelectRequest {
         matchers: matchers_from_wire(&wire.matchers)?,
-        range: TimeRange::new(wire.start_ms, wire.end_ms),
+        range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
         aggregate: SlotAggregate::of_code(wire.aggregate).ok_or_else(|| missing("a known aggregate"))?,
         resolution: ResolutionRange { wish_ms: wire.resolution_wish_ms, most_ms: wire.resolution_most_ms },
@@ -151,7 +151,7 @@ fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
         frame: None,
         warnings,
         resolution_ms: coarse.map_or(0, |coarse| coarse.resolution_ms),
-        coarse_until_ms: coarse.map_or(0, |coarse| coarse.until_ms),
+        coarse_until_ms: coarse.map_or(0, |coarse| coarse.until_ms.0),
     };
     let mut series = series.into_iter();
     let next = move || {
@@ -290,7 +290,7 @@ impl ClustersApi for ClustersService {
     async fn exemplars(&self, request: Request<ExemplarsRequest>) -> Result<Response<ListResponse>, Status> {
         let ExemplarsRequest { scope, exemplars } = request.into_inner();
         let wire = exemplars.unwrap_or_default();
-        let range = TimeRange::new(wire.start_ms, wire.end_ms);
+        let range = TimeRange::from_ms(wire.start_ms, wire.end_ms);
         let request = LabelRequest { selectors: selectors(&wire.selectors)?, range, limit: None };
         let run = |view: Arc<GlobalView>| {
             let request = &request;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::TimestampMs;
 use proto::thanos::LabelSet;
 use proto::thanos::info::info_server::Info;
 use proto::thanos::info::{ExemplarsInfo, InfoRequest, InfoResponse, Served, StoreInfo, TsdbInfo};
@@ -22,12 +23,16 @@ impl Info for ThanosServices {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let max_time = i64::MAX;
         let tsdb_info = |known: KnownCluster| {
-            let min_time = known.start_ms.unwrap_or(0);
-            let info = move |labels| TsdbInfo { labels: Some(labels), min_time, max_time };
+            let min_time = known.start_ms.unwrap_or(TimestampMs::ZERO);
+            let info = move |labels| TsdbInfo { labels: Some(labels), min_time: min_time.0, max_time };
             label_sets(known).into_iter().map(info)
         };
         let known = self.clusters.served();
-        let min_time = known.iter().map(|known| known.start_ms.unwrap_or(0)).min().unwrap_or(0);
+        let min_time = known
+            .iter()
+            .map(|known| known.start_ms.unwrap_or(TimestampMs::ZERO))
+            .min()
+            .unwrap_or(TimestampMs::ZERO);
         let tsdb_infos: Vec<TsdbInfo> = known.into_iter().flat_map(tsdb_info).collect();
         let served = || Some(Served {});
         Ok(Response::new(InfoResponse {
@@ -35,7 +40,7 @@ impl Info for ThanosServices {
             // Only behind this type are exemplars asked for with matchers of external labels.
             component_type: "query".to_owned(),
             store: Some(StoreInfo {
-                min_time,
+                min_time: min_time.0,
                 max_time,
                 supports_sharding: true,
                 supports_without_replica_labels: true,
@@ -44,7 +49,7 @@ impl Info for ThanosServices {
             rules: served(),
             metric_metadata: served(),
             targets: served(),
-            exemplars: Some(ExemplarsInfo { min_time, max_time }),
+            exemplars: Some(ExemplarsInfo { min_time: min_time.0, max_time }),
             query: served(),
             status: served(),
         }))

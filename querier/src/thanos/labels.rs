@@ -64,7 +64,7 @@ fn wanted(selector: &[LabelMatcher], (start, end): (i64, i64), limit: i64) -> Re
     let selector = matchers(selector)?;
     let selectors = if selector.is_empty() { Vec::new() } else { vec![selector] };
     let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
-    Ok(LabelRequest { selectors, range: TimeRange::new(start, end), limit })
+    Ok(LabelRequest { selectors, range: TimeRange::from_ms(start, end), limit })
 }
 
 /// A Querier that aborts takes every warning for a missing part.

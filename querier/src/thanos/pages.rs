@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::{ActiveAlert, AlertList, Completeness, RuleGroup, RuleKind};
 use model::cardinality::NameCount;
-use model::{ErrorKind, MetricMetadata as Entry, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{ErrorKind, MetricMetadata as Entry, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use proto::error::status;
 use proto::thanos::exemplars_server::Exemplars;
 use proto::thanos::metadata_server::Metadata;
@@ -46,9 +46,9 @@ fn with_external(labels: &BTreeMap<String, String>, external: &ExternalLabels) -
     text_labels(&all)
 }
 
-fn timestamp(time_ms: i64) -> Option<Timestamp> {
-    let nanos = time_ms.rem_euclid(1000) as i32 * 1_000_000;
-    Some(Timestamp { seconds: time_ms.div_euclid(1000), nanos })
+fn timestamp(time_ms: TimestampMs) -> Option<Timestamp> {
+    let nanos = time_ms.phase_ms(1000) as i32 * 1_000_000;
+    Some(Timestamp { seconds: time_ms.whole_seconds(), nanos })
 }
 
 #[tonic::async_trait]
@@ -178,7 +178,7 @@ fn wire_target(target: api::ActiveTarget, external: &ExternalLabels) -> wire::Ac
         scrape_url: target.scrape_url,
         global_url: target.global_url,
         last_error: target.last_error,
-        last_scrape: timestamp(target.last_scrape_ms.unwrap_or(0)),
+        last_scrape: timestamp(target.last_scrape_ms.unwrap_or(TimestampMs::ZERO)),
         last_scrape_duration: target.last_scrape_duration_seconds,
         health: health.into(),
     }
@@ -203,7 +203,7 @@ impl Exemplars for ThanosServices {
         if selectors.is_empty() {
             return Ok(Response::new(messages([])));
         }
-        let range = TimeRange::new(request.start, request.end);
+        let range = TimeRange::from_ms(request.start, request.end);
         let wanted = LabelRequest { selectors, range, limit: None };
         let run = async |data: Arc<dyn Queryable>| Ok(data.exemplars(&wanted).await?);
         let found = self.queries.read_own(Completeness::Exact, run).await;
@@ -217,7 +217,7 @@ fn wire_exemplars(series: &SeriesExemplars) -> ExemplarData {
     let exemplar = |exemplar: &model::Exemplar| Exemplar {
         labels: Some(LabelSet { labels: wire_labels(&exemplar.labels) }),
         value: exemplar.value,
-        ts: exemplar.time_ms,
+        ts: exemplar.time_ms.0,
     };
     ExemplarData {
         series_labels: Some(LabelSet { labels: wire_labels(&series.labels) }),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Asked, Completeness, Reach, Steps};
-use model::{ErrorKind, LabelSet};
+use model::{ErrorKind, LabelSet, TimestampMs};
 use promql::{QueryOptions, QueryResult, QueryValue};
 use proto::convert::histogram_to_prometheus;
 use proto::error::status;
@@ -65,7 +65,7 @@ impl Query for ThanosServices {
         let request = request.into_inner();
         let time_ms = match request.time_seconds {
             0 => crate::role::wall_clock_ms(),
-            seconds => seconds.saturating_mul(1000),
+            seconds => TimestampMs(seconds.saturating_mul(1000)),
         };
         let terms = QueryTerms {
             timeout_seconds: request.timeout_seconds,
@@ -98,8 +98,8 @@ impl Query for ThanosServices {
     ) -> Result<Response<Self::QueryRangeStream>, Status> {
         let request = request.into_inner();
         let ms = |seconds: i64| seconds.saturating_mul(1000);
-        let start_ms = ms(request.start_time_seconds);
-        let end_ms = ms(request.end_time_seconds);
+        let start_ms = TimestampMs(ms(request.start_time_seconds));
+        let end_ms = TimestampMs(ms(request.end_time_seconds));
         let step_ms = ms(request.interval_seconds);
         if step_ms <= 0 {
             return Err(status(
@@ -163,7 +163,10 @@ fn series_of(value: QueryValue) -> Result<Vec<TimeSeries>, Status> {
     };
     Ok(match value {
         QueryValue::Scalar { time_ms, value } => {
-            vec![TimeSeries { samples: vec![Sample { value, timestamp: time_ms }], ..TimeSeries::default() }]
+            vec![TimeSeries {
+                samples: vec![Sample { value, timestamp: time_ms.0 }],
+                ..TimeSeries::default()
+            }]
         }
         QueryValue::String { .. } => return Err(status(ErrorKind::Invalid, "a text is no series")),
         QueryValue::Vector(found) => found
@@ -172,9 +175,9 @@ fn series_of(value: QueryValue) -> Result<Vec<TimeSeries>, Status> {
                 let mut series = TimeSeries { labels: labels(&sample.labels), ..TimeSeries::default() };
                 match &sample.histogram {
                     Some(histogram) => {
-                        series.histograms.push(histogram_to_prometheus(sample.time_ms, histogram));
+                        series.histograms.push(histogram_to_prometheus(sample.time_ms.0, histogram));
                     }
-                    None => series.samples.push(Sample { value: sample.value, timestamp: sample.time_ms }),
+                    None => series.samples.push(Sample { value: sample.value, timestamp: sample.time_ms.0 }),
                 }
                 series
             })
@@ -186,12 +189,12 @@ fn series_of(value: QueryValue) -> Result<Vec<TimeSeries>, Status> {
                 samples: series
                     .points
                     .iter()
-                    .map(|(timestamp, value)| Sample { value: *value, timestamp: *timestamp })
+                    .map(|(timestamp, value)| Sample { value: *value, timestamp: timestamp.0 })
                     .collect(),
                 histograms: series
                     .histograms
                     .iter()
-                    .map(|(time_ms, histogram)| histogram_to_prometheus(*time_ms, histogram))
+                    .map(|(time_ms, histogram)| histogram_to_prometheus(time_ms.0, histogram))
                     .collect(),
                 ..TimeSeries::default()
             })

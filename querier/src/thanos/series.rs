@@ -42,7 +42,7 @@ pub(super) async fn series(
     request: SeriesRequest,
 ) -> Result<MessageStream<SeriesResponse>, Status> {
     let selected = select(store, &request).await?;
-    let range = TimeRange::new(request.min_time, request.max_time);
+    let range = TimeRange::from_ms(request.min_time, request.max_time);
     let (messages, mut received) = mpsc::channel(MESSAGES_MAX);
     let batch_series = usize::try_from(request.response_batch_size).unwrap_or(0);
     // It ends with its last message, or when the caller goes away.
@@ -61,7 +61,7 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
     if matchers.is_empty() {
         return Err(status(ErrorKind::Invalid, "no matchers specified"));
     }
-    let range = TimeRange::new(request.min_time, request.max_time);
+    let range = TimeRange::from_ms(request.min_time, request.max_time);
     let (aggregate, resolution) = wanted_slots(request);
     let wanted = SelectRequest {
         matchers: matchers.clone(),
@@ -167,7 +167,12 @@ fn send(selected: &SentSeries, range: TimeRange, sender: &mut SeriesSender) -> R
             bytes += encoded.data.len();
             let raw = Chunk { r#type: i32::from(encoded.encoding.code()) - 1, data: encoded.data };
             let (min_time, max_time) = encoded.range_ms;
-            chunks.push(AggrChunk { min_time, max_time, raw: Some(raw), ..AggrChunk::default() });
+            chunks.push(AggrChunk {
+                min_time: min_time.0,
+                max_time: max_time.0,
+                raw: Some(raw),
+                ..AggrChunk::default()
+            });
             if bytes >= MESSAGE_BYTES {
                 let chunks = std::mem::take(&mut chunks);
                 sender.series(Series { labels: wire_labels(labels), chunks }, std::mem::take(&mut bytes))?;

@@ -1,7 +1,7 @@
 //! The samples of one replica of a series, from the chunks that stores of Thanos send: raw ones, or one for each aggregate of
 //! downsampled blocks. Pure.
 
-use model::{SampleValue, Samples, SlotAggregate};
+use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
 use proto::thanos::{Aggr, AggrChunk, Chunk};
 use selection::chain;
 use tsdb::{ChunkEncoding, ChunkFault};
@@ -46,7 +46,7 @@ pub(super) fn read(chunks: &[AggrChunk], aggregate: SlotAggregate) -> Result<Sam
 
 /// Returns the number that a counter showed at a time, where a sample of the chunks has it. Within a downsampled chunk a reset does not
 /// show, except at its end.
-pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: i64) -> Option<f64> {
+pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64> {
     chunks.iter().find_map(|chunk| {
         let mut counter = CounterJoin::default();
         let samples = match &chunk.raw {
@@ -103,7 +103,7 @@ fn read_slots(
 fn standing_for(values: &Samples, counts: &Samples) -> Samples {
     let mut samples = Samples::default();
     for (position, time_ms) in values.timestamps.iter().enumerate() {
-        samples.push_value(*time_ms, 0, values.value(position));
+        samples.push_value(*time_ms, TimestampMs::ZERO, values.value(position));
         let count = counts.floats.get(position).copied().unwrap_or(1.0);
         samples.hide_last((count - 1.0).clamp(0.0, f64::from(u32::MAX)) as u32);
     }
@@ -118,7 +118,7 @@ fn averages(sums: &Samples, counts: &Samples) -> Samples {
             SampleValue::Float(sum) => SampleValue::Float(sum / count),
             histogram => histogram,
         };
-        samples.push_value(*time_ms, 0, value);
+        samples.push_value(*time_ms, TimestampMs::ZERO, value);
     }
     samples
 }
@@ -133,7 +133,7 @@ struct CounterJoin {
 }
 
 impl CounterJoin {
-    fn add_up(&mut self, chunk: &Samples, after_ms: Option<i64>) -> Samples {
+    fn add_up(&mut self, chunk: &Samples, after_ms: Option<TimestampMs>) -> Samples {
         let mut risen = Samples::default();
         for (position, time_ms) in chunk.timestamps.iter().enumerate() {
             if after_ms.is_some_and(|after_ms| *time_ms <= after_ms) {
@@ -152,7 +152,7 @@ impl CounterJoin {
                 }
                 histogram => histogram,
             };
-            risen.push_value(*time_ms, 0, value);
+            risen.push_value(*time_ms, TimestampMs::ZERO, value);
         }
         if let (Some(shown), Some((last, _))) = (self.shown.take(), self.last.as_mut()) {
             *last = shown;
@@ -167,7 +167,7 @@ mod tests {
 
     /// Made column by column, since a time may stand there twice.
     fn samples(pairs: &[(i64, f64)]) -> Samples {
-        let (timestamps, floats) = pairs.iter().copied().unzip();
+        let (timestamps, floats) = pairs.iter().map(|(time, value)| (TimestampMs(*time), *value)).unzip();
         Samples { timestamps, floats, ..Samples::default() }
     }
 
@@ -212,8 +212,8 @@ mod tests {
             [counter(&[(0, 10.0), (10, 12.0), (10, 2.0)]), counter(&[(20, 3.0), (30, 5.0), (30, 5.0)])];
         let risen = read(&chunks, SlotAggregate::Counter);
         assert_eq!(risen, Ok(samples(&[(0, 10.0), (10, 12.0), (20, 13.0), (30, 15.0)])));
-        let shown = [0, 10, 20, 25, 30].map(|time_ms| shown_at(&chunks, time_ms));
+        let shown = [0, 10, 20, 25, 30].map(|time_ms| shown_at(&chunks, TimestampMs(time_ms)));
         assert_eq!(shown, [Some(10.0), Some(2.0), Some(3.0), None, Some(5.0)]);
-        assert_eq!(shown_at(&[raw(&[(0, 1.0), (10, 7.0)])], 10), Some(7.0));
+        assert_eq!(shown_at(&[raw(&[(0, 1.0), (10, 7.0)])], TimestampMs(10)), Some(7.0));
     }
 }

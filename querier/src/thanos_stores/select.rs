@@ -255,8 +255,8 @@ fn merge(
                 StorageError::with_source(ErrorKind::Corrupt, text, error)
             })?;
             // Which replica is taken depends on where the range begins.
-            let first = read.timestamps.partition_point(|time_ms| *time_ms < counted.start.0);
-            let end = read.timestamps.partition_point(|time_ms| *time_ms <= counted.end.0);
+            let first = read.timestamps.partition_point(|time_ms| *time_ms < counted.start);
+            let end = read.timestamps.partition_point(|time_ms| *time_ms <= counted.end);
             let mut within = Samples::default();
             within.extend_from(&read, first..end.max(first));
             memory.grow(within.len() as u64 * SAMPLE_BYTES).map_err(StorageError::from)?;

@@ -137,7 +137,7 @@ pub(crate) fn block(id: u128, shard: u32, start_ms: i64, end_ms: i64) -> Control
         meta: Box::new(BlockMeta {
             id: BlockId(id),
             shard: ShardId(shard),
-            range: BlockRange::new(start_ms, end_ms),
+            range: BlockRange::from_ms(start_ms, end_ms),
             cut_index: 1,
             series: 1,
             samples: 1,

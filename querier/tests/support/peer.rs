@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use chunk::EncodedChunk;
 use futures::Stream;
-use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, TimeRange};
+use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, EngineConfig};
 use proto::convert::{matchers_from_wire, metadata_to_wire};
@@ -194,10 +194,12 @@ impl TestPeer {
         let selectors: Result<Vec<_>, _> =
             request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect();
         let selectors = selectors?;
-        let range = TimeRange::new(request.start_ms, request.end_ms);
+        let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let mut found = BTreeSet::new();
         for (part, from_ms) in self.parts(request.scope.clone())? {
-            let is_in = |samples: &Samples| samples.iter().any(|(t, _)| range.contains(*t) && *t >= from_ms);
+            let is_in = |samples: &Samples| {
+                samples.iter().any(|(t, _)| range.contains(TimestampMs(*t)) && *t >= from_ms)
+            };
             let is_selected =
                 |labels: &LabelSet| selectors.is_empty() || selectors.iter().any(|s| matches(s, labels));
             let kept =
@@ -221,7 +223,8 @@ fn chunks(samples: &Samples, start_ms: i64, end_ms: i64) -> Vec<EncodedChunk> {
     let kept: Vec<(i64, f64)> =
         samples.iter().copied().filter(|(t, _)| (start_ms..=end_ms).contains(t)).collect();
     let encode = |run: &[(i64, f64)]| {
-        let (times, values): (Vec<i64>, Vec<f64>) = run.iter().copied().unzip();
+        let (times, values): (Vec<TimestampMs>, Vec<f64>) =
+            run.iter().map(|(time, value)| (TimestampMs(*time), *value)).unzip();
         chunk::encode(&times, &values)
     };
     kept.chunks(2).map(encode).collect()

@@ -7,7 +7,7 @@ use alerts::{AlertAnnotations, AlertNotice};
 use cluster::LeaseFence;
 use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimePrinter;
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 use session::{ClusterSession, LiveMembership};
 
@@ -30,8 +30,8 @@ impl TellRight {
 pub(super) struct AlertMessage {
     pub(super) labels: LabelSet,
     pub(super) annotations: AlertAnnotations,
-    pub(super) starts_at_ms: i64,
-    pub(super) ends_at_ms: i64,
+    pub(super) starts_at_ms: TimestampMs,
+    pub(super) ends_at_ms: TimestampMs,
     /// Where people see the rule's expression.
     pub(super) generator_url: Arc<str>,
     /// `None` for the last word of a process that has lost the cluster.
@@ -45,7 +45,7 @@ impl AlertMessage {
         notice: AlertNotice,
         url: &Arc<str>,
         right: Option<&Arc<TellRight>>,
-        now_ms: i64,
+        now_ms: TimestampMs,
     ) -> Self {
         let AlertNotice { labels, annotations, starts_at_ms, ends_at_ms } = notice;
         let is_over = ends_at_ms <= now_ms;
@@ -55,7 +55,7 @@ impl AlertMessage {
     }
 
     /// Tells whether it may still be sent: by whoever evaluates the group, and before it would be taken for a resolution.
-    pub(super) fn is_due(&self, session: &ClusterSession, now_ms: i64) -> bool {
+    pub(super) fn is_due(&self, session: &ClusterSession, now_ms: TimestampMs) -> bool {
         (self.is_over || self.ends_at_ms > now_ms)
             && self.right.as_ref().is_none_or(|right| right.stands(session))
     }
@@ -65,8 +65,8 @@ impl AlertMessage {
         Self {
             labels: LabelSet::from_pairs([("a", name)]),
             annotations: AlertAnnotations::default(),
-            starts_at_ms: 0,
-            ends_at_ms: 0,
+            starts_at_ms: TimestampMs::ZERO,
+            ends_at_ms: TimestampMs::ZERO,
             generator_url: Arc::from("http://norn/graph"),
             right: None,
             is_over: false,
@@ -92,8 +92,8 @@ pub(super) fn body(messages: &[AlertMessage]) -> Vec<u8> {
         .map(|message| PostableAlert {
             labels: message.labels.iter().collect(),
             annotations: &message.annotations,
-            starts_at: time(message.starts_at_ms),
-            ends_at: time(message.ends_at_ms),
+            starts_at: time(message.starts_at_ms.0),
+            ends_at: time(message.ends_at_ms.0),
             generator_url: &message.generator_url,
         })
         .collect();
@@ -113,7 +113,8 @@ mod tests {
     #[test]
     fn bodies_are_as_alertmanagers_read_them() {
         let annotations = Arc::new(BTreeMap::from([("summary".to_owned(), "it's \"down\"".to_owned())]));
-        let message = AlertMessage { annotations, ends_at_ms: 60_000, ..AlertMessage::for_tests("b") };
+        let message =
+            AlertMessage { annotations, ends_at_ms: TimestampMs(60_000), ..AlertMessage::for_tests("b") };
         let expected = r#"[{"labels":{"a":"b"},"annotations":{"summary":"it's \"down\""},"startsAt":"1970-01-01T00:00:00.000Z","endsAt":"1970-01-01T00:01:00.000Z","generatorURL":"http://norn/graph"}]"#;
         assert_eq!(String::from_utf8(body(&[message])).expect("text"), expected);
     }

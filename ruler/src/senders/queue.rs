@@ -106,15 +106,17 @@ impl AlertQueue {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
 
     fn message(name: &str, ends_at_ms: i64) -> AlertMessage {
-        AlertMessage { ends_at_ms, ..AlertMessage::for_tests(name) }
+        AlertMessage { ends_at_ms: TimestampMs(ends_at_ms), ..AlertMessage::for_tests(name) }
     }
 
     fn waiting(queue: &mut AlertQueue) -> Vec<(String, i64)> {
         let all = queue.batch(usize::MAX, |_| true).0.messages.into_iter();
-        all.map(|message| (message.labels.get("a").to_owned(), message.ends_at_ms)).collect()
+        all.map(|message| (message.labels.get("a").to_owned(), message.ends_at_ms.0)).collect()
     }
 
     #[test]
@@ -126,8 +128,8 @@ mod tests {
         assert_eq!(waiting(&mut queue), [("x".to_owned(), 3), ("y".to_owned(), 2)]);
         assert_eq!(queue.put(message("z", 4), 2), 1, "the oldest goes");
         assert_eq!(waiting(&mut queue), [("y".to_owned(), 2), ("z".to_owned(), 4)]);
-        let (batch, outdated) = queue.batch(1, |message| message.ends_at_ms > 2);
-        assert_eq!((batch.messages[0].ends_at_ms, outdated), (4, 1));
+        let (batch, outdated) = queue.batch(1, |message| message.ends_at_ms > TimestampMs(2));
+        assert_eq!((batch.messages[0].ends_at_ms.0, outdated), (4, 1));
         assert_eq!(waiting(&mut queue), [("z".to_owned(), 4)]);
     }
 
@@ -143,6 +145,6 @@ mod tests {
         queue.done(&batch);
         assert_eq!(waiting(&mut queue), [("x".to_owned(), 2), ("z".to_owned(), 1)]);
         let left: Vec<_> = queue.into_messages().map(|message| message.ends_at_ms).collect();
-        assert_eq!(left, [2, 1]);
+        assert_eq!(left, [2, 1].map(TimestampMs));
     }
 }

@@ -128,7 +128,7 @@ impl AlertSender {
 
     /// Returns what is told next. Whoever lost a group in the meantime is silent about it.
     fn next_batch(&self, session: &ClusterSession) -> SendingBatch {
-        let now_ms = TimestampMs::now().0;
+        let now_ms = TimestampMs::now();
         let mut queue = self.queue.lock();
         let (batch, outdated) = queue.batch(BATCH_MAX, |message| message.is_due(session, now_ms));
         self.metrics.dropped.inc_by(outdated as u64);

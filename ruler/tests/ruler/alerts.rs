@@ -13,7 +13,7 @@ const ONE_ALERT: &str = "groups:\n- name: g\n  rules:\n  - alert: Down\n    expr
 fn active_at(ruler: &RulerRole) -> Option<i64> {
     let groups = ruler.groups();
     let alerts = groups.iter().flat_map(|group| &group.rules).flat_map(|rule| rule.alerts.iter());
-    alerts.map(|(_, alert)| alert.stage.active_at_ms).next()
+    alerts.map(|(_, alert)| alert.stage.active_at_ms).next().map(|time| time.0)
 }
 
 #[tokio::test]

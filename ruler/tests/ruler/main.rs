@@ -77,7 +77,7 @@ impl Appender for EventRecorder {
             let labels = series.labels.decode().expect("a rule's labels are a set");
             for (time_ms, value) in series.samples {
                 let value = Some(value).filter(|value| !is_stale(*value));
-                drop(self.events.send(RulerEvent::Wrote(self.ruler, labels.to_string(), time_ms, value)));
+                drop(self.events.send(RulerEvent::Wrote(self.ruler, labels.to_string(), time_ms.0, value)));
                 accepted += 1;
             }
         }

@@ -39,7 +39,7 @@ fn run(state: &mut ControlState, order: JobOrder, ranges: &[(i64, i64)]) {
     });
     let outputs = metas.collect();
     assert_eq!(
-        state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: 0 }),
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: TimestampMs(0) }),
         ControlResponse::Done
     );
 }
@@ -96,7 +96,7 @@ fn levels_follow_one_another_and_come_to_rest() {
     assert_eq!([count(1), count(2), count(3)], [28, 13, 1]);
     assert_eq!(
         state.catalogue.active().map(|meta| (meta.range, meta.level)).collect::<Vec<_>>(),
-        [(BlockRange::new(0, 1680), 3)]
+        [(BlockRange::from_ms(0, 1680), 3)]
     );
 }
 
@@ -205,7 +205,7 @@ fn however_wide_a_shard_is_every_window_is_merged_in_the_end() {
             run_wide(&mut state, order, (start_ms, end_ms), series);
         }
         let left: Vec<_> = state.catalogue.active().map(|meta| meta.range).collect();
-        assert_eq!(left, [BlockRange::new(0, 1680)], "{series} series");
+        assert_eq!(left, [BlockRange::from_ms(0, 1680)], "{series} series");
         // Narrow windows are merged at once; wide ones day by day, and the last day with all others.
         let expected = if series == 1000 { 1..=1 } else { 14..=15 };
         assert!(expected.contains(&ends.len()), "{ends:?}");
@@ -218,7 +218,8 @@ fn run_wide(state: &mut ControlState, order: JobOrder, range: (i64, i64), series
     let ControlResponse::Claimed { job, epoch, outputs, .. } = claimed else { panic!("{claimed:?}") };
     let meta = block(0, range.0, range.1);
     let meta = BlockMeta { id: outputs[0], shard: ShardId(1), level: order.level, series, ..meta };
-    let committed = state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: 0 });
+    let committed =
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: TimestampMs(0) });
     assert_eq!(committed, ControlResponse::Done);
 }
 
@@ -239,7 +240,7 @@ fn run_split(state: &mut ControlState, order: JobOrder, range: (i64, i64), cuts:
     });
     let metas = metas.collect();
     assert_eq!(
-        state.apply(ControlCommand::CommitJob { job, epoch, outputs: metas, at_ms: 0 }),
+        state.apply(ControlCommand::CommitJob { job, epoch, outputs: metas, at_ms: TimestampMs(0) }),
         ControlResponse::Done
     );
     outputs.into_iter().map(|id| id.0).collect()
@@ -276,7 +277,7 @@ fn imported(ranges: impl ExactSizeIterator<Item = (i64, i64)>, series: u64) -> C
     let map = cluster::ShardMap::even(vec![vec![model::NodeId(1)]]);
     assert_eq!(state.apply(ControlCommand::PlaceShards { map }), ControlResponse::Done);
     let (node, member_epoch) = join(&mut state, "import");
-    let unit = cluster::ImportUnit { source: "x".to_owned(), range: BlockRange::new(0, 1_000_000) };
+    let unit = cluster::ImportUnit { source: "x".to_owned(), range: BlockRange::from_ms(0, 1_000_000) };
     let outputs = ranges.len() as u32;
     let claimed =
         state.apply(ControlCommand::ClaimImport { unit: unit.clone(), outputs, node, member_epoch });
@@ -290,7 +291,7 @@ fn imported(ranges: impl ExactSizeIterator<Item = (i64, i64)>, series: u64) -> C
     };
     let blocks = outputs.iter().zip(ranges).map(meta).collect();
     assert_eq!(
-        state.apply(ControlCommand::CommitImport { unit, epoch, blocks, at_ms: 0 }),
+        state.apply(ControlCommand::CommitImport { unit, epoch, blocks, at_ms: TimestampMs(0) }),
         ControlResponse::Done
     );
     state

@@ -39,10 +39,9 @@ impl<'a> GroupDraft<'a> {
         let logged = logged(look, route, &key);
         let living = living(look, &alerts, &logged);
         let first = living.unwrap_or_else(|| first_flush(look, route, &alerts));
-        let steps = (look.now.0 - first.0).div_euclid(route.group_interval_ms);
-        let flushed_at = (steps >= 0).then(|| TimestampMs(first.0 + steps * route.group_interval_ms));
-        let next_flush =
-            flushed_at.map_or(first, |at| TimestampMs(at.0.saturating_add(route.group_interval_ms)));
+        let steps = (look.now - first).div_euclid(route.group_interval_ms);
+        let flushed_at = (steps >= 0).then(|| first + steps * route.group_interval_ms);
+        let next_flush = flushed_at.map_or(first, |at| at.saturating_add(route.group_interval_ms));
         let muted_by = muted_by(look, route, flushed_at.unwrap_or(look.now));
         let mut draft = Self {
             group: AlertGroup {
@@ -175,7 +174,7 @@ fn first_flush(look: &PlannerInput<'_>, route: &CompiledRoute, alerts: &[usize])
     let flush = |place: &usize| {
         let alert = look.alerts[*place];
         let wait = route.group_wait_ms;
-        let is_old = alert.starts_at.0.saturating_add(wait) < alert.received_at.0;
+        let is_old = alert.starts_at.saturating_add(wait) < alert.received_at;
         (alert.received_at, alert.received_at.0.saturating_add(if is_old { 0 } else { wait }))
     };
     let (_, first) = alerts.iter().map(flush).min().expect("a group has an alert");

@@ -25,7 +25,7 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
     let route = look.routes.route(draft.group.route);
     let receiver = &look.config.receivers[route.receiver];
     let expires_after = route.repeat_interval_ms.max(route.group_interval_ms).saturating_mul(2);
-    let expires_at = TimestampMs(flushed_at.0.saturating_add(expires_after));
+    let expires_at = flushed_at.saturating_add(expires_after);
     let (resolved, firing): (Vec<usize>, Vec<usize>) =
         draft.shown.iter().partition(|place| draft.is_resolved(look.alerts[**place]));
     let fingerprints = |places: &[usize]| {
@@ -87,8 +87,7 @@ fn reason(
     if sends_resolved && !before.has_all_resolved(&now.resolved) {
         return Some(NotificationReason::SomeResolved);
     }
-    (now.flushed_at.0.saturating_sub(before.flushed_at.0) >= repeat_ms)
-        .then_some(NotificationReason::Repeated)
+    (now.flushed_at.ms_since(before.flushed_at) >= repeat_ms).then_some(NotificationReason::Repeated)
 }
 
 /// Takes alerts out of the log that ended while they were hidden: their end is never told, and when they fire again that is news.

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 use config::EscapingScheme;
 use model::histogram::CounterResetHint;
-use model::{FloatHistogram, LabelSet, SampleValue};
+use model::{FloatHistogram, LabelSet, SampleValue, TimestampMs};
 
 use crate::escape::escape;
 
 /// The newest sample of a series.
 pub(super) struct Newest {
     pub(super) labels: LabelSet,
-    pub(super) time_ms: i64,
+    pub(super) time_ms: TimestampMs,
     pub(super) value: SampleValue,
 }
 

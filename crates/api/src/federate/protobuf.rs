@@ -123,7 +123,7 @@ fn metric(sample: &Newest, escaping: EscapingScheme) -> Metric {
     Metric {
         label: labels(sample, escaping).into_iter().map(pair).collect(),
         untyped,
-        timestamp_ms: Some(sample.time_ms),
+        timestamp_ms: Some(sample.time_ms.0),
         histogram,
     }
 }
@@ -164,8 +164,8 @@ fn native(histogram: &FloatHistogram) -> Histogram {
 mod tests {
     use std::sync::Arc;
 
-    use model::LabelSet;
     use model::histogram::CounterResetHint;
+    use model::{LabelSet, TimestampMs};
     use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 
     use super::super::families::{group, in_order};
@@ -194,7 +194,11 @@ mod tests {
         ];
         for value in values {
             let labels = LabelSet::from_pairs([("__name__", "a.b"), ("instance", "x"), ("l", "v")]);
-            let newest = in_order(vec![Newest { labels: labels.clone(), time_ms: -7, value: value.clone() }]);
+            let newest = in_order(vec![Newest {
+                labels: labels.clone(),
+                time_ms: TimestampMs(-7),
+                value: value.clone(),
+            }]);
             let bytes = write(&group(&newest), EscapingScheme::AllowUtf8);
             let mut parser = ExpositionParser::new(ExpositionFormat::Protobuf, HistogramForm::Native, &bytes);
             let sample = loop {
@@ -204,7 +208,7 @@ mod tests {
                 }
             };
             assert_eq!(parser.labels().expect("valid labels").build(), labels);
-            assert_eq!(sample.time_ms, Some(-7));
+            assert_eq!(sample.time_ms, Some(TimestampMs(-7)));
             match (&sample.value, &value) {
                 (SampleValue::Float(read), SampleValue::Float(written)) => assert_eq!(read, written),
                 (SampleValue::Histogram(read), SampleValue::Histogram(written)) => {

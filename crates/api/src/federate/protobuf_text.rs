@@ -147,7 +147,7 @@ impl TextWriter {
 
 #[cfg(test)]
 mod tests {
-    use model::{LabelSet, SampleValue};
+    use model::{LabelSet, SampleValue, TimestampMs};
 
     use super::super::families::{Newest, group, in_order};
     use super::*;
@@ -156,7 +156,7 @@ mod tests {
     fn both_layouts_are_those_of_protobuf() {
         let sample = |name: &str, value| Newest {
             labels: LabelSet::from_pairs([("__name__", name), ("instance", "a\"b")]),
-            time_ms: 7,
+            time_ms: TimestampMs(7),
             value: SampleValue::Float(value),
         };
         let newest = in_order(vec![sample("up", 1.5), sample("down", f64::INFINITY)]);

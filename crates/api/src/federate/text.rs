@@ -49,13 +49,13 @@ mod tests {
     use std::sync::Arc;
 
     use model::histogram::{CUSTOM_BUCKETS_SCHEMA, HistogramSpan};
-    use model::{FloatHistogram, LabelSet};
+    use model::{FloatHistogram, LabelSet, TimestampMs};
 
     use super::super::families::{Newest, group, in_order};
     use super::*;
 
     fn series(pairs: &[(&str, &str)], value: SampleValue) -> Newest {
-        Newest { labels: LabelSet::from_pairs(pairs.iter().copied()), time_ms: 7, value }
+        Newest { labels: LabelSet::from_pairs(pairs.iter().copied()), time_ms: TimestampMs(7), value }
     }
 
     fn check(newest: Vec<Newest>, escaping: EscapingScheme, expected: &str) {

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use model::float::format_general;
 use model::labels::METRIC_NAME;
 use model::pushed::{GroupLabels, PushedFamily, PushedGroup};
-use model::{LabelSet, MetricType, SampleValue};
+use model::{LabelSet, MetricType, SampleValue, TimestampMs};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 use serde_json::{Map, Value, json};
 
@@ -32,7 +32,7 @@ fn group(group: &PushedGroup) -> Value {
             group.failed_ms,
         ),
     ] {
-        let value = format_general(time_ms as f64 / 1000.0);
+        let value = format_general(time_ms.seconds());
         let metrics = json!([{ "labels": own_labels(&group.labels), "value": value }]);
         shown.insert(name.to_owned(), family_of(time_ms, "GAUGE", help, metrics));
     }
@@ -49,8 +49,8 @@ fn group(group: &PushedGroup) -> Value {
     Value::Object(shown)
 }
 
-fn family_of(time_ms: i64, metric_type: &str, help: &str, metrics: Value) -> Value {
-    let time = jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default().to_string();
+fn family_of(time_ms: TimestampMs, metric_type: &str, help: &str, metrics: Value) -> Value {
+    let time = jiff::Timestamp::from_millisecond(time_ms.0).unwrap_or_default().to_string();
     json!({ "time_stamp": time, "type": metric_type, "help": help, "metrics": metrics })
 }
 
@@ -122,8 +122,12 @@ mod tests {
     #[test]
     fn groups_tell_when_they_were_pushed() {
         let labels = GroupLabels::from([("job".to_owned(), "a".to_owned())]);
-        let shown =
-            group(&PushedGroup { labels, pushed_ms: 1500, failed_ms: 2000, ..PushedGroup::default() });
+        let shown = group(&PushedGroup {
+            labels,
+            pushed_ms: TimestampMs(1500),
+            failed_ms: TimestampMs(2000),
+            ..PushedGroup::default()
+        });
         assert_eq!(shown["last_push_successful"], false);
         assert_eq!(shown["push_time_seconds"]["metrics"][0]["value"], "1.5");
         assert_eq!(shown["push_failure_time_seconds"]["time_stamp"], "1970-01-01T00:00:02Z");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::{CostEstimate, QueryOptions, QueryStats};
 use storage::Queryable;
 
@@ -15,9 +16,9 @@ use crate::query_api::QueryApi;
 /// When a query would be evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum When {
-    At(i64),
+    At(TimestampMs),
     /// The first step, the last possible one and their distance.
-    Steps((i64, i64, i64)),
+    Steps((TimestampMs, TimestampMs, i64)),
 }
 
 /// `/api/v1/query_cost`: the parameters of `query`.

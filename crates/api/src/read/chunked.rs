@@ -64,8 +64,8 @@ fn send(
         let encoded = tsdb::encode(&samples, run);
         bytes += encoded.data.len();
         chunks.push(Chunk {
-            min_time_ms: encoded.range_ms.0,
-            max_time_ms: encoded.range_ms.1,
+            min_time_ms: encoded.range_ms.0.0,
+            max_time_ms: encoded.range_ms.1.0,
             r#type: i32::from(encoded.encoding.code()),
             data: encoded.data,
         });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use model::BlockMeta;
+use model::{BlockMeta, TimestampMs};
 use storage::StorageError;
 
 /// One process of the cluster.
@@ -74,7 +74,7 @@ pub struct ShardStatus {
     /// How many of the 4,096 slots it owns.
     pub slots: u32,
     /// Where its blocks end and its head begins, ms; `None` before the first block.
-    pub published_until_ms: Option<i64>,
+    pub published_until_ms: Option<TimestampMs>,
     /// How many blocks of it queries read.
     pub blocks: u64,
     /// Their size in bytes.
@@ -125,7 +125,7 @@ pub struct ReadCluster {
     /// Its external labels.
     pub labels: BTreeMap<String, String>,
     /// No sample is older, ms; `None` when that is not known.
-    pub start_ms: Option<i64>,
+    pub start_ms: Option<TimestampMs>,
 }
 
 /// The cluster as of now.

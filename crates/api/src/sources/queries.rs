@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::TimestampMs;
 use storage::{Queryable, ShardRead};
 
 use crate::origin::RequestOrigin;
@@ -75,9 +76,9 @@ impl Default for QueryLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steps {
     /// The first step.
-    pub start_ms: i64,
+    pub start_ms: TimestampMs,
     /// The last possible one.
-    pub end_ms: i64,
+    pub end_ms: TimestampMs,
     /// Their distance, 0 for an instant query.
     pub step_ms: i64,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use storage::StorageError;
 
 /// What a rule makes.
@@ -37,9 +37,9 @@ pub struct ActiveAlert {
     /// `pending` or `firing`.
     pub state: &'static str,
     /// Since when, ms.
-    pub active_at_ms: i64,
+    pub active_at_ms: TimestampMs,
     /// Since when it fires only because of the rule's `keep_firing_for`, ms.
-    pub kept_since_ms: Option<i64>,
+    pub kept_since_ms: Option<TimestampMs>,
     /// The last value of its series.
     pub value: f64,
 }
@@ -80,7 +80,7 @@ pub struct Rule {
     /// Why the last evaluation failed, or empty.
     pub last_error: String,
     /// When it was last evaluated, ms; 0 before the first time.
-    pub last_evaluation_ms: i64,
+    pub last_evaluation_ms: TimestampMs,
     /// How long that took.
     pub evaluation_seconds: f64,
 }
@@ -99,7 +99,7 @@ pub struct RuleGroup {
     /// Rules of the group, in order.
     pub rules: Vec<Rule>,
     /// When it was last evaluated, ms; 0 before the first time.
-    pub last_evaluation_ms: i64,
+    pub last_evaluation_ms: TimestampMs,
     /// How long that took.
     pub evaluation_seconds: f64,
 }

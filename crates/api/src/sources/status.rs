@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::TimestampMs;
 use parking_lot::RwLock;
 
 use crate::external::External;
@@ -17,7 +18,7 @@ pub struct ProcessStatus {
     /// The compiler's version.
     pub rust_version: String,
     /// When the process started, ms since the epoch.
-    pub started_ms: i64,
+    pub started_ms: TimestampMs,
     /// Its working directory.
     pub working_directory: String,
     /// Its command line flags with their values.
@@ -38,7 +39,7 @@ pub struct ShownConfig {
     /// The same of each scrape job, by its name.
     pub jobs: BTreeMap<String, String>,
     /// When it was read, ms since the epoch.
-    pub loaded_ms: i64,
+    pub loaded_ms: TimestampMs,
     /// Whether a later one was refused.
     pub is_outdated: bool,
 }

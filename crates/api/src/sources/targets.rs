@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use model::{Matcher, MetricMetadata};
+use model::{Matcher, MetricMetadata, TimestampMs};
 use storage::StorageError;
 
 /// A target that is scraped.
@@ -22,7 +22,7 @@ pub struct ActiveTarget {
     /// Why the last scrape failed, or empty.
     pub last_error: String,
     /// When the last scrape began, ms; `None` before the first.
-    pub last_scrape_ms: Option<i64>,
+    pub last_scrape_ms: Option<TimestampMs>,
     /// How long it took.
     pub last_scrape_duration_seconds: f64,
     /// `up`, `down` or `unknown`.

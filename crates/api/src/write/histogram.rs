@@ -4,16 +4,16 @@
 //! of the sample before at the sender, which need not be the one before here; "reset" and "gauge" are kept. Field numbers:
 //! `proto/proto/prometheus/remote.proto`.
 
-use model::FloatHistogram;
 use model::histogram::{CounterResetHint, HistogramError, SentHistogram};
 use model::protobuf::{FieldError, FieldValue, MessageFields};
+use model::{FloatHistogram, TimestampMs};
 
 /// A histogram at its time.
 #[derive(Debug, PartialEq)]
 pub(super) struct SentPoint {
-    pub(super) time_ms: i64,
+    pub(super) time_ms: TimestampMs,
     /// Since when it has been counting, 0 for unknown.
-    pub(super) start_ms: i64,
+    pub(super) start_ms: TimestampMs,
     pub(super) histogram: FloatHistogram,
 }
 
@@ -21,8 +21,8 @@ pub(super) struct SentPoint {
 pub(super) fn decode_histogram(bytes: &[u8]) -> Result<Result<SentPoint, HistogramError>, FieldError> {
     let mut fields = MessageFields::new("a histogram", bytes);
     let mut sent = SentHistogram::default();
-    let mut time_ms = 0;
-    let mut start_ms = 0;
+    let mut time_ms = TimestampMs::ZERO;
+    let mut start_ms = TimestampMs::ZERO;
     while let Some((number, value)) = fields.next()? {
         match (number, value) {
             (1, FieldValue::Varint(count)) => (sent.count, sent.is_float) = (count, false),
@@ -41,9 +41,9 @@ pub(super) fn decode_histogram(bytes: &[u8]) -> Result<Result<SentPoint, Histogr
             (12, value) => fields.signed_numbers(value, &mut sent.positive.deltas)?,
             (13, value) => fields.floats(value, &mut sent.positive.counts)?,
             (14, FieldValue::Varint(hint)) => sent.reset_hint = reset_hint(hint),
-            (15, FieldValue::Varint(ms)) => time_ms = ms as i64,
+            (15, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
             (16, value) => fields.floats(value, &mut sent.custom_bounds)?,
-            (17, FieldValue::Varint(ms)) => start_ms = ms as i64,
+            (17, FieldValue::Varint(ms)) => start_ms = TimestampMs(ms as i64),
             (1..=17, _) => return Err(fields.wrong_type()),
             _ => {}
         }
@@ -136,7 +136,7 @@ pub(super) mod tests {
 
     fn read(message: &[u8]) -> (i64, FloatHistogram) {
         let point = decode_histogram(message).unwrap().unwrap();
-        (point.time_ms, point.histogram)
+        (point.time_ms.0, point.histogram)
     }
 
     #[test]

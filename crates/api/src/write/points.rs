@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use model::protobuf::{FieldError, FieldValue, MessageFields};
-use model::{Exemplar, FloatHistogram, LabelSet, MetricType};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricType, TimestampMs};
 use storage::{SeriesLabels, SeriesWrite};
 
 use super::decode::Invalid;
@@ -14,9 +14,9 @@ use super::histogram::{SentPoint, decode_histogram};
 /// The points of one series.
 #[derive(Default)]
 pub(super) struct Points {
-    samples: Vec<(i64, f64)>,
-    histograms: Vec<(i64, Arc<FloatHistogram>)>,
-    starts: Vec<(i64, i64)>,
+    samples: Vec<(TimestampMs, f64)>,
+    histograms: Vec<(TimestampMs, Arc<FloatHistogram>)>,
+    starts: Vec<(TimestampMs, TimestampMs)>,
     exemplars: Vec<Exemplar>,
 }
 
@@ -29,14 +29,14 @@ impl Points {
     /// Adds a sample, the message `Sample`.
     pub(super) fn push_sample(&mut self, bytes: &[u8]) -> Result<(), FieldError> {
         let mut fields = MessageFields::new("a sample", bytes);
-        let mut time_ms = 0;
+        let mut time_ms = TimestampMs::ZERO;
         let mut value = 0.0;
-        let mut start_ms = 0;
+        let mut start_ms = TimestampMs::ZERO;
         while let Some(field) = fields.next()? {
             match field {
                 (1, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
-                (2, FieldValue::Varint(ms)) => time_ms = ms as i64,
-                (3, FieldValue::Varint(ms)) => start_ms = ms as i64,
+                (2, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
+                (3, FieldValue::Varint(ms)) => start_ms = TimestampMs(ms as i64),
                 (1..=3, _) => return Err(fields.wrong_type()),
                 _ => {}
             }
@@ -59,19 +59,19 @@ impl Points {
     }
 
     /// Adds an exemplar, unless its labels are none.
-    pub(super) fn push_exemplar(&mut self, labels: Option<LabelSet>, value: f64, time_ms: i64) {
+    pub(super) fn push_exemplar(&mut self, labels: Option<LabelSet>, value: f64, time_ms: TimestampMs) {
         self.exemplars.extend(labels.map(|labels| Exemplar { labels, value, time_ms }));
     }
 
-    fn push_start(&mut self, time_ms: i64, start_ms: i64) {
-        if start_ms != 0 {
+    fn push_start(&mut self, time_ms: TimestampMs, start_ms: TimestampMs) {
+        if start_ms != TimestampMs::ZERO {
             self.starts.push((time_ms, start_ms));
         }
     }
 
     /// Gives all points the same start, as senders did before each had its own.
-    pub(super) fn start_all(&mut self, start_ms: i64) {
-        if start_ms != 0 && self.starts.is_empty() {
+    pub(super) fn start_all(&mut self, start_ms: TimestampMs) {
+        if start_ms != TimestampMs::ZERO && self.starts.is_empty() {
             let times = self.samples.iter().map(|(time_ms, _)| *time_ms);
             let times = times.chain(self.histograms.iter().map(|(time_ms, _)| *time_ms));
             self.starts = times.map(|time_ms| (time_ms, start_ms)).collect();

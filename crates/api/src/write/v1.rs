@@ -1,9 +1,9 @@
 //! Remote write 1.0: `prometheus.WriteRequest`. Field numbers: `proto/proto/prometheus/remote.proto`.
 
 use bytes::Bytes;
-use model::MetricMetadata;
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use model::varint::push_bytes;
+use model::{MetricMetadata, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
 use super::decode::{Decoded, Invalid, WriteError};
@@ -73,12 +73,12 @@ fn push_exemplar(bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
     let mut fields = MessageFields::new("an exemplar", bytes);
     let mut pairs = Vec::new();
     let mut value = 0.0;
-    let mut time_ms = 0;
+    let mut time_ms = TimestampMs::ZERO;
     while let Some(field) = fields.next()? {
         match field {
             (1, FieldValue::Bytes(bytes)) => pairs.push(read_label(bytes)?),
             (2, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
-            (3, FieldValue::Varint(ms)) => time_ms = ms as i64,
+            (3, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
             (1..=3, _) => return Err(fields.wrong_type()),
             _ => {}
         }
@@ -182,19 +182,19 @@ mod tests {
         let expected = WriteRequest {
             series: vec![
                 SeriesWrite {
-                    samples: vec![(7, 1.5), (9, -0.0)],
-                    histograms: vec![(8, Arc::new(histogram))],
+                    samples: vec![(TimestampMs(7), 1.5), (TimestampMs(9), -0.0)],
+                    histograms: vec![(TimestampMs(8), Arc::new(histogram))],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "up"), ("job", "a")]))
                 },
                 SeriesWrite {
-                    samples: vec![(7, 2.0)],
+                    samples: vec![(TimestampMs(7), 2.0)],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "up"), ("job", "b")]))
                 },
                 SeriesWrite {
                     exemplars: vec![Exemplar {
                         labels: LabelSet::from_pairs([("a", "1"), ("b", "2")]),
                         value: 0.5,
-                        time_ms: 7,
+                        time_ms: TimestampMs(7),
                     }],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "only_exemplars")]))
                 },

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, FieldValue, MessageFields};
 use model::varint::{ByteCursor, push_bytes, push_unsigned, unsigned_len};
-use model::{MetricMetadata, MetricType};
+use model::{MetricMetadata, MetricType, TimestampMs};
 use storage::WriteRequest;
 
 use super::BODY_BYTES_MAX;
@@ -99,7 +99,7 @@ impl<'a> Reader<'a> {
         let mut fields = MessageFields::new("a series", message);
         let mut references = Vec::new();
         let mut points = Points::default();
-        let mut created_ms = 0;
+        let mut created_ms = TimestampMs::ZERO;
         let mut told = Told::default();
         while let Some(field) = fields.next()? {
             match field {
@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
                 (3, FieldValue::Bytes(bytes)) => points.push_histogram(bytes, &mut self.invalid)?,
                 (4, FieldValue::Bytes(bytes)) => self.exemplar(bytes, &mut points)?,
                 (5, FieldValue::Bytes(bytes)) => told = self.metadata(bytes)?,
-                (6, FieldValue::Varint(ms)) => created_ms = ms as i64,
+                (6, FieldValue::Varint(ms)) => created_ms = TimestampMs(ms as i64),
                 (2..=6, _) => return Err(fields.wrong_type().into()),
                 _ => {}
             }
@@ -188,12 +188,12 @@ impl<'a> Reader<'a> {
         let mut fields = MessageFields::new("an exemplar", bytes);
         let mut references = Vec::new();
         let mut value = 0.0;
-        let mut time_ms = 0;
+        let mut time_ms = TimestampMs::ZERO;
         while let Some(field) = fields.next()? {
             match field {
                 (1, value) => push_references(&fields, value, &mut references)?,
                 (2, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
-                (3, FieldValue::Varint(ms)) => time_ms = ms as i64,
+                (3, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
                 (2 | 3, _) => return Err(fields.wrong_type()),
                 _ => {}
             }
@@ -319,23 +319,23 @@ mod tests {
         let expected = WriteRequest {
             series: vec![
                 SeriesWrite {
-                    samples: vec![(7, 1.5), (9, 2.5)],
-                    starts: vec![(7, 3), (9, 3)],
+                    samples: vec![(TimestampMs(7), 1.5), (TimestampMs(9), 2.5)],
+                    starts: vec![(TimestampMs(7), TimestampMs(3)), (TimestampMs(9), TimestampMs(3))],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "up"), ("job", "a")]))
                 },
                 SeriesWrite {
-                    samples: vec![(7, 4.0)],
-                    starts: vec![(7, 2)],
+                    samples: vec![(TimestampMs(7), 4.0)],
+                    starts: vec![(TimestampMs(7), TimestampMs(2))],
                     exemplars: vec![Exemplar {
                         labels: LabelSet::from_pairs([("trace_id", "x")]),
                         value: 0.5,
-                        time_ms: 7,
+                        time_ms: TimestampMs(7),
                     }],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "seconds_bucket"), ("le", "1")]))
                 },
                 SeriesWrite {
-                    histograms: vec![(8, Arc::new(expected_histogram))],
-                    starts: vec![(8, 4)],
+                    histograms: vec![(TimestampMs(8), Arc::new(expected_histogram))],
+                    starts: vec![(TimestampMs(8), TimestampMs(4))],
                     ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "rate")]))
                 },
             ],

@@ -17,7 +17,7 @@ use axum::body::Body;
 use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::{
     BlockId, BlockMeta, BlockRange, ErrorKind, Exemplar, LabelSet, Matcher, MetricMetadata, MetricType,
-    SeriesCardinality, SeriesExemplars, ShardId, TimeRange,
+    SeriesCardinality, SeriesExemplars, ShardId, TimeRange, TimestampMs,
 };
 use parking_lot::RwLock;
 use storage::{
@@ -47,8 +47,8 @@ struct Points(Vec<(i64, f64)>);
 
 impl SampleSource for Points {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        for (time_ms, value) in self.0.iter().filter(|(time_ms, _)| range.contains(*time_ms)) {
-            out.push(*time_ms, *value);
+        for (time_ms, value) in self.0.iter().filter(|(time_ms, _)| range.contains(TimestampMs(*time_ms))) {
+            out.push(TimestampMs(*time_ms), *value);
         }
         Ok(())
     }
@@ -173,7 +173,10 @@ impl Queryable for Memory {
             value,
             time_ms,
         };
-        let exemplars = [exemplar(&[("trace_id", "x")], 0.5, 1500), exemplar(&[], f64::INFINITY, 2000)];
+        let exemplars = [
+            exemplar(&[("trace_id", "x")], 0.5, TimestampMs(1500)),
+            exemplar(&[], f64::INFINITY, TimestampMs(2000)),
+        ];
         let exemplars = exemplars.into_iter().filter(|e| request.range.contains(e.time_ms)).collect();
         let all = [SeriesExemplars { labels, exemplars }];
         let is_meant = |series: &SeriesExemplars| {
@@ -195,7 +198,7 @@ impl Queryable for Memory {
         Ok(SeriesCardinality {
             series: 4,
             chunks: 8,
-            range: Some(TimeRange::new(0, NOW_MS)),
+            range: Some(TimeRange::from_ms(0, NOW_MS)),
             metrics: metrics.into_iter().take(entries_max).collect(),
             labels: vec![label("job", &[1, 2, 3], 4), label("__name__", &[1, 2], 25)],
             pairs: vec![count("__name__=up", 3)],
@@ -253,7 +256,7 @@ impl TargetsSource for TwoTargets {
             labels: label("instance", "h:1"),
             scrape_url: "http://h:1/metrics".into(),
             global_url: "http://h:1/metrics".into(),
-            last_scrape_ms: Some(1_500),
+            last_scrape_ms: Some(TimestampMs(1_500)),
             last_scrape_duration_seconds: 0.25,
             health: "up".into(),
             scrape_interval: "15s".into(),
@@ -335,7 +338,7 @@ impl ClusterSource for SmallCluster {
             meta: BlockMeta {
                 id: BlockId(u128::from(number)),
                 shard: ShardId(1),
-                range: BlockRange::new(0, 100),
+                range: BlockRange::from_ms(0, 100),
                 level: number,
                 cut_index: 1,
                 series: 2,
@@ -392,7 +395,7 @@ pub(crate) fn limited_routes(
         views: Arc::new(OneView(Arc::new(memory))),
         observer: counts,
         limits,
-        now_ms: || NOW_MS,
+        now_ms: || TimestampMs(NOW_MS),
     }));
     (routes_of(Arc::clone(&queries), None), queries)
 }
@@ -427,8 +430,8 @@ impl RulesSource for ThreeRules {
             labels: LabelSet::from_pairs([("alertname", "Down"), ("instance", "h:1")]),
             annotations: BTreeMap::from([("summary".into(), "It is down".into())]),
             state: "firing",
-            active_at_ms: 1500,
-            kept_since_ms: Some(2000),
+            active_at_ms: TimestampMs(1500),
+            kept_since_ms: Some(TimestampMs(2000)),
             value: 5.0,
         };
         let alerting = RuleKind::Alerting {

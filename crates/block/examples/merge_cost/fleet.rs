@@ -1,7 +1,7 @@
 //! A fleet of pods with a hundred series each, as a Kubernetes cluster has them: values and labels are a pure function of the pod,
 //! the series and the step. The mix is that of the benchmark's workload: constants, counters, gauges, histograms, full-precision sums.
 
-use model::{LabelSet, Samples};
+use model::{LabelSet, Samples, TimestampMs};
 
 use self::SeriesPattern::{Bucket, Float};
 
@@ -207,7 +207,7 @@ impl FleetPod {
             let series = self.states.iter_mut().zip(&self.template).zip(&mut all);
             for ((state, (_, _, kind)), samples) in series {
                 let value = next(state, *kind, &mut cumulative, &mut observed);
-                samples.push(start_ms + step * STEP_MS + offset_ms, value);
+                samples.push(TimestampMs(start_ms + step * STEP_MS + offset_ms), value);
             }
         }
         all

@@ -72,7 +72,7 @@ async fn make(dir: &Path, store: &dyn ObjectStore, series: usize, blocks: usize)
     let mut pods: Vec<FleetPod> = (0..series.div_ceil(POD_SERIES)).map(FleetPod::new).collect();
     let mut metas: Vec<BlockMeta> = Vec::new();
     for window in 0..blocks as i64 {
-        let range = BlockRange::new(window * WINDOW_MS, (window + 1) * WINDOW_MS);
+        let range = BlockRange::from_ms(window * WINDOW_MS, (window + 1) * WINDOW_MS);
         let spec = BlockSpec {
             id: BlockId((range.end.0 as u128) << 80 | 1),
             shard: ShardId(1),
@@ -133,7 +133,8 @@ async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs:
         let block = match made {
             MergeTarget::Merged(_) => merge(&output, readers, erase, dir).await?,
             MergeTarget::Slots(_) => {
-                let slotting = DownsampleSpec { resolution_ms, window: BlockRange::new(start_ms, end_ms) };
+                let slotting =
+                    DownsampleSpec { resolution_ms, window: BlockRange::from_ms(start_ms, end_ms) };
                 downsample(&output, slotting, readers, erase, dir).await?
             }
         };

@@ -4,7 +4,7 @@
 //! decoded, merged by time and encoded again, whatever it holds: floats, histograms and start timestamps alike.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{BlockRange, Samples};
+use model::{BlockRange, Samples, TimestampMs};
 
 use super::value::{CHUNK_SAMPLES_MAX, seal_chunks};
 
@@ -50,9 +50,9 @@ pub(crate) fn clip_chunks(
     for chunk in chunks {
         if window.contains(chunk.start_ms) && window.contains(chunk.end_ms) {
             clipped.push(chunk.clone());
-        } else if chunk.start_ms <= range.end.0 && range.start.0 <= chunk.end_ms {
+        } else if chunk.start_ms <= range.end && range.start <= chunk.end_ms {
             let mut samples = Samples::default();
-            chunk::read_merged(std::slice::from_ref(chunk), range.start.0, range.end.0, &mut samples)?;
+            chunk::read_merged(std::slice::from_ref(chunk), range.start, range.end, &mut samples)?;
             clipped.extend(seal_chunks(&samples));
         }
     }
@@ -85,7 +85,7 @@ fn encode_loose(
         loose.sort_unstable();
         let listed: Vec<EncodedChunk> = loose.iter().map(|at| chunks[*at].clone()).collect();
         let mut samples = Samples::default();
-        chunk::read_merged(&listed, i64::MIN, i64::MAX, &mut samples)?;
+        chunk::read_merged(&listed, TimestampMs::MIN, TimestampMs::MAX, &mut samples)?;
         merged.extend(seal_chunks(&samples));
     }
     loose.clear();
@@ -99,7 +99,8 @@ mod tests {
     /// Chunks of `(first time, samples)`, one sample a second, with a value that tells the chunk.
     fn chunks(list: &[(i64, usize)]) -> Vec<EncodedChunk> {
         let chunk = |(number, (first, samples)): (usize, &(i64, usize))| {
-            let times: Vec<i64> = (0..*samples as i64).map(|i| (first + i) * 1000).collect();
+            let times: Vec<TimestampMs> =
+                (0..*samples as i64).map(|i| TimestampMs((first + i) * 1000)).collect();
             chunk::encode(&times, &vec![number as f64; *samples])
         };
         list.iter().enumerate().map(chunk).collect()
@@ -110,7 +111,7 @@ mod tests {
         let input = chunks(list);
         let merged = merge_chunks(&input).expect("undamaged");
         let shape: Vec<(i64, u32)> =
-            merged.iter().map(|chunk| (chunk.start_ms / 1000, chunk.samples)).collect();
+            merged.iter().map(|chunk| (chunk.start_ms.whole_seconds(), chunk.samples)).collect();
         assert_eq!(shape, expected, "{list:?}");
         let is_copied = |at: &usize| merged.contains(&input[*at]);
         assert_eq!((0..input.len()).filter(is_copied).collect::<Vec<_>>(), copied, "{list:?}");
@@ -121,7 +122,7 @@ mod tests {
             naive.extend(samples.timestamps.into_iter().zip(samples.floats));
         }
         let mut samples = Samples::default();
-        chunk::read_merged(&merged, i64::MIN, i64::MAX, &mut samples).expect("undamaged");
+        chunk::read_merged(&merged, TimestampMs::MIN, TimestampMs::MAX, &mut samples).expect("undamaged");
         assert_eq!(samples.timestamps, naive.keys().copied().collect::<Vec<_>>());
         assert_eq!(samples.floats, naive.values().copied().collect::<Vec<_>>());
     }
@@ -149,16 +150,16 @@ mod tests {
     fn a_chunk_is_cut_at_the_end_of_a_window() {
         let input = chunks(&[(0, 100), (100, 10), (110, 50), (400, 1)]);
         let shape = |start: i64, end: i64| -> Vec<(i64, u32)> {
-            let window = BlockRange::new(start * 1000, end * 1000);
+            let window = BlockRange::from_ms(start * 1000, end * 1000);
             let clipped = clip_chunks(&input, window).expect("undamaged");
-            clipped.iter().map(|chunk| (chunk.start_ms / 1000, chunk.samples)).collect()
+            clipped.iter().map(|chunk| (chunk.start_ms.whole_seconds(), chunk.samples)).collect()
         };
         assert_eq!(shape(0, 110), [(0, 100), (100, 10)]);
         assert_eq!(shape(0, 120), [(0, 100), (100, 10), (110, 10)]);
         assert_eq!(shape(120, 130), [(120, 10)]);
         assert_eq!(shape(160, 400), []);
-        let gap = chunk::encode(&[0, 9000], &[1.0, 2.0]);
-        assert_eq!(clip_chunks(&[gap], BlockRange::new(1, 9000)).expect("undamaged"), []);
+        let gap = chunk::encode(&[TimestampMs(0), TimestampMs(9000)], &[1.0, 2.0]);
+        assert_eq!(clip_chunks(&[gap], BlockRange::from_ms(1, 9000)).expect("undamaged"), []);
     }
 
     #[test]

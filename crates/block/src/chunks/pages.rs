@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{BlockMeta, BlockRange, TimeRange};
+use model::{BlockMeta, BlockRange, TimeRange, TimestampMs};
 use parquet::column::reader::{get_column_reader, get_typed_column_reader};
 use parquet::data_type::{ByteArray, ByteArrayType};
 use parquet::file::metadata::{
@@ -190,8 +190,8 @@ fn columns(
     entries: &[KeyValue],
     metadata: &ParquetMetaData,
 ) -> Result<Vec<WindowColumn>, String> {
-    let bounds: Vec<i64> = layout::lookup_json(entries, layout::KV_WINDOWS)?;
-    let is_whole = bounds.first() == Some(&meta.range.start.0) && bounds.last() == Some(&meta.range.end.0);
+    let bounds: Vec<TimestampMs> = layout::lookup_json(entries, layout::KV_WINDOWS)?;
+    let is_whole = bounds.first() == Some(&meta.range.start) && bounds.last() == Some(&meta.range.end);
     if !is_whole || !bounds.is_sorted_by(|a, b| a < b) || bounds.len() > layout::WINDOWS_MAX {
         return Err(format!("{} does not cover the block's range", layout::KV_WINDOWS));
     }

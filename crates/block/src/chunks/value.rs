@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use chunk::EncodedChunk;
 use model::varint::{self, ByteCursor, ReadError};
-use model::{Samples, TimeRange};
+use model::{Samples, TimeRange, TimestampMs};
 
 /// How many samples one chunk holds at most: above 480 the encoding gains little, and a clipped range reads less.
 pub(crate) const CHUNK_SAMPLES_MAX: usize = 512;
@@ -18,7 +18,7 @@ pub(crate) const CHUNK_SAMPLES_MAX: usize = 512;
 /// Chunks as the head has them, of 120 samples, could be stored without 18 ns a sample for encoding again. After the
 /// page's compression they take 5 % more over a mix of metrics, 9 % for busy counters and a third for values that
 /// seldom change.
-pub(crate) fn encode_value(window_start_ms: i64, samples: &Samples) -> Bytes {
+pub(crate) fn encode_value(window_start_ms: TimestampMs, samples: &Samples) -> Bytes {
     join_value(window_start_ms, &seal_chunks(samples))
 }
 
@@ -34,11 +34,11 @@ pub(crate) fn seal_chunks(samples: &Samples) -> Vec<EncodedChunk> {
 }
 
 /// Makes a value of chunks, which come in time order and do not overlap.
-pub(crate) fn join_value(window_start_ms: i64, chunks: &[EncodedChunk]) -> Bytes {
+pub(crate) fn join_value(window_start_ms: TimestampMs, chunks: &[EncodedChunk]) -> Bytes {
     let mut bytes = Vec::new();
     for chunk in chunks {
-        varint::push_signed(&mut bytes, chunk.start_ms.wrapping_sub(window_start_ms));
-        varint::push_unsigned(&mut bytes, chunk.end_ms.wrapping_sub(chunk.start_ms) as u64);
+        varint::push_signed(&mut bytes, chunk.start_ms.wrapping_delta(window_start_ms));
+        varint::push_unsigned(&mut bytes, chunk.end_ms.wrapping_delta(chunk.start_ms) as u64);
         varint::push_unsigned(&mut bytes, u64::from(chunk.samples));
         varint::push_bytes(&mut bytes, &chunk.data);
     }
@@ -52,7 +52,7 @@ pub(crate) fn join_value(window_start_ms: i64, chunks: &[EncodedChunk]) -> Bytes
 /// # Errors
 /// A sentence that says what is wrong.
 pub(crate) fn decode_value(
-    window_start_ms: i64,
+    window_start_ms: TimestampMs,
     value: &[u8],
     range: &TimeRange,
 ) -> Result<Vec<EncodedChunk>, String> {
@@ -66,14 +66,17 @@ pub(crate) fn decode_value(
     let mut chunks = Vec::new();
     while !cursor.is_at_end() {
         let chunk = decode_chunk(window_start_ms, &mut cursor).map_err(|e| format!("chunk list {e}"))?;
-        if chunk.start_ms <= range.end.0 && range.start.0 <= chunk.end_ms {
+        if chunk.start_ms <= range.end && range.start <= chunk.end_ms {
             chunks.push(chunk);
         }
     }
     Ok(chunks)
 }
 
-fn decode_chunk(window_start_ms: i64, cursor: &mut ByteCursor<'_>) -> Result<EncodedChunk, ReadError> {
+fn decode_chunk(
+    window_start_ms: TimestampMs,
+    cursor: &mut ByteCursor<'_>,
+) -> Result<EncodedChunk, ReadError> {
     let fault = cursor.malformed("a chunk ends before it starts");
     let start_ms = window_start_ms.wrapping_add(cursor.signed()?);
     let end_ms = start_ms.wrapping_add(cursor.unsigned()? as i64);
@@ -92,8 +95,8 @@ mod tests {
 
     fn value(samples: usize) -> Bytes {
         let mut all = Samples::default();
-        (0..samples).for_each(|i| all.push(1_000_000 + i as i64 * 15_000, i as f64 * 0.5));
-        encode_value(1_000_000, &all)
+        (0..samples).for_each(|i| all.push(TimestampMs(1_000_000 + i as i64 * 15_000), i as f64 * 0.5));
+        encode_value(TimestampMs(1_000_000), &all)
     }
 
     #[test]
@@ -101,17 +104,18 @@ mod tests {
         for (samples, counts) in
             [(1, vec![1]), (512, vec![512]), (513, vec![257, 256]), (1100, vec![367, 367, 366])]
         {
-            let chunks = decode_value(1_000_000, &value(samples), &TimeRange::ALL).expect("valid");
+            let chunks =
+                decode_value(TimestampMs(1_000_000), &value(samples), &TimeRange::ALL).expect("valid");
             assert_eq!(chunks.iter().map(|chunk| chunk.samples).collect::<Vec<_>>(), counts);
         }
     }
 
     #[test]
     fn only_chunks_of_the_range_are_returned() {
-        let range = TimeRange::new(1_000_000 + 600 * 15_000, 1_000_000 + 700 * 15_000);
-        let chunks = decode_value(1_000_000, &value(1024), &range).expect("valid");
+        let range = TimeRange::from_ms(1_000_000 + 600 * 15_000, 1_000_000 + 700 * 15_000);
+        let chunks = decode_value(TimestampMs(1_000_000), &value(1024), &range).expect("valid");
         assert_eq!(chunks.len(), 1);
-        assert_eq!((chunks[0].start_ms, chunks[0].samples), (1_000_000 + 512 * 15_000, 512));
+        assert_eq!((chunks[0].start_ms.0, chunks[0].samples), (1_000_000 + 512 * 15_000, 512));
     }
 
     #[test]
@@ -120,9 +124,12 @@ mod tests {
         for position in 0..good.len() {
             let mut damaged = good.to_vec();
             damaged[position] ^= 0x40;
-            assert!(decode_value(1_000_000, &damaged, &TimeRange::ALL).is_err(), "byte {position}");
             assert!(
-                decode_value(1_000_000, &good[..position], &TimeRange::ALL).is_err(),
+                decode_value(TimestampMs(1_000_000), &damaged, &TimeRange::ALL).is_err(),
+                "byte {position}"
+            );
+            assert!(
+                decode_value(TimestampMs(1_000_000), &good[..position], &TimeRange::ALL).is_err(),
                 "cut at {position}"
             );
         }

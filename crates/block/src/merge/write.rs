@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chunk::{ChunkError, EncodedChunk};
-use model::{BlockId, BlockRange, LabelSet, Samples};
+use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
 use tokio::sync::mpsc;
 
 use super::rows::OutputRows;
@@ -35,8 +35,8 @@ pub(super) struct MergeWork {
 
 /// What the values of a row hold.
 struct ValueSpan {
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
     samples: u64,
 }
 
@@ -106,7 +106,7 @@ impl MergeWork {
     /// Makes one series; returns its value in each column, `None` when nothing is left of it.
     fn row(
         &self,
-        windows: &[i64],
+        windows: &[TimestampMs],
         rows: &OutputRows,
         row: usize,
         parts: RowChunks,
@@ -122,7 +122,8 @@ impl MergeWork {
         let made = made.map_err(|error| {
             let is_damaged = |(_, columns): &&(u16, RowColumns)| {
                 let mut samples = Samples::default();
-                let mut read = |chunks| chunk::read_merged(chunks, i64::MIN, i64::MAX, &mut samples);
+                let mut read =
+                    |chunks| chunk::read_merged(chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples);
                 columns.iter().any(|(_, chunks)| read(chunks).is_err())
             };
             let damaged = parts.iter().find(is_damaged);
@@ -187,9 +188,9 @@ impl MergeWork {
     }
 
     /// Merges the chunks of one series, content by content and window by window.
-    fn merge_row(&self, windows: &[i64], parts: &RowChunks) -> WrittenRow<ChunkError> {
+    fn merge_row(&self, windows: &[TimestampMs], parts: &RowChunks) -> WrittenRow<ChunkError> {
         let mut values = Vec::new();
-        let mut span = ValueSpan { first_ms: i64::MAX, last_ms: i64::MIN, samples: 0 };
+        let mut span = ValueSpan { first_ms: TimestampMs::MAX, last_ms: TimestampMs::MIN, samples: 0 };
         for (number, content) in ColumnContent::of(self.of_ms).iter().enumerate() {
             let listed = listed(parts, *content);
             for bounds in windows.windows(2) {
@@ -208,20 +209,24 @@ impl MergeWork {
     }
 
     /// Makes slots of one series.
-    fn downsample_row(&self, windows: &[i64], parts: &RowChunks) -> WrittenRow<ChunkError> {
+    fn downsample_row(&self, windows: &[TimestampMs], parts: &RowChunks) -> WrittenRow<ChunkError> {
         let BlockSpec { range, resolution_ms, .. } = self.spec;
         let mut finer = SlotColumns::default();
         for content in ColumnContent::of(self.of_ms) {
             let listed = listed(parts, *content);
-            let start_ms = range.start.0;
-            let end_ms = range.closed().end.0;
+            let start_ms = range.start;
+            let end_ms = range.closed().end;
             chunk::read_merged(&listed, start_ms, end_ms, finer.column_mut(*content))?;
         }
         let slots = match self.of_ms {
             0 => slots::of_samples(&finer.last, resolution_ms),
             _ => slots::of_slots(&finer, resolution_ms),
         };
-        let mut span = ValueSpan { first_ms: i64::MAX, last_ms: i64::MIN, samples: slots.last.len() as u64 };
+        let mut span = ValueSpan {
+            first_ms: TimestampMs::MAX,
+            last_ms: TimestampMs::MIN,
+            samples: slots.last.len() as u64,
+        };
         for column in slots.columns() {
             span.include(column.timestamps.first().copied(), column.timestamps.last().copied());
         }
@@ -236,7 +241,7 @@ fn listed(parts: &RowChunks, content: ColumnContent) -> Vec<EncodedChunk> {
 }
 
 impl ValueSpan {
-    fn include(&mut self, first_ms: Option<i64>, last_ms: Option<i64>) {
+    fn include(&mut self, first_ms: Option<TimestampMs>, last_ms: Option<TimestampMs>) {
         self.first_ms = first_ms.map_or(self.first_ms, |ms| self.first_ms.min(ms));
         self.last_ms = last_ms.map_or(self.last_ms, |ms| self.last_ms.max(ms));
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::varint::ByteCursor;
-use model::{BlockMeta, MetricMetadata};
+use model::{BlockMeta, MetricMetadata, TimestampMs};
 use parquet::column::reader::get_typed_column_reader;
 use parquet::data_type::{DataType, Int32Type, Int64Type};
 use parquet::file::metadata::{KeyValue, ParquetMetaData};
@@ -21,9 +21,9 @@ pub(crate) struct SeriesFile {
     /// What each row holds, bits of [`layout::KIND_FLOAT`] and those next to it.
     pub(crate) kinds: Vec<u8>,
     /// First sample of each row, ms.
-    pub(crate) first_ms: Vec<i64>,
+    pub(crate) first_ms: Vec<TimestampMs>,
     /// Last sample of each row, ms, inclusive.
-    pub(crate) last_ms: Vec<i64>,
+    pub(crate) last_ms: Vec<TimestampMs>,
     /// Metadata of metric families.
     pub(crate) metadata: Vec<MetricMetadata>,
     /// The size and checksums that the other file must have.
@@ -76,8 +76,8 @@ impl SeriesFile {
         Ok(Self {
             index: index.map_err(|e| corrupt(ObjectPlace::Section("index"), e))?,
             kinds: column32(layout::KINDS_COLUMN)?.into_iter().map(|kinds| kinds as u8).collect(),
-            first_ms: column64(layout::MINT_COLUMN)?,
-            last_ms: column64(layout::MAXT_COLUMN)?,
+            first_ms: column64(layout::MINT_COLUMN)?.into_iter().map(TimestampMs).collect(),
+            last_ms: column64(layout::MAXT_COLUMN)?.into_iter().map(TimestampMs).collect(),
             metadata: metadata.map_err(|e| corrupt(ObjectPlace::Section("metadata"), e.to_string()))?,
             chunks: layout::lookup_json(entries, layout::KV_CHUNKS)
                 .map_err(|e| corrupt(ObjectPlace::Metadata, e))?,

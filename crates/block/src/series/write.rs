@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{LabelSet, MetricMetadata, varint};
+use model::{LabelSet, MetricMetadata, TimestampMs, varint};
 use parquet::basic::{
     Compression, ConvertedType, Encoding, LogicalType, Repetition, Type as PhysicalType, ZstdLevel,
 };
@@ -33,9 +33,9 @@ pub(crate) struct SeriesRow {
     /// Bits, see [`layout::KIND_FLOAT`].
     pub(crate) kinds: i32,
     /// First sample, ms.
-    pub(crate) first_ms: i64,
+    pub(crate) first_ms: TimestampMs,
     /// Last sample, ms.
-    pub(crate) last_ms: i64,
+    pub(crate) last_ms: TimestampMs,
     /// Number of samples.
     pub(crate) samples: i32,
 }
@@ -218,8 +218,8 @@ fn write_columns<W: std::io::Write + Send>(
         })?;
     }
     write_required::<Int32Type, _>(group, facts, |row| row.kinds)?;
-    write_required::<Int64Type, _>(group, facts, |row| row.first_ms)?;
-    write_required::<Int64Type, _>(group, facts, |row| row.last_ms)?;
+    write_required::<Int64Type, _>(group, facts, |row| row.first_ms.0)?;
+    write_required::<Int64Type, _>(group, facts, |row| row.last_ms.0)?;
     write_required::<Int32Type, _>(group, facts, |row| row.samples)
 }
 

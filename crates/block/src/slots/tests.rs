@@ -33,7 +33,7 @@ fn series(steps: &[(i64, u32)], value: impl Fn(u32) -> SampleValue, stale: Sampl
         time_ms += gap;
         // A few numbers stand for a marker.
         let value = if *number % 17 == 3 { stale.clone() } else { value(*number) };
-        samples.push_value(time_ms, 0, value);
+        samples.push_value(TimestampMs(time_ms), TimestampMs(0), value);
     }
     samples
 }
@@ -66,7 +66,7 @@ fn points(samples: &Samples) -> Vec<(i64, f64, u32)> {
         SampleValue::Histogram(histogram) => histogram.count,
     };
     let all = (0..samples.len()).filter(|at| !samples.value(*at).is_stale());
-    all.map(|at| (samples.timestamps[at], value(at), samples.hidden(at))).collect()
+    all.map(|at| (samples.timestamps[at].0, value(at), samples.hidden(at))).collect()
 }
 
 /// What a counter rises by over some points, and how often it is reset.
@@ -87,7 +87,7 @@ fn check_counter(raw: &Samples, slots: &SlotColumns, resolution_ms: i64) {
     let thin = points(&view::thinned(slots));
     assert_eq!(rise(&thin), rise(&raw), "of all: {thin:?} of {raw:?}");
     let ends: std::collections::BTreeSet<i64> =
-        raw.iter().map(|(time_ms, _, _)| slot_end(*time_ms, resolution_ms)).collect();
+        raw.iter().map(|(time_ms, _, _)| slot_end(TimestampMs(*time_ms), resolution_ms).0).collect();
     for start in &ends {
         for end in ends.iter().filter(|end| *end >= start) {
             // From the last sample of one slot to the last of another.
@@ -105,7 +105,7 @@ fn check_counter(raw: &Samples, slots: &SlotColumns, resolution_ms: i64) {
 fn naive(raw: &Samples, resolution_ms: i64) -> Vec<(i64, [f64; 4])> {
     let mut slots = std::collections::BTreeMap::<i64, Vec<f64>>::new();
     for (time_ms, value) in raw.timestamps.iter().zip(&raw.floats).filter(|(_, value)| !is_stale(**value)) {
-        slots.entry(slot_end(*time_ms, resolution_ms)).or_default().push(*value);
+        slots.entry(slot_end(*time_ms, resolution_ms).0).or_default().push(*value);
     }
     let total = |(end_ms, values): (i64, Vec<f64>)| {
         let min = values.iter().copied().fold(f64::NAN, f64::min);
@@ -118,19 +118,19 @@ fn naive(raw: &Samples, resolution_ms: i64) -> Vec<(i64, [f64; 4])> {
 fn totals(slots: &SlotColumns) -> Vec<(i64, [f64; 4])> {
     let columns = [&slots.count, &slots.sum, &slots.min, &slots.max];
     assert!(columns.iter().all(|column| column.timestamps == slots.count.timestamps));
-    let total = |at: usize| (slots.count.timestamps[at], columns.map(|column| column.floats[at]));
+    let total = |at: usize| (slots.count.timestamps[at].0, columns.map(|column| column.floats[at]));
     (0..slots.count.len()).map(total).collect()
 }
 
 fn last_of_slots(raw: &Samples, resolution_ms: i64) -> Vec<(i64, SampleValue)> {
-    let ends = (0..raw.len()).map(|at| (slot_end(raw.timestamps[at], resolution_ms), raw.value(at)));
+    let ends = (0..raw.len()).map(|at| (slot_end(raw.timestamps[at], resolution_ms).0, raw.value(at)));
     ends.collect::<std::collections::BTreeMap<_, _>>().into_iter().collect()
 }
 
 /// Checks that all is the same, but for when a counter's points were: of those that end a finer slot only that end is known.
 fn same(slots: &SlotColumns, other: &SlotColumns) {
     let ends = |column: &Samples| -> Vec<i64> {
-        column.timestamps.iter().map(|time_ms| slot_end(*time_ms, COARSE_MS)).collect()
+        column.timestamps.iter().map(|time_ms| slot_end(*time_ms, COARSE_MS).0).collect()
     };
     for (column, other) in slots.columns().into_iter().zip(other.columns()) {
         assert_eq!(ends(column), ends(other));
@@ -150,7 +150,7 @@ proptest! {
             let last: Vec<_> = (0..slots.last.len()).map(|at| (slots.last.timestamps[at], slots.last.value(at))).collect();
             let expected = last_of_slots(&raw, resolution_ms);
             prop_assert_eq!(last.len(), expected.len());
-            prop_assert!(last.iter().zip(&expected).all(|(a, b)| a.0 == b.0 && a.1.is_same(&b.1)));
+            prop_assert!(last.iter().zip(&expected).all(|(a, b)| a.0 == TimestampMs(b.0) && a.1.is_same(&b.1)));
             check_counter(&raw, slots, resolution_ms);
         }
         same(&of_slots(&fine, COARSE_MS), &of_samples(&raw, COARSE_MS));
@@ -166,7 +166,7 @@ proptest! {
                 .map(|at| {
                     let sum = slots.sum.histogram(at).expect("a histogram");
                     assert_eq!(sum.positive_buckets, [sum.count]);
-                    (slots.sum.timestamps[at], [slots.count.floats[at], sum.count])
+                    (slots.sum.timestamps[at].0, [slots.count.floats[at], sum.count])
                 })
                 .collect();
             let expected: Vec<_> = counted.into_iter().map(|(end, [count, sum, ..])| (end, [count, sum])).collect();
@@ -180,7 +180,7 @@ proptest! {
     #[test]
     fn gauges_of_any_sign_lose_no_reset(values in proptest::collection::vec(-5..5i32, 0..80)) {
         let mut raw = Samples::default();
-        values.iter().enumerate().for_each(|(at, value)| raw.push(at as i64 * 3, f64::from(*value)));
+        values.iter().enumerate().for_each(|(at, value)| raw.push(TimestampMs(at as i64 * 3), f64::from(*value)));
         let fine = of_samples(&raw, FINE_MS);
         for slots in [of_slots(&fine, COARSE_MS), fine] {
             let (_, resets) = rise(&points(&view::thinned(&slots)));
@@ -193,34 +193,40 @@ proptest! {
 fn the_end_of_a_slot_is_that_of_thanos() {
     for (time_ms, end_ms) in [(0, 299_999), (299_999, 299_999), (300_000, 599_999), (-1, -1), (-300_000, -1)]
     {
-        assert_eq!(slot_end(time_ms, 300_000), end_ms, "{time_ms}");
+        assert_eq!(slot_end(TimestampMs(time_ms), 300_000), TimestampMs(end_ms), "{time_ms}");
     }
 }
 
 #[test]
 fn a_slot_of_both_kinds_is_about_the_later_one() {
     let mut raw = Samples::default();
-    raw.push(1, 50.0);
-    raw.push_value(2, 0, histogram(3));
-    raw.push_value(3, 0, histogram(4));
-    raw.push(11, 1.0);
+    raw.push(TimestampMs(1), 50.0);
+    raw.push_value(TimestampMs(2), TimestampMs(0), histogram(3));
+    raw.push_value(TimestampMs(3), TimestampMs(0), histogram(4));
+    raw.push(TimestampMs(11), 1.0);
     let slots = of_samples(&raw, FINE_MS);
-    assert_eq!((&slots.count.timestamps[..], &slots.count.floats[..]), (&[9, 19][..], &[2.0, 1.0][..]));
+    assert_eq!(
+        (&slots.count.timestamps[..], &slots.count.floats[..]),
+        (&[9, 19].map(TimestampMs)[..], &[2.0, 1.0][..])
+    );
     assert_eq!(slots.sum.histogram(0).map(|sum| sum.count), Some(7.0));
-    assert_eq!((&slots.min.timestamps[..], &slots.min.floats[..]), (&[19][..], &[1.0][..]));
-    assert_eq!(slots.counter.timestamps, [2]);
-    assert_eq!(slots.last.timestamps, [9, 19]);
+    assert_eq!((&slots.min.timestamps[..], &slots.min.floats[..]), (&[19].map(TimestampMs)[..], &[1.0][..]));
+    assert_eq!(slots.counter.timestamps, [2].map(TimestampMs));
+    assert_eq!(slots.last.timestamps, [9, 19].map(TimestampMs));
 }
 
 #[test]
 fn numbers_that_are_none_count_and_hide_no_other() {
     let mut raw = Samples::default();
-    [f64::NAN, 2.0, -1.0, f64::NAN].iter().enumerate().for_each(|(at, value)| raw.push(at as i64, *value));
-    raw.push(10, f64::INFINITY);
-    raw.push(11, 1.0);
-    raw.push(20, 1e100);
-    raw.push(21, 1.0);
-    raw.push(22, -1e100);
+    [f64::NAN, 2.0, -1.0, f64::NAN]
+        .iter()
+        .enumerate()
+        .for_each(|(at, value)| raw.push(TimestampMs(at as i64), *value));
+    raw.push(TimestampMs(10), f64::INFINITY);
+    raw.push(TimestampMs(11), 1.0);
+    raw.push(TimestampMs(20), 1e100);
+    raw.push(TimestampMs(21), 1.0);
+    raw.push(TimestampMs(22), -1e100);
     let slots = of_samples(&raw, FINE_MS);
     assert_eq!((slots.count.floats[0], slots.min.floats[0], slots.max.floats[0]), (4.0, -1.0, 2.0));
     assert!(slots.sum.floats[0].is_nan());
@@ -231,7 +237,7 @@ fn numbers_that_are_none_count_and_hide_no_other() {
 fn a_query_gets_what_it_asked_for() {
     let raw = floats(&[(200, 5), (1, 6), (1, 1), (1, 4), (1, 2), (11, 2), (1, 9)]);
     let slots = of_samples(&raw, FINE_MS);
-    let bounds = [0, 10, 30];
+    let bounds = [0, 10, 30].map(TimestampMs);
     let values = slots.values(&bounds);
     let columns = |aggregate: SlotAggregate| -> Vec<(ColumnContent, Vec<EncodedChunk>)> {
         let column = |content: &ColumnContent| {
@@ -247,8 +253,9 @@ fn a_query_gets_what_it_asked_for() {
     let check = |aggregate, expected: &[(i64, f64)], hidden: &[u32]| {
         let mut samples = Samples::default();
         let chunks = view(aggregate, columns(aggregate)).expect("undamaged");
-        chunk::read_merged(&chunks, i64::MIN, i64::MAX, &mut samples).expect("undamaged");
-        let read: Vec<(i64, f64)> = samples.timestamps.into_iter().zip(samples.floats).collect();
+        chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples).expect("undamaged");
+        let read: Vec<(i64, f64)> =
+            samples.timestamps.into_iter().map(|time| time.0).zip(samples.floats).collect();
         assert_eq!((read.as_slice(), samples.hidden.as_slice()), (expected, hidden), "{aggregate:?}");
     };
     check(SlotAggregate::Last, &[(9, 2.0), (19, 9.0)], &[]);

@@ -3,13 +3,13 @@
 //! Between two points that are left the counter was not reset, or it was reset once and the later one is below: so the
 //! sum of increases is the same as over all samples.
 
-use model::SampleValue;
+use model::{SampleValue, TimestampMs};
 
 use super::{SlotColumns, slot_end};
 
 #[derive(Clone, Debug)]
 struct TimedValue {
-    time_ms: i64,
+    time_ms: TimestampMs,
     value: SampleValue,
 }
 
@@ -25,7 +25,7 @@ struct CounterReset {
 /// One series on its way through the slots.
 pub(super) struct SlotThinner {
     resolution_ms: i64,
-    end_ms: i64,
+    end_ms: TimestampMs,
     is_new: bool,
     /// The last sample; none when it is of the other kind.
     sample: Option<TimedValue>,
@@ -45,7 +45,7 @@ impl SlotThinner {
     pub(super) fn new(resolution_ms: i64) -> Self {
         Self {
             resolution_ms,
-            end_ms: i64::MIN,
+            end_ms: TimestampMs::MIN,
             is_new: true,
             sample: None,
             before_slot: None,
@@ -58,7 +58,13 @@ impl SlotThinner {
     }
 
     /// Takes the next sample; `hidden` resets lie between it and the one before and do not show.
-    pub(super) fn push(&mut self, time_ms: i64, value: SampleValue, hidden: u32, slots: &mut SlotColumns) {
+    pub(super) fn push(
+        &mut self,
+        time_ms: TimestampMs,
+        value: SampleValue,
+        hidden: u32,
+        slots: &mut SlotColumns,
+    ) {
         let end_ms = slot_end(time_ms, self.resolution_ms);
         if end_ms != self.end_ms {
             self.finish(slots);
@@ -113,7 +119,7 @@ impl SlotThinner {
             self.write(points.filter(|point| point.time_ms > before_ms).collect(), marker.is_none(), slots);
         }
         if let Some(marker) = marker {
-            slots.last.push_value(self.end_ms, 0, marker);
+            slots.last.push_value(self.end_ms, TimestampMs::ZERO, marker);
         }
         self.before_slot = self.sample.as_ref().map(|sample| sample.value.clone());
     }
@@ -126,11 +132,11 @@ impl SlotThinner {
         let shown = pairs.filter(|(before, after)| is_reset(before, after)).count() as u64;
         let last = points.pop().expect("the slot has a sample");
         for TimedValue { time_ms, value } in points {
-            slots.counter.push_value(time_ms, 0, value);
+            slots.counter.push_value(time_ms, TimestampMs::ZERO, value);
         }
         let (column, time_ms) =
             if lives { (&mut slots.last, self.end_ms) } else { (&mut slots.counter, last.time_ms) };
-        column.push_value(time_ms, 0, last.value);
+        column.push_value(time_ms, TimestampMs::ZERO, last.value);
         let hidden = std::mem::take(&mut self.resets).saturating_sub(shown);
         if hidden > 0 {
             slots.resets.push(time_ms, hidden as f64);

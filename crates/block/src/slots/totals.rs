@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 
 use super::{SlotColumns, slot_end};
 
@@ -58,17 +58,17 @@ enum SlotTotal {
 /// The slot that is being added up.
 pub(super) struct SlotAdder {
     resolution_ms: i64,
-    end_ms: i64,
+    end_ms: TimestampMs,
     total: SlotTotal,
 }
 
 impl SlotAdder {
     pub(super) fn new(resolution_ms: i64) -> Self {
-        Self { resolution_ms, end_ms: i64::MIN, total: SlotTotal::None }
+        Self { resolution_ms, end_ms: TimestampMs::MIN, total: SlotTotal::None }
     }
 
     /// Adds floats of the slot that a time, not before the last one, lies in.
-    pub(super) fn add_floats(&mut self, time_ms: i64, more: FloatTotals, slots: &mut SlotColumns) {
+    pub(super) fn add_floats(&mut self, time_ms: TimestampMs, more: FloatTotals, slots: &mut SlotColumns) {
         self.go_to(time_ms, slots);
         match &mut self.total {
             SlotTotal::Floats { count, sum, min, max } => {
@@ -91,7 +91,7 @@ impl SlotAdder {
     /// Adds a sum of histograms, or one, of the slot that a time, not before the last one, lies in.
     pub(super) fn add_histogram(
         &mut self,
-        time_ms: i64,
+        time_ms: TimestampMs,
         more: u64,
         histogram: &Arc<FloatHistogram>,
         slots: &mut SlotColumns,
@@ -129,7 +129,7 @@ impl SlotAdder {
         slots.count.push(self.end_ms, count as f64);
     }
 
-    fn go_to(&mut self, time_ms: i64, slots: &mut SlotColumns) {
+    fn go_to(&mut self, time_ms: TimestampMs, slots: &mut SlotColumns) {
         let end_ms = slot_end(time_ms, self.resolution_ms);
         if end_ms != self.end_ms {
             self.finish(slots);

@@ -1,7 +1,7 @@
 //! What a query gets of slots: chunks like those of raw samples, made of one, two or three columns.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{Samples, SlotAggregate};
+use model::{Samples, SlotAggregate, TimestampMs};
 
 use super::SlotColumns;
 use crate::chunks::seal_chunks;
@@ -37,7 +37,7 @@ pub(crate) fn view(
     }
     let mut slots = SlotColumns::default();
     for (content, chunks) in columns {
-        chunk::read_merged(&chunks, i64::MIN, i64::MAX, slots.column_mut(content))?;
+        chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, slots.column_mut(content))?;
     }
     let samples = match aggregate {
         SlotAggregate::Resets => thinned(&slots),
@@ -50,14 +50,14 @@ pub(crate) fn view(
 /// Returns the samples that a counter is thinned to, with the resets that they do not show.
 pub(super) fn thinned(slots: &SlotColumns) -> Samples {
     let SlotColumns { last, counter, resets, .. } = slots;
-    let mut places: Vec<(i64, &Samples, usize)> = Vec::with_capacity(last.len() + counter.len());
+    let mut places: Vec<(TimestampMs, &Samples, usize)> = Vec::with_capacity(last.len() + counter.len());
     for column in [last, counter] {
         places.extend(column.timestamps.iter().enumerate().map(|(at, time_ms)| (*time_ms, column, at)));
     }
     places.sort_by_key(|(time_ms, _, _)| *time_ms);
     let mut samples = Samples::default();
     for (time_ms, column, at) in places {
-        samples.push_value(time_ms, 0, column.value(at));
+        samples.push_value(time_ms, TimestampMs::ZERO, column.value(at));
     }
     with_hidden(samples, resets, 0)
 }

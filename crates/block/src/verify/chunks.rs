@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use chunk::EncodedChunk;
-use model::{BlockMeta, BlockRange, Samples, TimeRange};
+use model::{BlockMeta, BlockRange, Samples, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use super::page_bytes;
@@ -18,8 +18,8 @@ use crate::series::SeriesFile;
 /// What the samples of a row turned out to be.
 #[derive(Clone, Copy)]
 struct RowFacts {
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
     samples: u32,
     kinds: u8,
 }
@@ -36,7 +36,8 @@ pub(super) struct RowCheck {
 
 impl RowCheck {
     pub(super) fn new(meta: &BlockMeta, rows: u32) -> Self {
-        let nothing = RowFacts { first_ms: i64::MAX, last_ms: i64::MIN, samples: 0, kinds: 0 };
+        let nothing =
+            RowFacts { first_ms: TimestampMs::MAX, last_ms: TimestampMs::MIN, samples: 0, kinds: 0 };
         Self {
             series_key: meta.series_object.key.clone(),
             chunks_key: meta.chunks_object.key.clone(),
@@ -86,7 +87,7 @@ impl RowCheck {
         value: &[u8],
     ) -> Result<(), String> {
         let mut last_ms = None;
-        for chunk in decode_value(window.start.0, value, &TimeRange::ALL)? {
+        for chunk in decode_value(window.start, value, &TimeRange::ALL)? {
             if last_ms.is_some_and(|last_ms| last_ms >= chunk.start_ms) {
                 return Err(format!("a chunk from {} overlaps the one before", chunk.start_ms));
             }
@@ -150,10 +151,10 @@ impl RowCheck {
                 fault(layout::SAMPLES_COLUMN, row, stated.into(), facts.samples.into());
             }
             if facts.first_ms != series.first_ms[row] {
-                fault(layout::MINT_COLUMN, row, series.first_ms[row], facts.first_ms);
+                fault(layout::MINT_COLUMN, row, series.first_ms[row].0, facts.first_ms.0);
             }
             if facts.last_ms != series.last_ms[row] {
-                fault(layout::MAXT_COLUMN, row, series.last_ms[row], facts.last_ms);
+                fault(layout::MAXT_COLUMN, row, series.last_ms[row].0, facts.last_ms.0);
             }
             // A merged block has the union of what its inputs said, a downsampled one says what its raw samples were.
             if facts.kinds & !series.kinds[row] != 0 {

@@ -10,6 +10,7 @@ use block::{BlockError, BlockInput, BlockReader, BlockSpec, BuiltBlock, RangeRea
 use bytes::Bytes;
 use model::{
     BlockId, BlockRange, LabelSet, Matcher, MetricMetadata, MetricType, Samples, ShardId, TimeRange,
+    TimestampMs,
 };
 
 /// A series in its simplest form; values are kept as bits, so that NaNs compare.
@@ -44,7 +45,7 @@ pub(crate) fn spec(range: BlockRange) -> BlockSpec {
 
 pub(crate) fn build_plain(spec: &BlockSpec, series: &[PlainSeries]) -> Result<BuiltBlock, BlockError> {
     let samples = |series: &PlainSeries| Samples {
-        timestamps: series.samples.iter().map(|(time_ms, _)| *time_ms).collect(),
+        timestamps: series.samples.iter().map(|(time_ms, _)| TimestampMs(*time_ms)).collect(),
         floats: series.samples.iter().map(|(_, bits)| f64::from_bits(*bits)).collect(),
         ..Samples::default()
     };
@@ -103,10 +104,10 @@ pub(crate) async fn select_plain(
     let mut plain = Vec::new();
     for series in reader.select(matchers, range, usize::MAX).await? {
         let mut samples = Samples::default();
-        chunk::read_merged(&series.chunks, range.start.0, range.end.0, &mut samples)
+        chunk::read_merged(&series.chunks, range.start, range.end, &mut samples)
             .expect("the value's checksum held");
         let bits = samples.floats.iter().map(|value| value.to_bits());
-        let samples: Vec<(i64, u64)> = samples.timestamps.into_iter().zip(bits).collect();
+        let samples: Vec<(i64, u64)> = samples.timestamps.into_iter().map(|time| time.0).zip(bits).collect();
         if !samples.is_empty() {
             plain.push(PlainSeries { labels: series.labels, samples });
         }
@@ -121,7 +122,12 @@ pub(crate) fn scan(series: &[PlainSeries], matchers: &[Matcher], range: TimeRang
         .filter(|series| matchers.iter().all(|matcher| matcher.matches(series.labels.get(&matcher.name))))
         .map(|series| PlainSeries {
             labels: series.labels.clone(),
-            samples: series.samples.iter().copied().filter(|(time, _)| range.contains(*time)).collect(),
+            samples: series
+                .samples
+                .iter()
+                .copied()
+                .filter(|(time, _)| range.contains(TimestampMs(*time)))
+                .collect(),
         })
         .filter(|series| !series.samples.is_empty())
         .collect();

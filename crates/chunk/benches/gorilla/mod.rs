@@ -1,5 +1,7 @@
 //! Plain Gorilla: differences of differences of time, XORs of values. To compare with; it trusts its input.
 
+use model::TimestampMs;
+
 #[derive(Default)]
 struct GorillaWriter {
     bytes: Vec<u8>,
@@ -75,7 +77,7 @@ fn read_time(bits: &mut GorillaReader<'_>) -> i64 {
     }
 }
 
-pub(crate) fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
+pub(crate) fn encode(timestamps: &[TimestampMs], values: &[f64]) -> Vec<u8> {
     let mut bits = GorillaWriter::default();
     bits.push(timestamps.len() as u64, 16);
     let mut time_ms = 0;
@@ -83,7 +85,7 @@ pub(crate) fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     let mut value = 0;
     let mut leading = 64;
     let mut trailing = 0;
-    for (at, (next_ms, next)) in timestamps.iter().zip(values).enumerate() {
+    for (at, (next_ms, next)) in timestamps.iter().map(|time| &time.0).zip(values).enumerate() {
         let next = next.to_bits();
         if at == 0 {
             bits.push(*next_ms as u64, 64);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::varint::{ByteCursor, push_unsigned};
-use model::{FloatHistogram, SampleValue, Samples};
+use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
 
 use super::{FIELDS, FORM_HISTOGRAMS, cells_of, counts, has_room, histogram_of, mark_of, stale_of};
 use crate::ChunkError;
@@ -27,16 +27,16 @@ pub struct OpenWide {
     layout: Option<Arc<FloatHistogram>>,
     state: CodingState,
     samples: u32,
-    first_ms: i64,
+    first_ms: TimestampMs,
     last: SampleValue,
 }
 
 /// What the coding of a sample depends on, alike in writer and reader.
 #[derive(Clone, Debug)]
 struct CodingState {
-    time_ms: i64,
+    time_ms: TimestampMs,
     delta_ms: i64,
-    start_ms: i64,
+    start_ms: TimestampMs,
     mark: u8,
     /// One a count; for floats, one.
     fields: Vec<FieldState>,
@@ -51,7 +51,7 @@ struct FieldState {
 impl CodingState {
     fn new(fields: usize) -> Self {
         let fields = vec![FieldState::default(); fields];
-        Self { time_ms: 0, delta_ms: 0, start_ms: 0, mark: 0, fields }
+        Self { time_ms: TimestampMs::ZERO, delta_ms: 0, start_ms: TimestampMs::ZERO, mark: 0, fields }
     }
 }
 
@@ -70,7 +70,7 @@ impl OpenWide {
         let fields = layout.as_ref().map_or(1, |layout| FIELDS + layout.buckets_len());
         let bits = BitWriter::default();
         let state = CodingState::new(fields);
-        Self { bits, layout, state, samples: 0, first_ms: 0, last: value.clone() }
+        Self { bits, layout, state, samples: 0, first_ms: TimestampMs::ZERO, last: value.clone() }
     }
 
     /// Returns whether a value may be appended: it has the kind and the layout, and there is room.
@@ -91,7 +91,7 @@ impl OpenWide {
     ///
     /// # Panics
     /// When `time_ms` is not later than the last one, or [`OpenWide::takes`] denies the value.
-    pub fn append(&mut self, time_ms: i64, start_ms: i64, value: SampleValue) {
+    pub fn append(&mut self, time_ms: TimestampMs, start_ms: TimestampMs, value: SampleValue) {
         assert!(self.takes(&value), "the caller has asked");
         self.push_time(time_ms);
         self.push_start(time_ms, start_ms);
@@ -104,13 +104,13 @@ impl OpenWide {
         self.last = value;
     }
 
-    fn push_time(&mut self, time_ms: i64) {
+    fn push_time(&mut self, time_ms: TimestampMs) {
         if self.samples == 0 {
             self.first_ms = time_ms;
-            return self.bits.push(time_ms as u64, 64);
+            return self.bits.push(time_ms.0 as u64, 64);
         }
         assert!(time_ms > self.state.time_ms, "samples of a chunk are strictly ascending in time");
-        let delta_ms = time_ms.wrapping_sub(self.state.time_ms);
+        let delta_ms = time_ms.wrapping_delta(self.state.time_ms);
         let change = delta_ms.wrapping_sub(self.state.delta_ms);
         self.state.delta_ms = delta_ms;
         self.bits.push(u64::from(change != 0), 1);
@@ -119,7 +119,7 @@ impl OpenWide {
         }
     }
 
-    fn push_start(&mut self, time_ms: i64, start_ms: i64) {
+    fn push_start(&mut self, time_ms: TimestampMs, start_ms: TimestampMs) {
         let before_ms = if self.samples == 0 { time_ms } else { self.state.time_ms };
         if start_ms == self.state.start_ms {
             self.bits.push(0, 1);
@@ -127,7 +127,7 @@ impl OpenWide {
             self.bits.push(0b10, 2);
         } else {
             self.bits.push(0b11, 2);
-            self.bits.push(start_ms as u64, 64);
+            self.bits.push(start_ms.0 as u64, 64);
         }
         self.state.start_ms = start_ms;
     }
@@ -157,12 +157,12 @@ impl OpenWide {
     }
 
     /// Returns the first timestamp in ms, or `None` when empty.
-    pub fn first_ms(&self) -> Option<i64> {
+    pub fn first_ms(&self) -> Option<TimestampMs> {
         (self.samples > 0).then_some(self.first_ms)
     }
 
     /// Returns the last timestamp in ms, or `None` when empty.
-    pub fn last_ms(&self) -> Option<i64> {
+    pub fn last_ms(&self) -> Option<TimestampMs> {
         (self.samples > 0).then_some(self.state.time_ms)
     }
 
@@ -293,7 +293,7 @@ pub(crate) fn read_samples(
         read_next_time(&mut state, at == 0, &mut bits)?;
         if bits.read_bit()? {
             let base_ms = if at == 0 { state.time_ms } else { before_ms };
-            state.start_ms = if bits.read_bit()? { bits.read(64)? as i64 } else { base_ms };
+            state.start_ms = if bits.read_bit()? { TimestampMs(bits.read(64)? as i64) } else { base_ms };
         }
         out.timestamps.push(state.time_ms);
         match &layout {
@@ -305,7 +305,7 @@ pub(crate) fn read_samples(
             }
         }
         if !out.start_timestamps.is_empty() {
-            out.start_timestamps.push(0);
+            out.start_timestamps.push(TimestampMs::ZERO);
         }
         out.start_last(state.start_ms);
     }
@@ -318,7 +318,7 @@ fn read_next_time(
     bits: &mut BitReader<'_>,
 ) -> Result<(), ChunkError> {
     if is_first {
-        state.time_ms = bits.read(64)? as i64;
+        state.time_ms = TimestampMs(bits.read(64)? as i64);
         return Ok(());
     }
     if bits.read_bit()? {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::varint::{ByteCursor, push_unsigned};
-use model::{FloatHistogram, Samples};
+use model::{FloatHistogram, Samples, TimestampMs};
 
 use super::{FIELDS, FORM_HISTOGRAMS, cells_of, counts, has_room, histogram_of, mark_of, stale_of, starts};
 use crate::{ChunkError, ints, sealed};
@@ -69,8 +69,8 @@ pub(crate) fn read_samples(
         out.floats.resize(before + count, 0.0);
         read_histograms(&mut cursor, count, before as u32, out)?;
     }
-    if starts.iter().any(|start_ms| *start_ms != 0) {
-        out.start_timestamps.resize(before, 0);
+    if starts.iter().any(|start_ms| *start_ms != TimestampMs::ZERO) {
+        out.start_timestamps.resize(before, TimestampMs::ZERO);
         out.start_timestamps.extend(starts);
     }
     Ok(cursor.finish()?)
@@ -82,7 +82,7 @@ fn read_histograms(
     before: u32,
     out: &mut Samples,
 ) -> Result<(), ChunkError> {
-    let mut marks = Vec::new();
+    let mut marks: Vec<i64> = Vec::new();
     ints::read(cursor, count, &mut marks)?;
     let (layout, [positive, negative]) = FloatHistogram::read_layout(cursor)?;
     let columns = FIELDS + positive + negative;

@@ -3,6 +3,7 @@
 //! A cumulative series keeps its start for long, which is a constant. In a delta series each sample starts where the one
 //! before ended, jitter included, which is a constant only as the difference to that.
 
+use model::TimestampMs;
 use model::varint::ByteCursor;
 
 use crate::{ChunkError, ints};
@@ -15,14 +16,15 @@ const RELATIVE: u8 = 2;
 pub(super) const FORM_MASK: u8 = 0b11 << SHIFT;
 
 /// Appends the column, unless no start is known, and returns its part of the form.
-pub(super) fn write(timestamps: &[i64], starts: &[i64], out: &mut Vec<u8>) -> u8 {
-    if starts.iter().all(|start_ms| *start_ms == 0) {
+pub(super) fn write(timestamps: &[TimestampMs], starts: &[TimestampMs], out: &mut Vec<u8>) -> u8 {
+    if starts.iter().all(|start_ms| *start_ms == TimestampMs::ZERO) {
         return NONE << SHIFT;
     }
     let mut absolute = Vec::new();
     let mut relative = Vec::new();
     ints::write(starts, &mut absolute);
-    let distances = starts.iter().zip(bases(timestamps)).map(|(start_ms, base)| start_ms.wrapping_sub(base));
+    let distances =
+        starts.iter().zip(bases(timestamps)).map(|(start_ms, base)| start_ms.wrapping_delta(base));
     ints::write(&distances.collect::<Vec<_>>(), &mut relative);
     let (form, column) =
         if relative.len() < absolute.len() { (RELATIVE, relative) } else { (ABSOLUTE, absolute) };
@@ -31,7 +33,7 @@ pub(super) fn write(timestamps: &[i64], starts: &[i64], out: &mut Vec<u8>) -> u8
 }
 
 /// Returns what starts are relative to: the time of the sample before; for the first one its own.
-fn bases(timestamps: &[i64]) -> impl Iterator<Item = i64> + '_ {
+fn bases(timestamps: &[TimestampMs]) -> impl Iterator<Item = TimestampMs> + '_ {
     timestamps.first().copied().into_iter().chain(timestamps.iter().copied())
 }
 
@@ -39,16 +41,17 @@ fn bases(timestamps: &[i64]) -> impl Iterator<Item = i64> + '_ {
 pub(super) fn read(
     form: u8,
     cursor: &mut ByteCursor<'_>,
-    timestamps: &[i64],
-) -> Result<Vec<i64>, ChunkError> {
+    timestamps: &[TimestampMs],
+) -> Result<Vec<TimestampMs>, ChunkError> {
     let mut starts = Vec::new();
     match (form & FORM_MASK) >> SHIFT {
         NONE => {}
         ABSOLUTE => ints::read(cursor, timestamps.len(), &mut starts)?,
         RELATIVE => {
-            ints::read(cursor, timestamps.len(), &mut starts)?;
-            let pairs = starts.iter_mut().zip(bases(timestamps));
-            pairs.for_each(|(start_ms, base)| *start_ms = start_ms.wrapping_add(base));
+            let mut distances: Vec<i64> = Vec::new();
+            ints::read(cursor, timestamps.len(), &mut distances)?;
+            starts
+                .extend(bases(timestamps).zip(distances).map(|(base, distance)| base.wrapping_add(distance)));
         }
         _ => return Err(cursor.malformed("the form of the start timestamps is unknown").into()),
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, HistogramSpan};
-use model::{FloatHistogram, Samples};
+use model::{FloatHistogram, Samples, TimestampMs};
 use proptest::prelude::*;
 
 /// The values that break encoders: NaN payloads, the staleness marker, infinities, zeros, subnormals and extremes.
@@ -37,7 +37,7 @@ pub(crate) fn facts(samples: &Samples) -> Vec<Fact> {
     let fact = |at: usize| {
         let histogram = samples.histogram(at).map(|histogram| histogram_fact(histogram));
         let float = if histogram.is_some() { 0 } else { samples.floats[at].to_bits() };
-        (samples.timestamps[at], samples.start(at), float, histogram)
+        (samples.timestamps[at].0, samples.start(at).0, float, histogram)
     };
     assert_eq!(samples.floats.len(), samples.len());
     assert!(samples.start_timestamps.is_empty() || samples.start_timestamps.len() == samples.len());
@@ -144,13 +144,17 @@ pub(crate) fn samples() -> impl Strategy<Value = Samples> {
                     let before_ms = time_ms;
                     time_ms += steps[samples.len() % steps.len()];
                     match &stretch {
-                        SampleRun::Floats(floats) => samples.push(time_ms, floats[at]),
+                        SampleRun::Floats(floats) => samples.push(TimestampMs(time_ms), floats[at]),
                         SampleRun::Histograms(all) => {
-                            samples.push_histogram(time_ms, Arc::new(all[at].clone()))
+                            samples.push_histogram(TimestampMs(time_ms), Arc::new(all[at].clone()))
                         }
                     }
                     let start_ms = starts.get(samples.len() % 120).copied().unwrap_or(0);
-                    samples.start_last(if start_ms == -1 { before_ms } else { start_ms });
+                    samples.start_last(if start_ms == -1 {
+                        TimestampMs(before_ms)
+                    } else {
+                        TimestampMs(start_ms)
+                    });
                 }
             }
             samples

@@ -3,6 +3,8 @@
 //! Invariant: every block in the catalogue, even a tombstoned one, has a note for each request that deletes any of its
 //! samples. So readers at any version since the request omit them.
 
+use model::TimestampMs;
+
 use super::*;
 use crate::delete::{
     DELETE_NOTES_MAX, DELETES_MAX, DELETES_REMEMBERED_MAX, DeleteAssessment, DeleteId, DeleteOrder,
@@ -47,7 +49,7 @@ impl Catalogue {
         &mut self,
         order: DeleteOrder,
         shards: &[ShardDelete],
-        at_ms: i64,
+        at_ms: TimestampMs,
     ) -> Result<(), StateError> {
         if self.knows_delete(order.id) {
             return Ok(());
@@ -124,7 +126,7 @@ impl Catalogue {
             Arc::make_mut(entry).deletes.extend(notes.into_iter().map(|id| (id, None)));
         }
         for request in self.deletes.values_mut() {
-            request.awaits.retain(|shard, (_, end_ms)| *shard != meta.shard || meta.range.end.0 < *end_ms);
+            request.awaits.retain(|shard, (_, end_ms)| *shard != meta.shard || meta.range.end < *end_ms);
         }
         self.prune_deletes();
     }

@@ -1,5 +1,7 @@
 //! Imports in the catalogue: claiming a unit, committing its blocks.
 
+use model::TimestampMs;
+
 use super::*;
 use crate::import::{IMPORTS_MAX, ImportState, ImportUnit};
 use crate::job::ORPHANS_MAX;
@@ -71,7 +73,7 @@ impl Catalogue {
         unit: &ImportUnit,
         epoch: Epoch,
         blocks: Vec<BlockMeta>,
-        at_ms: i64,
+        at_ms: TimestampMs,
         version: u64,
     ) -> Result<(), StateError> {
         let minted = match self.import(unit) {

@@ -1,5 +1,7 @@
 //! Jobs and orphans in the catalogue: claiming, committing, aborting.
 
+use model::TimestampMs;
+
 use super::*;
 use crate::job::{DownsamplingOrder, JOBS_MAX, ORPHANS_MAX};
 use crate::lease::Lease;
@@ -17,7 +19,7 @@ impl Catalogue {
     }
 
     /// Returns the reserved names without a block, whose objects may exist, and when that was noticed (ms).
-    pub fn orphans(&self) -> impl Iterator<Item = (BlockId, Option<i64>)> {
+    pub fn orphans(&self) -> impl Iterator<Item = (BlockId, Option<TimestampMs>)> {
         self.orphans.iter().map(|(id, noticed)| (*id, *noticed))
     }
 
@@ -80,7 +82,7 @@ impl Catalogue {
         id: JobId,
         epoch: Epoch,
         outputs: Vec<BlockMeta>,
-        at_ms: i64,
+        at_ms: TimestampMs,
         version: u64,
     ) -> Result<(), StateError> {
         let is_known = |output: &BlockMeta| self.get(output.id).is_some_and(|entry| entry.meta == *output);

@@ -7,7 +7,7 @@
 //! - new samples in the time of slots end these slots, so that they are made again (`outdate_slots`). If the finer
 //!   samples behind them are gone, the slots stay and do not include the new samples.
 
-use model::{SortRange, TimeRanges, uncovered};
+use model::{SortRange, TimeRanges, TimestampMs, uncovered};
 
 use super::*;
 use crate::job::{DownsamplingOrder, JobOrder};
@@ -77,10 +77,10 @@ impl Catalogue {
     }
 
     /// Ends the slots that lack samples of a new raw block, if they can be made again.
-    pub(super) fn outdate_slots(&mut self, raw: &BlockMeta, at_ms: i64, version: u64) {
+    pub(super) fn outdate_slots(&mut self, raw: &BlockMeta, at_ms: TimestampMs, version: u64) {
         let retired_ms = self.retired_until_ms(raw.shard);
         let outdated = self.meeting(raw.range, raw);
-        let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && meta.range.start.0 >= retired_ms);
+        let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && meta.range.start >= retired_ms);
         let ids: Vec<BlockId> = outdated.map(|meta| meta.id).collect();
         self.tombstone(&ids, at_ms, &format!("samples came with block {}", raw.id), version);
     }

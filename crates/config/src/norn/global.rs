@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
+use model::TimestampMs;
 use model::labels::quote;
 
 use super::tls::{self, ListenerTls, ServerTls};
@@ -26,7 +27,7 @@ pub struct GlobalConfig {
     /// Stores of Thanos that are read beside them, names unique.
     pub thanos: Vec<ThanosSource>,
     /// From when on the own cluster's samples count, and before which those that stores of Thanos have of it do, ms.
-    pub since_ms: Option<i64>,
+    pub since_ms: Option<TimestampMs>,
 }
 
 /// A cluster to read, or a querier over several clusters.
@@ -39,7 +40,7 @@ pub struct RemoteCluster {
     /// How they are called; `None` for plain connections.
     pub tls: Option<ServerTls>,
     /// As [`GlobalConfig::since_ms`], for its clusters.
-    pub since_ms: Option<i64>,
+    pub since_ms: Option<TimestampMs>,
     /// The name of the entry that holds the same, and is read in its place while it answers.
     pub mirror_of: Option<String>,
 }
@@ -124,10 +125,10 @@ pub(super) fn build(
 }
 
 /// Reads a time as RFC 3339 has it.
-fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<i64> {
+fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<TimestampMs> {
     let text = given(text)?;
     match text.value.parse::<jiff::Timestamp>() {
-        Ok(time) => Some(time.as_millisecond()),
+        Ok(time) => Some(TimestampMs(time.as_millisecond())),
         Err(_) => {
             let message = format!("{} is not a time: write it like 2026-01-31T12:00:00Z", quote(&text.value));
             faults.at(place, &text, message);

@@ -5,7 +5,7 @@
 
 use batch::{AppendBatch, BatchBuilder};
 use head::Head;
-use model::{LabelSet, SeriesRef};
+use model::{LabelSet, SeriesRef, TimestampMs};
 
 /// Between two scrapes.
 pub(crate) const STEP_MS: i64 = 15_000;
@@ -29,7 +29,7 @@ impl ScrapeLoad {
                 builder.declare(&labels(*number));
             }
             let batch = AppendBatch::decode(&builder.finish()).expect("a builder writes batches");
-            refs.extend(head.apply(0, &batch).declared_refs.into_iter().flatten());
+            refs.extend(head.apply(TimestampMs(0), &batch).declared_refs.into_iter().flatten());
         }
         Self { refs, made: 0 }
     }
@@ -48,9 +48,12 @@ impl ScrapeLoad {
         let from = part * BATCH_SERIES;
         let mut builder = BatchBuilder::new();
         for (number, series) in self.refs.iter().enumerate().skip(from).take(BATCH_SERIES) {
-            builder.push_ref(*series, time_ms, value(number, step));
+            builder.push_ref(*series, TimestampMs(time_ms), value(number, step));
         }
-        head.apply(time_ms, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+        head.apply(
+            TimestampMs(time_ms),
+            &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),
+        );
         time_ms
     }
 }

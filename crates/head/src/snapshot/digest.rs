@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use chunk::EncodedChunk;
 use hashbrown::HashMap;
-use model::Samples;
+use model::{Samples, TimestampMs};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::fields::FieldReader;
@@ -37,7 +37,7 @@ struct SnapshotDigester {
     segments: HashMap<u32, SegmentBytes>,
     /// Each pair as its hash.
     pairs: PairTable<u64>,
-    dropped_until_ms: i64,
+    dropped_until_ms: TimestampMs,
     samples: Samples,
     content: Vec<u8>,
 }
@@ -79,7 +79,7 @@ impl HeadDigest {
             digest: Self::default(),
             segments: HashMap::new(),
             pairs: PairTable::new(),
-            dropped_until_ms: i64::MIN,
+            dropped_until_ms: TimestampMs::MIN,
             samples: Samples::default(),
             content: Vec::new(),
         };
@@ -124,7 +124,7 @@ impl SnapshotDigester {
         for at in 0..if keeps_published { 5 } else { 3 } {
             let bound = fields.i64()?;
             if at == 1 {
-                self.dropped_until_ms = bound;
+                self.dropped_until_ms = TimestampMs(bound);
             }
             self.content.extend_from_slice(&bound.to_le_bytes());
         }
@@ -165,16 +165,18 @@ impl SnapshotDigester {
         let open = series.open()?;
         chunks.extend((!open.is_empty()).then(|| open.to_encoded()));
         self.samples.clear();
-        chunk::read_merged(&chunks, self.dropped_until_ms, i64::MAX, &mut self.samples).ok()?;
+        chunk::read_merged(&chunks, self.dropped_until_ms, TimestampMs::MAX, &mut self.samples).ok()?;
         self.digest.samples += self.samples.len() as u64;
         let samples = &self.samples;
         for (time_ms, value) in samples.timestamps.iter().zip(&samples.floats) {
-            self.content.extend_from_slice(&time_ms.to_le_bytes());
+            self.content.extend_from_slice(&time_ms.0.to_le_bytes());
             self.content.extend_from_slice(&value.to_bits().to_le_bytes());
         }
-        for (at, start_ms) in samples.start_timestamps.iter().enumerate().filter(|(_, start)| **start != 0) {
+        for (at, start_ms) in
+            samples.start_timestamps.iter().enumerate().filter(|(_, start)| **start != TimestampMs::ZERO)
+        {
             self.content.extend_from_slice(&(at as u32).to_le_bytes());
-            self.content.extend_from_slice(&start_ms.to_le_bytes());
+            self.content.extend_from_slice(&start_ms.0.to_le_bytes());
         }
         for (at, _) in &samples.histograms {
             // The encoding is a function of the histogram.

@@ -1,5 +1,7 @@
 //! Fixed-width fields of a snapshot's records, little endian.
 
+use model::TimestampMs;
+
 pub(super) fn push_u32(out: &mut Vec<u8>, value: u32) {
     out.extend_from_slice(&value.to_le_bytes());
 }
@@ -55,6 +57,10 @@ impl<'a> FieldReader<'a> {
 
     pub(super) fn u128(&mut self) -> Option<u128> {
         self.array().map(u128::from_le_bytes)
+    }
+
+    pub(super) fn timestamp(&mut self) -> Option<TimestampMs> {
+        self.i64().map(TimestampMs)
     }
 
     pub(super) fn i64(&mut self) -> Option<i64> {

@@ -6,7 +6,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use model::{Exemplar, LabelSet, MetricMetadata, MetricType, TimeRange, TimeRanges};
+use model::{Exemplar, LabelSet, MetricMetadata, MetricType, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
@@ -91,7 +91,7 @@ struct HeadRestore {
     has_bounds: bool,
     has_tail: bool,
     /// The oldest sample that is not published, where the snapshot says it.
-    oldest_ms: Option<i64>,
+    oldest_ms: Option<TimestampMs>,
     scratch: Vec<u8>,
 }
 
@@ -130,12 +130,12 @@ impl HeadRestore {
     fn take_bounds(&mut self, fields: &mut FieldReader<'_>, keeps_published: bool) -> Option<()> {
         let state = &mut self.state;
         for bound in [&mut state.sealed_until_ms, &mut state.dropped_until_ms, &mut state.newest_ms] {
-            *bound = fields.i64()?;
+            *bound = fields.timestamp()?;
         }
         state.published_until_ms = state.dropped_until_ms;
         if keeps_published {
-            state.published_until_ms = fields.i64()?;
-            self.oldest_ms = Some(fields.i64()?);
+            state.published_until_ms = fields.timestamp()?;
+            self.oldest_ms = Some(fields.timestamp()?);
         }
         let is_first = !std::mem::replace(&mut self.has_bounds, true);
         (is_first && fields.is_empty() && state.dropped_until_ms <= state.published_until_ms).then_some(())
@@ -226,7 +226,7 @@ fn read_ranges(bytes: &[u8]) -> Option<TimeRanges> {
     let mut fields = FieldReader::new(bytes);
     let mut read = Vec::new();
     while !fields.is_empty() {
-        read.push(TimeRange::new(fields.i64()?, fields.i64()?));
+        read.push(TimeRange::new(fields.timestamp()?, fields.timestamp()?));
     }
     let ranges: TimeRanges = read.iter().copied().collect();
     (ranges.as_slice() == read).then_some(ranges)
@@ -236,7 +236,7 @@ fn read_exemplar(fields: &mut FieldReader<'_>) -> Option<(LabelSet, Exemplar)> {
     let series = LabelSet::from_bytes(fields.bytes()?).ok()?;
     let labels = LabelSet::from_bytes(fields.bytes()?).ok()?;
     let value = f64::from_bits(fields.i64()? as u64);
-    Some((series, Exemplar { labels, value, time_ms: fields.i64()? }))
+    Some((series, Exemplar { labels, value, time_ms: fields.timestamp()? }))
 }
 
 fn read_metadata(fields: &mut FieldReader<'_>) -> Option<MetricMetadata> {

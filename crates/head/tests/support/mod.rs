@@ -12,7 +12,7 @@ use head::{Head, HeadConfig, HeadDigest, HeadError, HeadFreeze, SealedFile};
 use model::histogram::HistogramSpan;
 use model::{
     BlockRange, Exemplar, FloatHistogram, LabelSet, Matcher, MetricMetadata, MetricType, Samples, SeriesRef,
-    TimeRange,
+    TimeRange, TimestampMs,
 };
 use proptest::prelude::*;
 
@@ -66,7 +66,7 @@ pub fn code_of(samples: &Samples, at: usize) -> f64 {
         assert_eq!(Some(&**histogram), histogram_of(code).as_ref());
         code
     });
-    assert_eq!(samples.start(at), start_of(samples.timestamps[at], code));
+    assert_eq!(samples.start(at), TimestampMs(start_of(samples.timestamps[at].0, code)));
     code
 }
 
@@ -146,20 +146,20 @@ pub fn batch_of(runs: &[SampleRun], known: &KnownRefs) -> (AppendBatch, Vec<usiz
     for run in runs {
         match known.get(&run.series).filter(|_| run.by_ref) {
             Some(series) => run.samples().for_each(|(t, v)| {
-                builder.push_ref(*series, t, v);
-                builder.widen_last(start_of(t, v), histogram_of(v).as_ref());
+                builder.push_ref(*series, TimestampMs(t), v);
+                builder.widen_last(TimestampMs(start_of(t, v)), histogram_of(v).as_ref());
             }),
             None => {
                 let index = builder.declare(&labels(run.series));
                 declared.push(run.series);
                 run.samples().for_each(|(t, v)| {
-                    builder.push_declared(index, t, v);
-                    builder.widen_last(start_of(t, v), histogram_of(v).as_ref());
+                    builder.push_declared(index, TimestampMs(t), v);
+                    builder.widen_last(TimestampMs(start_of(t, v)), histogram_of(v).as_ref());
                 });
             }
         }
         let trace = LabelSet::from_pairs([("trace", run.seed.to_string())]);
-        let exemplar = Exemplar { labels: trace, value: run.seed as f64, time_ms: run.start_ms };
+        let exemplar = Exemplar { labels: trace, value: run.seed as f64, time_ms: TimestampMs(run.start_ms) };
         builder.push_exemplar(&labels(run.series), &exemplar);
         builder.push_metadata(&MetricMetadata {
             family: format!("m{}", run.series),
@@ -176,16 +176,18 @@ pub fn perform(head: &Head, op: &HeadCommand, known: &mut KnownRefs) -> Option<B
     match op {
         HeadCommand::Append { stamp_ms, runs } => {
             let (batch, declared) = batch_of(runs, known);
-            let outcome = head.apply(*stamp_ms, &batch);
+            let outcome = head.apply(TimestampMs(*stamp_ms), &batch);
             for (series, declared) in declared.into_iter().zip(&outcome.declared_refs) {
                 declared.and_then(|declared| known.insert(series, declared));
             }
             return Some(outcome);
         }
-        HeadCommand::Cut(end_ms) => head.cut(*end_ms),
-        HeadCommand::Drop(end_ms, kept_ms) => head.drop_published(*end_ms, end_ms - kept_ms),
+        HeadCommand::Cut(end_ms) => head.cut(TimestampMs(*end_ms)),
+        HeadCommand::Drop(end_ms, kept_ms) => {
+            head.drop_published(TimestampMs(*end_ms), TimestampMs(end_ms - kept_ms))
+        }
         HeadCommand::Delete { series, start_ms, end_ms, by_matcher } => {
-            let range = TimeRange::new(*start_ms, *end_ms);
+            let range = TimeRange::from_ms(*start_ms, *end_ms);
             let deleted = if *by_matcher {
                 let selector = |i: &usize| vec![Matcher::equal("i", i.to_string())];
                 head.delete(&series.iter().map(selector).collect::<Vec<_>>(), None, range)
@@ -263,7 +265,7 @@ pub fn check_equal(a: &Arc<Head>, b: &Arc<Head>) -> Result<(), TestCaseError> {
     let from_ms = a.dropped_until_ms();
     let all = |head: &Head| head.select(&[], TimeRange::ALL, from_ms, 100_000).expect("few series");
     prop_assert_eq!(all(a), all(b), "the very bytes of all chunks are the same");
-    let window = |head: &Head| head.window(BlockRange::new(500, 2000)).collect::<Vec<_>>();
+    let window = |head: &Head| head.window(BlockRange::from_ms(500, 2000)).collect::<Vec<_>>();
     prop_assert_eq!(window(a), window(b), "down to the bytes of the chunks and the order");
     prop_assert_eq!(a.metadata(None), b.metadata(None));
     let exemplars = |head: &Head| head.exemplars(&[Vec::new()], TimeRange::ALL);

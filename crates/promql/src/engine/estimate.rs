@@ -1,5 +1,6 @@
 //! What a query would cost, from indexes alone: no sample is read.
 
+use model::TimestampMs;
 use storage::{LabelRequest, Queryable, WantedSamples};
 
 use super::{Engine, QueryOptions};
@@ -26,7 +27,7 @@ impl Engine {
         &self,
         data: &dyn Queryable,
         query: &str,
-        time_ms: i64,
+        time_ms: TimestampMs,
         options: &QueryOptions,
     ) -> Result<CostEstimate, QueryError> {
         let options = options.clone();
@@ -42,7 +43,7 @@ impl Engine {
         &self,
         data: &dyn Queryable,
         query: &str,
-        (start_ms, end_ms, step_ms): (i64, i64, i64),
+        (start_ms, end_ms, step_ms): (TimestampMs, TimestampMs, i64),
         options: &QueryOptions,
     ) -> Result<CostEstimate, QueryError> {
         let options = options.clone();
@@ -59,7 +60,7 @@ impl Engine {
             let request =
                 LabelRequest { selectors: vec![select.matchers.clone()], range: select.range, limit: None };
             let found = data.series(&request).await?;
-            let length_ms = select.range.end.0.saturating_sub(select.range.start.0);
+            let length_ms = select.range.end.ms_since(select.range.start);
             let samples = match select.wanted {
                 WantedSamples::Newest => 1,
                 WantedSamples::All => (length_ms / interval_ms).max(0) as u64 + 1,

@@ -1,5 +1,7 @@
 //! Plans queries: no data yet, and what cannot be evaluated is refused here.
 
+use model::TimestampMs;
+
 use super::workers::on_pool;
 use super::{Engine, QueryOptions};
 use crate::ast::{Expr, ValueType};
@@ -37,7 +39,7 @@ impl Engine {
     pub(super) fn plan_instant(
         &self,
         query: &str,
-        time_ms: i64,
+        time_ms: TimestampMs,
         options: &QueryOptions,
     ) -> Result<(Expr, QueryPlan), QueryError> {
         let expr = parse_with(query, self.config.parser)?;
@@ -49,8 +51,8 @@ impl Engine {
     pub(super) fn plan_range(
         &self,
         query: &str,
-        start_ms: i64,
-        end_ms: i64,
+        start_ms: TimestampMs,
+        end_ms: TimestampMs,
         step_ms: i64,
         options: &QueryOptions,
     ) -> Result<(Expr, QueryPlan), QueryError> {
@@ -63,7 +65,7 @@ impl Engine {
         if end_ms < start_ms {
             return invalid("end timestamp must not be before start time");
         }
-        let steps = end_ms.saturating_sub(start_ms) / step_ms;
+        let steps = end_ms.ms_since(start_ms) / step_ms;
         if steps > STEPS_MAX {
             return invalid(
                 "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)",
@@ -86,7 +88,7 @@ impl Engine {
         &self,
         expr: &Expr,
         grid: StepGrid,
-        end_ms: i64,
+        end_ms: TimestampMs,
         options: &QueryOptions,
     ) -> Result<QueryPlan, QueryError> {
         let lookback_ms = options.lookback_ms.unwrap_or(self.config.lookback_ms);

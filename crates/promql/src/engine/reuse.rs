@@ -13,7 +13,7 @@ mod steps;
 
 use std::sync::Arc;
 
-use model::TimeRange;
+use model::{TimeRange, TimestampMs};
 use storage::{DataMark, ReadBy};
 
 pub(crate) use self::results::ResultCache;
@@ -73,7 +73,7 @@ impl ReusableQuery<'_> {
     }
 
     /// Returns how many of the first steps can be taken over.
-    fn unchanged_steps(&self, known: &CachedResult, until_ms: i64) -> Result<usize, QueryError> {
+    fn unchanged_steps(&self, known: &CachedResult, until_ms: TimestampMs) -> Result<usize, QueryError> {
         let PlannedQuery { engine, expr, plan, options, .. } = &self.query;
         let grid = plan.query;
         if known.first_ms > grid.start_ms || known.last_ms < grid.start_ms {
@@ -113,7 +113,7 @@ impl ReusableQuery<'_> {
         let first_ms = known.first_ms.max(grid.start_ms.saturating_sub(earlier_ms));
         let kept = TimeRange::new(first_ms, grid.time(reused_steps).saturating_sub(1));
         let late = late.clone();
-        let asked = TimeRange::new(grid.start_ms, i64::MAX);
+        let asked = TimeRange::new(grid.start_ms, TimestampMs::MAX);
         let (all, series) = on_pool(move || {
             let all = joined(&known.series, kept, &late);
             let series = joined(&all, asked, &[]);
@@ -144,7 +144,7 @@ impl ReusableQuery<'_> {
     }
 
     /// Keeps a result, unless it lacks something that will be there again.
-    fn keep(&self, mark: DataMark, first_ms: i64, series: Vec<MatrixSeries>, result: &QueryResult) {
+    fn keep(&self, mark: DataMark, first_ms: TimestampMs, series: Vec<MatrixSeries>, result: &QueryResult) {
         let notices = result.warnings.iter().chain(&result.infos);
         let is_stale = |by: ReadBy| matches!(by, ReadBy::Stale { .. });
         if notices.into_iter().any(|text| !text.starts_with(OWN_NOTICE))

@@ -93,10 +93,10 @@ impl<'a> Evaluator<'a> {
         Ok(match kind {
             K::Time => times(grid),
             K::Pi => constant(std::f64::consts::PI),
-            K::Start => constant(seconds(start_ms)),
-            K::End => constant(seconds(end_ms)),
-            K::Step => constant(seconds(self.plan.query.step_ms)),
-            K::Range => constant(seconds(end_ms.saturating_sub(start_ms))),
+            K::Start => constant(start_ms.seconds()),
+            K::End => constant(end_ms.seconds()),
+            K::Step => constant(self.plan.query.step_ms as f64 / 1000.0),
+            K::Range => constant(end_ms.ms_since(start_ms) as f64 / 1000.0),
             K::MinOf | K::MaxOf => {
                 let choose = if kind == K::MinOf { math::go_min } else { math::go_max };
                 let left = operands.scalar();
@@ -126,7 +126,7 @@ impl<'a> Evaluator<'a> {
             }
             K::Timestamp => {
                 let mut vector = operands.vector();
-                vector.replace_by(|step| seconds(grid.time(step)));
+                vector.replace_by(|step| grid.time(step).seconds());
                 Ok(vector)
             }
             _ if is_stored && self.config.use_start_timestamps => {
@@ -238,9 +238,5 @@ impl<'a> Evaluator<'a> {
 
 /// Returns the time of each step in seconds.
 fn times(grid: StepGrid) -> Vec<f64> {
-    (0..grid.steps).map(|step| seconds(grid.time(step))).collect()
-}
-
-fn seconds(time_ms: i64) -> f64 {
-    time_ms as f64 / 1000.0
+    (0..grid.steps).map(|step| grid.time(step).seconds()).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use model::TimestampMs;
 use parking_lot::Mutex;
 use storage::Samples;
 
@@ -59,7 +60,7 @@ impl StepSamples {
     /// Counts the samples of a series that the steps of a selector look at.
     pub(super) fn count(&self, selector: &NodePlan, samples: &Samples) {
         let NodePlan { grid, reference, is_ranged, .. } = selector;
-        let before = |time_ms: i64| samples.timestamps.partition_point(|time| *time <= time_ms);
+        let before = |time_ms: TimestampMs| samples.timestamps.partition_point(|time| *time <= time_ms);
         let seen = |step: usize| {
             let end_ms = reference.window_end(grid.time(step));
             let seen = before(end_ms) - before(end_ms.saturating_sub(reference.range_ms));

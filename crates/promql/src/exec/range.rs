@@ -17,6 +17,7 @@ mod samples;
 mod start_time;
 mod transitions;
 
+use model::TimestampMs;
 use parking_lot::Mutex;
 use storage::Samples;
 
@@ -38,24 +39,24 @@ use crate::plan::{StepGrid, TimeReference};
 /// The samples of one step: floats, histograms or both, but at least one.
 pub(super) struct RangeWindow<'a> {
     /// Of the floats: milliseconds, ascending.
-    pub(super) times: &'a [i64],
+    pub(super) times: &'a [TimestampMs],
     pub(super) values: &'a [f64],
     /// Whether any float of the series is below the one before it.
     pub(super) falls: bool,
     /// The start timestamp of each sample, 0 if unknown; empty when all are unknown or not used.
-    pub(super) starts: &'a [i64],
+    pub(super) starts: &'a [TimestampMs],
     /// How many hidden samples each float stands for besides itself; empty when there are none.
     pub(super) hidden: &'a [u32],
     /// At other times than the floats.
     pub(super) histograms: HistogramsSeen<'a>,
     /// The start of the window, which does not belong to it.
-    pub(super) start_ms: i64,
+    pub(super) start_ms: TimestampMs,
     /// The end of the window, which belongs to it.
-    pub(super) end_ms: i64,
+    pub(super) end_ms: TimestampMs,
     /// How far before the start a sample may stand in for it.
     pub(super) before_ms: i64,
     /// The step's time; differs from `end_ms` by offset and `@`.
-    pub(super) step_ms: i64,
+    pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
     pub(super) params: [f64; 2],
 }
@@ -162,7 +163,7 @@ impl<'a> RangeCall<'a> {
         Ok(())
     }
 
-    fn has_overlap(&self, times: &[i64], starts: &[i64]) -> bool {
+    fn has_overlap(&self, times: &[TimestampMs], starts: &[TimestampMs]) -> bool {
         start_time::overlap_within(times, starts, &self.range.reference, &self.grid)
     }
 
@@ -248,8 +249,8 @@ impl<'a> RangeCall<'a> {
         let mut histogram_cursor = WindowCursor::new(&histograms.times, reference);
         let falls = falls(&samples.floats);
         for step in 0..self.grid.steps {
-            let step_ms = self.grid.time(step);
-            let end_ms = reference.window_end(step_ms);
+            let step_time = self.grid.time(step);
+            let end_ms = reference.window_end(step_time);
             let seen = cursor.advance(end_ms);
             let histograms_seen = histogram_cursor.advance(end_ms);
             if seen.is_none() && histograms_seen.is_none() {
@@ -260,7 +261,7 @@ impl<'a> RangeCall<'a> {
                 falls,
                 histograms: histograms.seen(histograms_seen.unwrap_or_default()),
                 params: [param(0), param(1)],
-                ..window_of(samples, seen.unwrap_or_default(), reference, step_ms)
+                ..window_of(samples, seen.unwrap_or_default(), reference, step_time)
             };
             visit(step, &window);
         }
@@ -315,9 +316,9 @@ fn window_of<'a>(
     samples: &'a Samples,
     seen: std::ops::Range<usize>,
     reference: &TimeReference,
-    step_ms: i64,
+    step_time: TimestampMs,
 ) -> RangeWindow<'a> {
-    let end_ms = reference.window_end(step_ms);
+    let end_ms = reference.window_end(step_time);
     RangeWindow {
         times: &samples.timestamps[seen.clone()],
         values: &samples.floats[seen.clone()],
@@ -328,7 +329,7 @@ fn window_of<'a>(
         start_ms: end_ms.saturating_sub(reference.range_ms),
         end_ms,
         before_ms: reference.before_ms,
-        step_ms,
+        step_time,
         params: [0.0; 2],
     }
 }

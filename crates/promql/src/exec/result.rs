@@ -1,6 +1,6 @@
 //! Tables to results.
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 
 use super::vector::{VectorRows, is_absent};
 use crate::plan::StepGrid;
@@ -8,12 +8,12 @@ use crate::value::{MatrixSeries, QueryValue, VectorSample};
 
 /// Returns what the result of a table takes.
 pub(super) fn size_bytes(vector: &VectorRows) -> usize {
-    let points = vector.samples() * size_of::<(i64, f64)>();
+    let points = vector.samples() * size_of::<(TimestampMs, f64)>();
     points + vector.series.len() * size_of::<MatrixSeries>().max(size_of::<VectorSample>())
 }
 
 /// Returns the result of an instant query, in the table's order.
-pub(super) fn vector(vector: VectorRows, time_ms: i64) -> QueryValue {
+pub(super) fn vector(vector: VectorRows, time_ms: TimestampMs) -> QueryValue {
     let present = (0..vector.series.len()).filter(|row| vector.has(*row, 0));
     QueryValue::Vector(
         present

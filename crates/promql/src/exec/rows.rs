@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 use storage::{MemoryReservation, Samples};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
@@ -138,5 +138,5 @@ fn samples_bytes(samples: &Samples) -> u64 {
     let entries = samples.histograms.capacity() * size_of::<(u32, Arc<FloatHistogram>)>();
     let histograms: usize =
         samples.histograms.iter().map(|(_, histogram)| value::unshared_bytes(histogram)).sum();
-    (columns * size_of::<i64>() + entries + histograms) as u64
+    (columns * size_of::<TimestampMs>() + entries + histograms) as u64
 }

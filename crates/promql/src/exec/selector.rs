@@ -5,7 +5,7 @@ mod smoothed;
 
 use std::sync::Arc;
 
-use model::{SlotAggregate, TimeRange, is_stale};
+use model::{SlotAggregate, TimeRange, TimestampMs, is_stale};
 use storage::{DownsampledSpan, QuerySeries, Samples, SelectRequest};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
@@ -55,7 +55,7 @@ pub(super) fn range_to_read(request: &SelectRequest, coarse: Option<DownsampledS
     match (request.aggregate, coarse) {
         // The slot that is the newest one of a step may end as long before it as it is long.
         (SlotAggregate::Last, Some(coarse)) => {
-            TimeRange::new(start.0.saturating_sub(coarse.resolution_ms), end.0)
+            TimeRange::new(start.saturating_sub(coarse.resolution_ms), end)
         }
         _ => request.range,
     }
@@ -166,7 +166,7 @@ impl SeriesScan<'_> {
 }
 
 /// Returns the points of a range selector that is the whole query.
-fn range_points(samples: &Samples, reference: &TimeReference, grid: &StepGrid) -> Vec<(i64, f64)> {
+fn range_points(samples: &Samples, reference: &TimeReference, grid: &StepGrid) -> Vec<(TimestampMs, f64)> {
     match reference.mode {
         None => samples.timestamps.iter().copied().zip(samples.floats.iter().copied()).collect(),
         Some(mode) => extended::points(samples, reference, grid.start_ms, mode),
@@ -221,9 +221,11 @@ fn time_of(samples: &Samples, index: usize, what: SelectorOutput) -> Option<f64>
     let time_ms = match what {
         SelectorOutput::Value => return None,
         SelectorOutput::Timestamp => samples.timestamps[index],
-        SelectorOutput::StartTimestamp => samples.start_timestamps.get(index).copied().unwrap_or(0),
+        SelectorOutput::StartTimestamp => {
+            samples.start_timestamps.get(index).copied().unwrap_or(TimestampMs::ZERO)
+        }
     };
-    Some(time_ms as f64 / 1000.0)
+    Some(time_ms.seconds())
 }
 
 /// Calls `visit` with each step whose window has a sample, and the index of the newest one.

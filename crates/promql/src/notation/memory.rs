@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{FloatHistogram, LabelSet, Matcher, MetricMetadata, SampleValue, TimeRange};
+use model::{FloatHistogram, LabelSet, Matcher, MetricMetadata, SampleValue, TimeRange, TimestampMs};
 use storage::{
     LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest,
     SeriesSet, StorageError,
@@ -38,15 +38,15 @@ pub struct MemoryStorage {
 /// The samples of a series, by their times.
 #[derive(Clone, Default)]
 struct StoredSeries {
-    samples: BTreeMap<i64, SampleValue>,
+    samples: BTreeMap<TimestampMs, SampleValue>,
     /// The histograms among them, as they read.
-    histograms: BTreeMap<i64, Arc<FloatHistogram>>,
-    starts: BTreeMap<i64, i64>,
+    histograms: BTreeMap<TimestampMs, Arc<FloatHistogram>>,
+    starts: BTreeMap<TimestampMs, TimestampMs>,
 }
 
 impl MemoryStorage {
     /// Adds series whose first point is at a time, ms; a point replaces one at the same time.
-    pub fn load(&mut self, first_ms: i64, loaded: Vec<LoadedSeries>) {
+    pub fn load(&mut self, first_ms: TimestampMs, loaded: Vec<LoadedSeries>) {
         let series = Arc::make_mut(&mut self.series);
         for one in loaded {
             let stored = Arc::make_mut(series.entry(one.line.labels).or_default());
@@ -61,7 +61,7 @@ impl MemoryStorage {
                 };
                 stored.samples.insert(time_ms, value);
                 match one.starts.get(index) {
-                    Some(Some(start)) => stored.starts.insert(time_ms, time_ms + start),
+                    Some(Some(start)) => stored.starts.insert(time_ms, time_ms + *start),
                     _ => stored.starts.remove(&time_ms),
                 };
             }
@@ -76,7 +76,7 @@ impl MemoryStorage {
     pub fn append(
         &mut self,
         labels: LabelSet,
-        time_ms: i64,
+        time_ms: TimestampMs,
         value: SampleValue,
     ) -> Result<(), DuplicateSample> {
         let stored = Arc::make_mut(Arc::make_mut(&mut self.series).entry(labels).or_default());
@@ -93,11 +93,11 @@ impl MemoryStorage {
 
     /// Returns the present content for queries.
     pub fn snapshot(&self) -> Arc<dyn Queryable> {
-        self.snapshot_until(i64::MAX)
+        self.snapshot_until(TimestampMs::MAX)
     }
 
     /// Returns the present content without what is later than a time, ms.
-    pub fn snapshot_until(&self, last_ms: i64) -> Arc<dyn Queryable> {
+    pub fn snapshot_until(&self, last_ms: TimestampMs) -> Arc<dyn Queryable> {
         Arc::new(MemoryView { series: Arc::clone(&self.series), last_ms })
     }
 }
@@ -120,22 +120,22 @@ impl StoredSeries {
 /// What a query reads from.
 struct MemoryView {
     series: Arc<BTreeMap<LabelSet, Arc<StoredSeries>>>,
-    last_ms: i64,
+    last_ms: TimestampMs,
 }
 
 struct StoredSource {
     stored: Arc<StoredSeries>,
-    last_ms: i64,
+    last_ms: TimestampMs,
 }
 
 impl SampleSource for StoredSource {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
         let stored = &self.stored;
-        let last_ms = range.end.0.min(self.last_ms);
-        if range.start.0 > last_ms {
+        let last_ms = range.end.min(self.last_ms);
+        if range.start > last_ms {
             return Ok(());
         }
-        for (time_ms, value) in stored.samples.range(range.start.0..=last_ms) {
+        for (time_ms, value) in stored.samples.range(range.start..=last_ms) {
             match value {
                 SampleValue::Float(value) => out.push(*time_ms, *value),
                 SampleValue::Histogram(_) => {

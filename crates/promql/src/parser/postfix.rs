@@ -1,5 +1,7 @@
 //! What follows an operand: ranges, subqueries, `offset`, `@`, `anchored`, `smoothed`.
 
+use model::TimestampMs;
+
 use super::QueryParser;
 use super::duration::DurationContext;
 use super::token::{Keyword, TokenKind};
@@ -163,7 +165,7 @@ impl QueryParser<'_> {
             };
             return self.fail(operand, format!("timestamp out of bounds for @ modifier: {shown}"));
         }
-        Ok(AtModifier::Time((seconds * 1000.0).round() as i64))
+        Ok(AtModifier::Time(TimestampMs((seconds * 1000.0).round() as i64)))
     }
 
     fn mode(&mut self, operand: NodeId, mode: RangeMode) -> Result<(), ParseError> {

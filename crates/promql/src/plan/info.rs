@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use model::labels::METRIC_NAME;
-use model::{MatchOp, Matcher};
+use model::{MatchOp, Matcher, TimestampMs};
 
 use super::{QueryPlan, TimeReference};
 use crate::ast::{Expr, NodeId, NodeKind, ValueType};
@@ -122,7 +122,8 @@ fn composed(outer: TimeReference, inner: TimeReference) -> TimeReference {
 }
 
 fn is_same_time(one: TimeReference, other: TimeReference) -> bool {
-    one.at_ms.is_some() == other.at_ms.is_some() && one.window_end(0) == other.window_end(0)
+    one.at_ms.is_some() == other.at_ms.is_some()
+        && one.window_end(TimestampMs::ZERO) == other.window_end(TimestampMs::ZERO)
 }
 
 /// Tells of each node whether it is a vector or a range of one.

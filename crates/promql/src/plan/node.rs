@@ -1,6 +1,8 @@
 //! The plan of one node, and what of it follows from the query alone: which nodes their parents evaluate, and which have the
 //! same value at all steps.
 
+use model::TimestampMs;
+
 use super::slots::{self, SlotRequest};
 use super::{StepGrid, TimeReference, counts};
 use crate::ast::{Expr, NodeId, NodeKind};
@@ -12,7 +14,7 @@ pub(crate) struct NodePlan {
     /// The steps at which it is evaluated.
     pub(crate) grid: StepGrid,
     /// The end of the query or subquery around it; the last step may lie before that.
-    pub(crate) end_ms: i64,
+    pub(crate) end_ms: TimestampMs,
     /// The steps for which it needs its operands: those of `grid`, but for a subquery.
     pub(crate) operand_grid: StepGrid,
     /// How the times of samples follow from the steps; of selectors, ranges, subqueries and calls of `info`.
@@ -34,7 +36,7 @@ pub(crate) struct NodePlan {
 
 /// Returns what follows from the query alone. Parents evaluate these nodes: selectors under a range and directly under
 /// `timestamp`, and under aggregations that fold, selectors and functions of range selectors.
-pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: i64) -> Vec<NodePlan> {
+pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: TimestampMs) -> Vec<NodePlan> {
     let node = |(is_step_invariant, counts_only)| NodePlan {
         grid: query,
         end_ms: query_end_ms,

@@ -81,6 +81,8 @@ impl QueryPlan {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
     use crate::engine::EngineConfig;
     use crate::plan::StepGrid;
@@ -91,7 +93,7 @@ mod tests {
         let config = EngineConfig::default();
         let expr = crate::parser::parse_with(query, crate::ParserOptions::everything()).expect("a query");
         let steps = if step_minutes == 0 { 1 } else { 10 };
-        let grid = StepGrid { start_ms: 0, step_ms: step_minutes * MINUTE_MS, steps };
+        let grid = StepGrid { start_ms: TimestampMs(0), step_ms: step_minutes * MINUTE_MS, steps };
         let plan =
             |max_ms| QueryPlan::new(&expr, grid, grid.end_ms(), (300_000, max_ms), &config).expect("a plan");
         let selects = plan(None).selects;

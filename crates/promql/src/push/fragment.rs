@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use model::TimestampMs;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
 use storage::ClusterLabels;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -34,7 +35,7 @@ pub(crate) struct PushdownFragment {
     pub(crate) settings: FragmentSettings,
     /// The whole query's grid.
     pub(crate) grid: StepGrid,
-    pub(crate) end_ms: i64,
+    pub(crate) end_ms: TimestampMs,
     /// None for the whole query.
     pub(crate) tasks: Vec<NodeTask>,
     /// The values of external labels that the caller counts on, for what is kept apart by them.
@@ -172,10 +173,10 @@ impl PushdownFragment {
         push_unsigned(&mut out, self.settings.flags());
         // A resolution is never negative, so this says that there is none.
         push_signed(&mut out, self.settings.resolution_max_ms.unwrap_or(-1));
-        push_signed(&mut out, self.grid.start_ms);
+        push_signed(&mut out, self.grid.start_ms.0);
         push_signed(&mut out, self.grid.step_ms);
         push_unsigned(&mut out, self.grid.steps as u64);
-        push_signed(&mut out, self.end_ms);
+        push_signed(&mut out, self.end_ms.0);
         push_unsigned(&mut out, self.samples_max);
         push_unsigned(&mut out, self.memory_bytes_max);
         push_unsigned(&mut out, self.timeout_ms);
@@ -215,10 +216,10 @@ impl PushdownFragment {
         let resolution_ms = cursor.signed()?;
         let resolution_max_ms = (resolution_ms >= 0).then_some(resolution_ms);
         let settings = FragmentSettings::from_flags(lookback_ms, subquery_step_ms, flags, resolution_max_ms);
-        let start_ms = cursor.signed()?;
+        let start_ms = TimestampMs(cursor.signed()?);
         let step_ms = cursor.signed()?;
         let steps = cursor.unsigned()? as usize;
-        let end_ms = cursor.signed()?;
+        let end_ms = TimestampMs(cursor.signed()?);
         let samples_max = cursor.unsigned()?;
         let memory_bytes_max = cursor.unsigned()?;
         let timeout_ms = cursor.unsigned()?;
@@ -301,8 +302,8 @@ mod tests {
                 parser,
                 resolution_max_ms: Some(300_000),
             },
-            grid: StepGrid { start_ms: -7, step_ms: 15_000, steps: 241 },
-            end_ms: 1 << 41,
+            grid: StepGrid { start_ms: TimestampMs(-7), step_ms: 15_000, steps: 241 },
+            end_ms: TimestampMs(1 << 41),
             tasks: vec![
                 NodeTask { node: NodeId(3), first: 0, steps: 200, form: ResultForm::Merged },
                 NodeTask { node: NodeId(5), first: 7, steps: 1, form: ResultForm::Merged },
@@ -342,9 +343,15 @@ mod tests {
     #[test]
     fn bytes_are_those_of_earlier_releases() {
         let small = |tasks: Vec<NodeTask>, cluster: ClusterLabels| {
-            let grid = StepGrid { start_ms: 1, step_ms: 2, steps: 3 };
-            let fragment =
-                PushdownFragment { query: "a".to_owned(), grid, end_ms: 4, tasks, cluster, ..fragment() };
+            let grid = StepGrid { start_ms: TimestampMs(1), step_ms: 2, steps: 3 };
+            let fragment = PushdownFragment {
+                query: "a".to_owned(),
+                grid,
+                end_ms: TimestampMs(4),
+                tasks,
+                cluster,
+                ..fragment()
+            };
             let bytes = PushdownFragment {
                 tree_hash: 5,
                 samples_max: 6,

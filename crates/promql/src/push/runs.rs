@@ -64,9 +64,9 @@ fn tasks_at(
         let mut ends = Vec::with_capacity(cut.len());
         let mut end = 0;
         for seam in seams {
-            end = first(end, steps, |step| needed_at(*node, step), |needed| needed.end.0 >= seam.end_ms)?;
+            end = first(end, steps, |step| needed_at(*node, step), |needed| needed.end >= seam.end_ms)?;
             ends.push(end);
-            end = first(end, steps, |step| needed_at(*node, step), |needed| needed.start.0 >= seam.begin_ms)?;
+            end = first(end, steps, |step| needed_at(*node, step), |needed| needed.start >= seam.begin_ms)?;
             ends.push(end);
         }
         ends.push(steps);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 use promql::{MatrixSeries, QueryError, QueryResult, QueryValue};
 
 /// All samples by labels and time.
-fn samples(value: &QueryValue) -> BTreeMap<(String, i64), f64> {
+fn samples(value: &QueryValue) -> BTreeMap<(String, TimestampMs), f64> {
     match value {
         QueryValue::Scalar { time_ms, value } => [((String::new(), *time_ms), *value)].into(),
         QueryValue::String { .. } => BTreeMap::new(),
@@ -23,7 +23,7 @@ fn samples(value: &QueryValue) -> BTreeMap<(String, i64), f64> {
 }
 
 /// All native histograms by labels and time.
-fn histograms(value: &QueryValue) -> BTreeMap<(String, i64), Arc<FloatHistogram>> {
+fn histograms(value: &QueryValue) -> BTreeMap<(String, TimestampMs), Arc<FloatHistogram>> {
     match value {
         QueryValue::Vector(samples) => {
             let held = samples.iter().filter_map(|s| Some((s, s.histogram.as_ref()?)));

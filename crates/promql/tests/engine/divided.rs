@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, MetricMetadata, TimeRange};
+use model::{ErrorKind, LabelSet, MetricMetadata, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
     FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
@@ -155,21 +155,22 @@ impl Queryable for DividedData {
     fn divisions(&self) -> Vec<SeriesPartition> {
         let division = |(part, (first, others)): (usize, &Manners)| {
             let peer = |manner, start, end| -> Arc<dyn FragmentEvaluator> {
-                let data = self.cut(part, TimeRange::new(start, end));
+                let data = self.cut(part, TimeRange::from_ms(start, end));
                 Arc::new(TestPeer { manner, engine: self.engine.clone(), data })
             };
             // Every second part has two minutes on both sides of its seams.
             let kept_ms = if part % 2 == 0 { 0 } else { 120_000 };
-            let seams = others
-                .iter()
-                .map(|(end_ms, _)| Seam { end_ms: *end_ms, begin_ms: end_ms.saturating_sub(kept_ms) });
+            let seams = others.iter().map(|(end_ms, _)| Seam {
+                end_ms: TimestampMs(*end_ms),
+                begin_ms: TimestampMs(end_ms.saturating_sub(kept_ms)),
+            });
             let seams: Vec<Seam> = seams.collect();
-            let ends = seams.iter().map(|seam| seam.end_ms.saturating_sub(1)).chain([i64::MAX]);
+            let ends = seams.iter().map(|seam| seam.end_ms.saturating_sub(1)).chain([TimestampMs::MAX]);
             let begins = seams.iter().map(|seam| seam.begin_ms);
             let manners = std::iter::once(*first).chain(others.iter().map(|(_, manner)| *manner));
-            let spans = std::iter::once(i64::MIN).chain(begins).zip(manners).zip(ends);
+            let spans = std::iter::once(TimestampMs::MIN).chain(begins).zip(manners).zip(ends);
             SeriesPartition {
-                spans: spans.map(|((start, manner), end)| peer(manner, start, end)).collect(),
+                spans: spans.map(|((start, manner), end)| peer(manner, start.0, end.0)).collect(),
                 seams,
                 raw: self.cut(part, TimeRange::ALL),
                 cluster: None,

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
-use model::{ErrorKind, LabelSet, TimeRange};
+use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
 use promql::{Engine, EngineConfig, QueryOptions};
 use storage::{QuerySeries, Queryable, SampleSource, Samples, SeriesSet, StorageError};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -38,10 +38,11 @@ async fn a_panic_is_an_error_of_its_query_alone() {
     }
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions::default();
-    let error = engine.instant(data(1, PanickingSource), "m", 0, &options).await.expect_err("panics");
+    let error =
+        engine.instant(data(1, PanickingSource), "m", TimestampMs(0), &options).await.expect_err("panics");
     assert_eq!(error.kind(), ErrorKind::Internal);
     assert!(error.to_string().contains("the decoder is broken"), "{error}");
-    assert!(engine.instant(data(1, PanickingSource), "vector(1)", 0, &options).await.is_ok());
+    assert!(engine.instant(data(1, PanickingSource), "vector(1)", TimestampMs(0), &options).await.is_ok());
 }
 
 /// Counts reads, tells of the first and of its own end, and lets reads wait until they may go on.
@@ -59,7 +60,7 @@ impl SampleSource for WatchedSource {
         let (open, changed) = &*self.go_on;
         let open = open.lock().expect("no panic holds it");
         drop(changed.wait_while(open, |open| !*open).expect("no panic holds it"));
-        out.push(0, 1.0);
+        out.push(TimestampMs(0), 1.0);
         Ok(())
     }
     fn sample_count_max(&self) -> usize {
@@ -91,7 +92,10 @@ async fn work_stops(arrange: impl Fn(Arc<dyn Queryable>, &Engine) -> Arc<dyn Que
     let source = WatchedSource { reads: Arc::clone(&reads), events, go_on: Arc::clone(&go_on) };
     let engine = Engine::new(EngineConfig::default());
     let data = arrange(data(SERIES, source), &engine);
-    let query = tokio::spawn(async move { engine.instant(data, "m", 0, &QueryOptions::default()).await });
+    let query =
+        tokio::spawn(
+            async move { engine.instant(data, "m", TimestampMs(0), &QueryOptions::default()).await },
+        );
     assert_eq!(happened.recv().await, Some("reading"));
     query.abort();
     assert!(query.await.expect_err("aborted").is_cancelled());
@@ -113,7 +117,7 @@ impl SampleSource for SlowSource {
         for i in 0..10_000 {
             std::hint::black_box(i);
         }
-        out.push(0, 1.0);
+        out.push(TimestampMs(0), 1.0);
         Ok(())
     }
     fn sample_count_max(&self) -> usize {
@@ -129,12 +133,13 @@ async fn a_small_query_takes_turns_with_a_big_one() {
     let reads = Arc::new(AtomicUsize::new(0));
     let big = engine.clone();
     let of_big = data(SERIES, SlowSource(Arc::clone(&reads), events));
-    let big = tokio::spawn(async move { big.instant(of_big, "m", 0, &QueryOptions::default()).await });
+    let big =
+        tokio::spawn(async move { big.instant(of_big, "m", TimestampMs(0), &QueryOptions::default()).await });
     happened.recv().await.expect("it reads");
     // Enough series for several workers.
     let (events, _happened) = unbounded_channel();
     let small = data(1000, SlowSource(Arc::default(), events));
-    engine.instant(small, "m", 0, &QueryOptions::default()).await.expect("succeeds");
+    engine.instant(small, "m", TimestampMs(0), &QueryOptions::default()).await.expect("succeeds");
     let reads = reads.load(Ordering::SeqCst);
     assert!(reads < SERIES / 2, "the small query waited until {reads} of {SERIES} series were read");
     big.abort();

@@ -4,7 +4,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::ErrorKind;
+use model::{ErrorKind, TimestampMs};
 use promql::notation::{LoadedSeries, MemoryStorage, parse_series};
 use promql::{
     CostLimits, Engine, EngineConfig, ParserOptions, QueryError, QueryOptions, QueryResult, QueryValue,
@@ -19,7 +19,7 @@ fn memory(lines: &[String]) -> Arc<dyn Queryable> {
         let line = parse_series(line).expect("a series line").expect("values");
         LoadedSeries { line, interval_ms: 60_000, starts: Vec::new() }
     };
-    memory.load(0, lines.iter().map(load).collect());
+    memory.load(TimestampMs(0), lines.iter().map(load).collect());
     memory.snapshot()
 }
 
@@ -33,7 +33,7 @@ async fn instant(
     data: Arc<dyn Queryable>,
     query: &str,
 ) -> Result<QueryResult, QueryError> {
-    Engine::new(config).instant(data, query, 60_000, &QueryOptions::default()).await
+    Engine::new(config).instant(data, query, TimestampMs(60_000), &QueryOptions::default()).await
 }
 
 fn single_value(result: Result<QueryResult, QueryError>) -> f64 {
@@ -62,11 +62,15 @@ async fn work_in_blocks_adds_up() {
 async fn range_queries_over_blocks_have_every_point() {
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions::default();
-    let result = engine.range(many(600), "m + 1", 0, 540_000, 60_000, &options).await.expect("succeeds");
+    let result = engine
+        .range(many(600), "m + 1", TimestampMs(0), TimestampMs(540_000), 60_000, &options)
+        .await
+        .expect("succeeds");
     let QueryValue::Matrix(series) = result.value else { panic!("a matrix") };
     assert_eq!(series.len(), 600);
     assert!(series.is_sorted_by(|a, b| a.labels < b.labels));
-    let expected: Vec<(i64, f64)> = (0..10).map(|step| (step * 60_000, (599 + step + 1) as f64)).collect();
+    let expected: Vec<(TimestampMs, f64)> =
+        (0..10).map(|step| (TimestampMs(step * 60_000), (599 + step + 1) as f64)).collect();
     let last = series.iter().find(|s| s.labels.get("i") == "599").expect("there");
     assert_eq!(last.points, expected);
     assert_eq!(last.labels.metric_name(), "");
@@ -116,7 +120,7 @@ async fn memory_is_counted_and_given_back() {
     let options = QueryOptions::default();
     let data = many(600);
     for query in EVERY_WAY {
-        let result = engine.instant(data.clone(), query, 300_000, &options).await.expect(query);
+        let result = engine.instant(data.clone(), query, TimestampMs(300_000), &options).await.expect(query);
         let peak = result.stats.memory_bytes_peak;
         assert_eq!(engine.memory().used(), result.value.size_bytes(), "{query}");
         assert!(peak >= 600 * 8 && peak >= result.value.size_bytes(), "{query}: {peak}");
@@ -131,14 +135,14 @@ async fn too_much_memory_is_refused_and_nobody_else_notices() {
     let options = QueryOptions::default();
     let engine = Engine::new(EngineConfig { memory_bytes_max: 4000, ..EngineConfig::default() });
     for query in EVERY_WAY {
-        let error = engine.instant(many(600), query, 300_000, &options).await.expect_err(query);
+        let error = engine.instant(many(600), query, TimestampMs(300_000), &options).await.expect_err(query);
         assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{query}: {error}");
         assert!(
             error.to_string().contains("than the 4000 bytes of memory that --query.max-memory-bytes"),
             "{error}"
         );
         assert_eq!(engine.memory().used(), 0, "{query}");
-        assert!(engine.instant(many(2), query, 300_000, &options).await.is_ok(), "{query}");
+        assert!(engine.instant(many(2), query, TimestampMs(300_000), &options).await.is_ok(), "{query}");
     }
     let config = EngineConfig { memory_bytes_total_max: 100_000, ..EngineConfig::default() };
     let error = instant(config, many(6000), "m + 1").await.expect_err("too much for the process");
@@ -152,7 +156,7 @@ async fn a_query_is_stopped_from_outside() {
     let control = engine.control(None);
     let options = QueryOptions { control: Some(control.clone()), ..QueryOptions::default() };
     let data = answers(|_| pending());
-    let mut query = Box::pin(engine.instant(data, "up", 0, &options));
+    let mut query = Box::pin(engine.instant(data, "up", TimestampMs(0), &options));
     assert!(futures::poll!(&mut query).is_pending());
     control.cancel();
     let error = query.await.expect_err("stopped");
@@ -171,10 +175,13 @@ async fn senseless_requests_are_invalid() {
         ("m[5m]", 0, 60_000, 1000),
         ("\"text\"", 0, 60_000, 1000),
     ] {
-        let error = engine.range(many(1), query, start, end, step, &options).await.expect_err(query);
+        let error = engine
+            .range(many(1), query, TimestampMs(start), TimestampMs(end), step, &options)
+            .await
+            .expect_err(query);
         assert_eq!(error.kind(), ErrorKind::Invalid, "{query}");
     }
-    let result = engine.range(many(1), "m", 0, 11_000_000, 1000, &options).await;
+    let result = engine.range(many(1), "m", TimestampMs(0), TimestampMs(11_000_000), 1000, &options).await;
     assert!(result.is_ok(), "11,000 steps are allowed");
 }
 
@@ -193,7 +200,10 @@ async fn annotations_are_counted_beyond_the_limit() {
 async fn start_timestamps_are_heeded_only_when_asked_for() {
     let line = parse_series("m_total _ 7").expect("a series line").expect("values");
     let mut memory = MemoryStorage::default();
-    memory.load(0, vec![LoadedSeries { line, interval_ms: 60_000, starts: vec![None, Some(-30_000)] }]);
+    memory.load(
+        TimestampMs(0),
+        vec![LoadedSeries { line, interval_ms: 60_000, starts: vec![None, Some(-30_000)] }],
+    );
     let data = memory.snapshot();
     let config = |use_start_timestamps| EngineConfig {
         use_start_timestamps,
@@ -220,9 +230,12 @@ async fn a_subquery_of_one_step_in_parentheses_is_not_repeated() {
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions::default();
     let query = "sum_over_time((m[1m:10m]))";
-    let result = engine.range(many(1), query, 0, 120_000, 60_000, &options).await.expect("succeeds");
+    let result = engine
+        .range(many(1), query, TimestampMs(0), TimestampMs(120_000), 60_000, &options)
+        .await
+        .expect("succeeds");
     let QueryValue::Matrix(series) = result.value else { panic!("a matrix") };
-    assert_eq!(series[0].points, [(0, 0.0)]);
+    assert_eq!(series[0].points, [(TimestampMs(0), 0.0)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -230,7 +243,8 @@ async fn the_deadline_covers_the_selection() {
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions { timeout: Some(Duration::from_secs(7)), ..QueryOptions::default() };
     let start = tokio::time::Instant::now();
-    let error = engine.instant(answers(|_| pending()), "up", 0, &options).await.expect_err("no answer");
+    let error =
+        engine.instant(answers(|_| pending()), "up", TimestampMs(0), &options).await.expect_err("no answer");
     assert_eq!(error.kind(), ErrorKind::Timeout);
     let text = "query timed out in query execution: it took longer than the 7s that --query.timeout or the parameter \
                 timeout allows";
@@ -269,9 +283,11 @@ async fn streamed_aggregations_equal_those_of_a_table_to_the_last_bit() {
                 let table = format!("{op}{grouping} ({operand} * 1)");
                 let mut values = Vec::new();
                 for query in [&streamed, &table] {
-                    let result = engine.range(data.clone(), query, 0, 600_000, 30_000, &options).await;
+                    let result = engine
+                        .range(data.clone(), query, TimestampMs(0), TimestampMs(600_000), 30_000, &options)
+                        .await;
                     let QueryValue::Matrix(series) = result.expect(query).value else { panic!("a matrix") };
-                    let bits = |points: &[(i64, f64)]| -> Vec<(i64, u64)> {
+                    let bits = |points: &[(TimestampMs, f64)]| -> Vec<(TimestampMs, u64)> {
                         points.iter().map(|(time, value)| (*time, value.to_bits())).collect()
                     };
                     let series: Vec<_> = series.iter().map(|s| (s.labels.clone(), bits(&s.points))).collect();
@@ -306,7 +322,9 @@ async fn what_a_few_small_inputs_grow_to_is_reserved_first() {
     ];
     for query in grow {
         let options = QueryOptions { lookback_ms: Some(30_000), ..QueryOptions::default() };
-        let result = engine.range(Arc::clone(&data), &query, 0, 12_000_000, 60_000, &options).await;
+        let result = engine
+            .range(Arc::clone(&data), &query, TimestampMs(0), TimestampMs(12_000_000), 60_000, &options)
+            .await;
         let error = result.map(|result| result.value).expect_err(&query[..20]);
         assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
         assert_eq!(engine.memory().used(), 0, "{}", &query[..20]);
@@ -318,7 +336,7 @@ async fn what_info_reads_is_explained() {
     let config = EngineConfig { parser: ParserOptions::everything(), ..EngineConfig::default() };
     let data = memory(&["m{instance=\"a\"} 1", "target_info{instance=\"a\",v=\"1\"} 1"].map(str::to_owned));
     let options = QueryOptions { explain: true, ..QueryOptions::default() };
-    let result = Engine::new(config).instant(data, "info(m, {v=~\".+\"})", 0, &options).await;
+    let result = Engine::new(config).instant(data, "info(m, {v=~\".+\"})", TimestampMs(0), &options).await;
     let explained = result.expect("succeeds").explanation.expect("it was asked for");
     let selects: Vec<_> = explained.selects.iter().map(|select| (&select.nodes, select.series)).collect();
     let call = explained.nodes.len() - 1;
@@ -337,13 +355,13 @@ async fn a_query_costs_no_more_than_it_may() {
         (cost(Some(19), None), Some("query would load too many series into memory in query execution")),
         (cost(None, Some(29)), Some("query would read too many samples in query execution")),
     ] {
-        let result = engine.instant(many(10), "m + m offset 1m", 60_000, &options).await;
+        let result = engine.instant(many(10), "m + m offset 1m", TimestampMs(60_000), &options).await;
         assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected);
     }
     // What the engine allows counts for a query that asks for more, or for nothing.
     engine.limit_cost(CostLimits { series_max: Some(19), ..CostLimits::default() });
     for options in [cost(Some(30), None), QueryOptions::default()] {
-        let error = engine.instant(many(10), "m + m offset 1m", 60_000, &options).await.err();
+        let error = engine.instant(many(10), "m + m offset 1m", TimestampMs(60_000), &options).await.err();
         assert!(matches!(error, Some(QueryError::TooManySeries)), "{error:?}");
     }
 }
@@ -353,9 +371,14 @@ async fn costs_are_estimated_without_reading() {
     let engine = Engine::new(EngineConfig { scrape_interval_ms: 15_000, ..EngineConfig::default() });
     let data = many(10);
     let options = QueryOptions::default();
-    let found =
-        engine.estimate_instant(data.as_ref(), "m + rate(m[1m])", 60_000, &options).await.expect("known");
+    let found = engine
+        .estimate_instant(data.as_ref(), "m + rate(m[1m])", TimestampMs(60_000), &options)
+        .await
+        .expect("known");
     assert_eq!((found.series, found.samples_read), (20, 10 + 10 * 4));
-    let found = engine.estimate_range(data.as_ref(), "1", (0, 60_000, 1000), &options).await.expect("known");
+    let found = engine
+        .estimate_range(data.as_ref(), "1", (TimestampMs(0), TimestampMs(60_000), 1000), &options)
+        .await
+        .expect("known");
     assert_eq!((found.series, found.samples_read), (0, 0));
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::notation::{LoadedSeries, MemoryStorage, parse_series};
 use promql::{Engine, EngineConfig, MatrixSeries, QueryError, QueryOptions, QueryResult, QueryValue};
 use storage::Queryable;
@@ -13,7 +14,7 @@ fn memory(lines: &[String]) -> Arc<dyn Queryable> {
         interval_ms: 60_000,
         starts: Vec::new(),
     };
-    memory.load(0, lines.iter().map(load).collect());
+    memory.load(TimestampMs(0), lines.iter().map(load).collect());
     memory.snapshot()
 }
 
@@ -35,7 +36,9 @@ async fn range(
     data: Arc<dyn Queryable>,
     query: &str,
 ) -> Result<QueryResult, QueryError> {
-    Engine::new(config).range(data, query, 0, 600_000, 30_000, &QueryOptions::default()).await
+    Engine::new(config)
+        .range(data, query, TimestampMs(0), TimestampMs(600_000), 30_000, &QueryOptions::default())
+        .await
 }
 
 fn texts(value: QueryValue) -> Vec<String> {
@@ -78,14 +81,15 @@ async fn histograms_count_as_many_samples_as_they_are_large() {
     // Each takes more than 80 samples for its buckets.
     let engine = Engine::new(limited(500));
     for query in ["h", "h[1m]", "sum(h)", "last_over_time(h[1m])"] {
-        let result = engine.instant(data.clone(), query, 60_000, &options).await;
+        let result = engine.instant(data.clone(), query, TimestampMs(60_000), &options).await;
         assert!(matches!(result, Err(QueryError::TooManySamples { .. })), "{query}: {result:?}");
     }
-    assert!(engine.instant(data.clone(), "h{i=\"1\"}", 60_000, &options).await.is_ok());
+    assert!(engine.instant(data.clone(), "h{i=\"1\"}", TimestampMs(60_000), &options).await.is_ok());
     // Those that only counts are asked for are read without buckets.
-    assert!(engine.instant(data.clone(), "histogram_count(h)", 60_000, &options).await.is_ok());
+    assert!(engine.instant(data.clone(), "histogram_count(h)", TimestampMs(60_000), &options).await.is_ok());
     let engine = Engine::new(limited(10_000));
-    let result = engine.instant(data, "count(h)", 60_000, &options).await.expect("within the limit");
+    let result =
+        engine.instant(data, "count(h)", TimestampMs(60_000), &options).await.expect("within the limit");
     let QueryValue::Vector(samples) = result.value else { panic!("a vector") };
     assert_eq!(samples[0].value, 10.0);
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::notation::{LoadedSeries, MemoryStorage, parse_series};
 use promql::{Engine, EngineConfig, ParserOptions, QueryError, QueryOptions, QueryResult};
 use proptest::prelude::*;
@@ -34,9 +35,18 @@ pub(crate) async fn evaluate(
     let options = QueryOptions { pushdown: Some(pushdown), ..QueryOptions::default() };
     let QueryTimes { start_ms, step_ms, steps } = times;
     if steps == 1 {
-        return engine.instant(data, query, start_ms, &options).await;
+        return engine.instant(data, query, TimestampMs(start_ms), &options).await;
     }
-    engine.range(data, query, start_ms, start_ms + (steps - 1) * step_ms, step_ms, &options).await
+    engine
+        .range(
+            data,
+            query,
+            TimestampMs(start_ms),
+            TimestampMs(start_ms + (steps - 1) * step_ms),
+            step_ms,
+            &options,
+        )
+        .await
 }
 
 /// Queries of which a part distributes, more often than among all.
@@ -138,7 +148,7 @@ fn memory(lines: &[&str]) -> Arc<dyn Queryable> {
         let line = parse_series(line).expect("a series line").expect("values");
         LoadedSeries { line, interval_ms: 10_000, starts: Vec::new() }
     };
-    memory.load(0, lines.iter().map(load).collect());
+    memory.load(TimestampMs(0), lines.iter().map(load).collect());
     memory.snapshot()
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{FloatHistogram, LabelSet};
+use model::{FloatHistogram, LabelSet, TimestampMs};
 use promql::notation::{LoadedSeries, MemoryStorage, SequenceValue, SeriesLine, parse_values};
 use promql::{Engine, EngineConfig, MatrixSeries, ParserOptions, QueryError, QueryOptions, QueryValue};
 use proptest::prelude::*;
@@ -173,7 +173,7 @@ pub(crate) fn load(series: Vec<(Vec<SequenceValue>, Vec<Option<i64>>)>) -> Memor
         let labels = LabelSet::from_pairs([("__name__", *name), ("x", *x), ("y", *y)]);
         LoadedSeries { line: SeriesLine { labels, points }, interval_ms: 10_000, starts }
     });
-    memory.load(0, lines.collect());
+    memory.load(TimestampMs(0), lines.collect());
     memory
 }
 
@@ -191,7 +191,8 @@ fn at(value: QueryValue, time_ms: i64) -> BTreeMap<LabelSet, String> {
             for MatrixSeries { labels, points, histograms } in series {
                 let floats = points.into_iter().map(|(time, value)| (time, float(value)));
                 let histograms = histograms.into_iter().map(|(time, histogram)| (time, text(&histogram)));
-                let here: Vec<_> = floats.chain(histograms).filter(|(time, _)| *time == time_ms).collect();
+                let here: Vec<_> =
+                    floats.chain(histograms).filter(|(time, _)| *time == TimestampMs(time_ms)).collect();
                 assert!(here.len() < 2, "{labels} is both at {time_ms}: {here:?}");
                 found.extend(here.into_iter().map(|(_, text)| (labels.clone(), text)));
             }
@@ -218,13 +219,13 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let data = load(series).snapshot();
         let start_ms = start * 7_000;
-        let range = engine.range(data.clone(), &query, start_ms, start_ms + 3 * STEP_MS, STEP_MS, &options);
+        let range = engine.range(data.clone(), &query, TimestampMs(start_ms), TimestampMs(start_ms + 3 * STEP_MS), STEP_MS, &options);
         match runtime.block_on(range) {
             Err(QueryError::Execution(_)) => {}
             Err(error) => prop_assert!(false, "{query}: {error}"),
             Ok(range) => for step in 0..4 {
                 let time_ms = start_ms + step * STEP_MS;
-                let instant = runtime.block_on(engine.instant(data.clone(), &query, time_ms, &options));
+                let instant = runtime.block_on(engine.instant(data.clone(), &query, TimestampMs(time_ms), &options));
                 prop_assert!(instant.is_ok(), "{query} at {time_ms}: {:?}", instant.err());
                 let instant = at(instant.expect("checked").value, time_ms);
                 prop_assert_eq!(at(range.value.clone(), time_ms), instant, "{} at {}", query, time_ms);

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 
+use model::TimestampMs;
 use promql::{Engine, EngineConfig, QueryOptions};
 use storage::{SeriesSet, WantedSamples};
 
@@ -21,8 +22,8 @@ async fn wanted(query: &str, steps: i64) -> Vec<WantedSamples> {
     let engine = Engine::new(EngineConfig::default());
     let options = QueryOptions::default();
     let result = match steps {
-        1 => engine.instant(data, query, 0, &options).await,
-        _ => engine.range(data, query, 0, (steps - 1) * 1000, 1000, &options).await,
+        1 => engine.instant(data, query, TimestampMs(0), &options).await,
+        _ => engine.range(data, query, TimestampMs(0), TimestampMs((steps - 1) * 1000), 1000, &options).await,
     };
     result.expect("nothing is selected");
     let asked = asked.lock().expect("no panic holds it");

@@ -1,8 +1,8 @@
 //! Exemplars and timestamps of the protobuf format.
 
-use model::LabelSetBuilder;
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use model::sample::NORMAL_NAN_BITS;
+use model::{LabelSetBuilder, TimestampMs};
 
 use crate::entry::SampleExemplar;
 use crate::limits::LABELS_MAX;
@@ -63,7 +63,7 @@ fn of_bucket(bucket: &[u8]) -> Option<&[u8]> {
 }
 
 /// Reads a `google.protobuf.Timestamp` as milliseconds since the epoch.
-pub(super) fn timestamp_ms(message: &[u8]) -> Result<i64, FieldError> {
+pub(super) fn timestamp_ms(message: &[u8]) -> Result<TimestampMs, FieldError> {
     let mut fields = MessageFields::new("a timestamp", message);
     let mut seconds = 0i64;
     let mut nanos = 0i64;
@@ -75,5 +75,5 @@ pub(super) fn timestamp_ms(message: &[u8]) -> Result<i64, FieldError> {
             _ => {}
         }
     }
-    Ok(seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000))
+    Ok(TimestampMs(seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)))
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use model::histogram::{CounterResetHint, SentHistogram};
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use model::samples::SampleValue;
@@ -21,9 +22,9 @@ pub(super) struct ProtobufMetric<'a> {
     /// The label fields as they stand.
     pub(super) labels: &'a [u8],
     /// 0 for none: the format cannot tell that from the epoch.
-    pub(super) time_ms: i64,
+    pub(super) time_ms: TimestampMs,
     /// 0 for unknown.
-    pub(super) start_ms: i64,
+    pub(super) start_ms: TimestampMs,
     /// The message of the family's type, empty where the metric lacks it.
     pub(super) content: &'a [u8],
 }
@@ -71,7 +72,7 @@ impl<'a> ProtobufMetric<'a> {
         while let Some(field) = fields.next()? {
             match field {
                 (LABELS, _) => return Err(fields.fault("a label that stands behind other fields")),
-                (6, FieldValue::Varint(time_ms)) => metric.time_ms = time_ms as i64,
+                (6, FieldValue::Varint(time_ms)) => metric.time_ms = TimestampMs(time_ms as i64),
                 (number, FieldValue::Bytes(message)) if number == content => metric.content = message,
                 (2..=7, value) if !matches!(value, FieldValue::Bytes(_)) => return Err(fields.wrong_type()),
                 _ => {}

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
 use model::samples::SampleValue;
-use model::{FloatHistogram, LabelSetBuilder, MetricType};
+use model::{FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
 
 use super::lexer::{LexerCursor, LexerState, QuotedText, TextToken, first_repeated};
 use super::{ByteSpan, unescape};
@@ -40,8 +40,8 @@ pub(crate) struct OpenMetrics2Reader<'a> {
     series: ByteSpan,
     name: ByteSpan,
     labels: Vec<ByteSpan>,
-    time_ms: Option<i64>,
-    start_ms: i64,
+    time_ms: Option<TimestampMs>,
+    start_ms: TimestampMs,
     exemplars: Vec<SampleExemplar>,
     /// What the last line's value is told as, and which of them was told last.
     parts: Vec<LinePart>,
@@ -91,7 +91,7 @@ impl<'a> OpenMetrics2Reader<'a> {
             name: nowhere,
             labels: Vec::new(),
             time_ms: None,
-            start_ms: 0,
+            start_ms: TimestampMs::ZERO,
             exemplars: Vec::new(),
             parts: Vec::new(),
             part: 0,
@@ -318,7 +318,8 @@ impl<'a> OpenMetrics2Reader<'a> {
         let Some(name) = name else { return Err(self.cursor.while_parsing("metric name not set")) };
         self.name = name;
         self.enter_family(name);
-        (self.time_ms, self.start_ms) = (None, 0);
+        self.time_ms = None;
+        self.start_ms = TimestampMs::ZERO;
         self.exemplars.clear();
         if !self.take(b" ") {
             return Err(self.expected("a space and a value"));
@@ -383,13 +384,13 @@ impl<'a> OpenMetrics2Reader<'a> {
     }
 
     /// Reads seconds as milliseconds.
-    fn timestamp_ms(&mut self) -> Result<i64, ParseError> {
+    fn timestamp_ms(&mut self) -> Result<TimestampMs, ParseError> {
         let seconds = self.number()?;
         if !seconds.is_finite() {
             let printed = model::float::format_plain(seconds);
             return Err(self.cursor.error(format!("invalid timestamp {printed}")));
         }
-        Ok((seconds * 1000.0) as i64)
+        Ok(TimestampMs((seconds * 1000.0) as i64))
     }
 
     /// Checks a value without fields against its family's type.

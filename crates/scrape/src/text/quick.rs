@@ -3,6 +3,7 @@
 //! One pass over the bytes, no tokens. `None` is no verdict: quoted names, blanks elsewhere, exemplars, infinite values and
 //! everything malformed are left to the token by token reader. The body must be UTF-8 as a whole.
 
+use model::TimestampMs;
 use model::sample::NORMAL_NAN_BITS;
 
 use super::lexer::TextToken;
@@ -195,12 +196,12 @@ fn number(bytes: &[u8], start: usize) -> Option<(f64, usize)> {
 }
 
 /// Reads a timestamp as milliseconds.
-fn timestamp(dialect: TextDialect, bytes: &[u8], start: usize) -> Option<(i64, usize)> {
+fn timestamp(dialect: TextDialect, bytes: &[u8], start: usize) -> Option<(TimestampMs, usize)> {
     if dialect == TextDialect::OpenMetrics {
         let (seconds, end) = number(bytes, start)?;
-        return (!seconds.is_nan()).then_some(((seconds * 1000.0) as i64, end));
+        return (!seconds.is_nan()).then_some((TimestampMs((seconds * 1000.0) as i64), end));
     }
     let digits = bytes.get(start..)?.iter().take_while(|b| b.is_ascii_digit()).count();
     let text = std::str::from_utf8(&bytes[start..start + digits]).ok()?;
-    Some((text.parse().ok()?, start + digits))
+    Some((TimestampMs(text.parse().ok()?), start + digits))
 }

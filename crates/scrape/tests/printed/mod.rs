@@ -1,5 +1,6 @@
 //! What a body says, as text, for tests of formats that have native histograms.
 
+use model::TimestampMs;
 use model::samples::SampleValue;
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
@@ -29,8 +30,11 @@ pub(crate) fn entries(
                     SampleValue::Histogram(histogram) => histogram.to_string(),
                 };
                 let time = sample.time_ms.map(|ms| format!(" @{ms}")).unwrap_or_default();
-                let start =
-                    if sample.start_ms == 0 { String::new() } else { format!(" ^{}", sample.start_ms) };
+                let start = if sample.start_ms == TimestampMs(0) {
+                    String::new()
+                } else {
+                    format!(" ^{}", sample.start_ms)
+                };
                 let exemplars = parser.exemplars().into_iter().map(|exemplar| {
                     let time = exemplar.time_ms.map(|ms| format!(" @{ms}")).unwrap_or_default();
                     format!(" # {} {}{time}", exemplar.labels, exemplar.value)

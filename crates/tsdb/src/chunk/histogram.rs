@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::histogram::{CounterResetHint, HISTOGRAM_BUCKETS_MAX, HistogramSpan};
-use model::{FloatHistogram, Samples, is_stale};
+use model::{FloatHistogram, Samples, TimestampMs, is_stale};
 
 use super::xor::{COUNT_BYTES, XorValue};
 use super::{CELLS_MAX, SAMPLES_MAX};
@@ -86,7 +86,7 @@ impl HistogramLayout {
         &self,
         out: &mut Samples,
         at: usize,
-        time_ms: i64,
+        time_ms: TimestampMs,
         numbers: HistogramNumbers,
     ) -> Result<(), ChunkFault> {
         if out.timestamps.last().is_some_and(|last| at > 0 && *last >= time_ms) {
@@ -233,7 +233,7 @@ pub(super) fn decode_integers(data: &[u8], out: &mut Samples) -> Result<(), Chun
             positive: absolute(&buckets[..layout.positive]),
             negative: absolute(&buckets[layout.positive..]),
         };
-        layout.push(out, at, time.value, numbers)?;
+        layout.push(out, at, TimestampMs(time.value), numbers)?;
     }
     out.complete_columns();
     Ok(())
@@ -267,7 +267,7 @@ pub(super) fn decode_floats(data: &[u8], out: &mut Samples) -> Result<(), ChunkF
             positive: floats(&values[3..3 + layout.positive]),
             negative: floats(&values[3 + layout.positive..]),
         };
-        layout.push(out, at, time.value, numbers)?;
+        layout.push(out, at, TimestampMs(time.value), numbers)?;
     }
     out.complete_columns();
     Ok(())
@@ -294,7 +294,7 @@ pub(super) fn is_whole(samples: &Samples, run: Range<usize>) -> bool {
     })
 }
 
-fn histograms(samples: &Samples, run: Range<usize>) -> impl Iterator<Item = (i64, &FloatHistogram)> {
+fn histograms(samples: &Samples, run: Range<usize>) -> impl Iterator<Item = (TimestampMs, &FloatHistogram)> {
     run.map(|at| {
         let histogram = samples.histogram(at).expect("a run of histograms has no float");
         (samples.timestamps[at], &**histogram)
@@ -377,12 +377,12 @@ pub(super) fn encode_integers(samples: &Samples, run: Range<usize>) -> Vec<u8> {
         if at == 0 {
             let numbers =
                 if is_stale { (0, 0) } else { (histogram.count as i64, histogram.zero_count as i64) };
-            writer.push_int(time_ms);
+            writer.push_int(time_ms.0);
             writer.push_uint(numbers.0 as u64);
             writer.push_uint(numbers.1 as u64);
             writer.push(histogram.sum.to_bits(), 64);
             (time, count, zero) =
-                (DeltaOfDelta::of(time_ms), DeltaOfDelta::of(numbers.0), DeltaOfDelta::of(numbers.1));
+                (DeltaOfDelta::of(time_ms.0), DeltaOfDelta::of(numbers.0), DeltaOfDelta::of(numbers.1));
             sum = XorValue::of(histogram.sum);
             if !is_stale {
                 buckets = deltas(histogram).into_iter().map(DeltaOfDelta::of).collect();
@@ -390,7 +390,7 @@ pub(super) fn encode_integers(samples: &Samples, run: Range<usize>) -> Vec<u8> {
             }
             continue;
         }
-        time.write(&mut writer, time_ms);
+        time.write(&mut writer, time_ms.0);
         if is_stale {
             // What a marker counts is not looked at.
             writer.push_int(0);
@@ -422,12 +422,12 @@ pub(super) fn encode_floats(samples: &Samples, run: Range<usize>) -> Vec<u8> {
         };
         let numbers = head.into_iter().chain(buckets.iter().flat_map(|side| side.iter().copied()));
         if at == 0 {
-            writer.push_int(time_ms);
-            time = DeltaOfDelta::of(time_ms);
+            writer.push_int(time_ms.0);
+            time = DeltaOfDelta::of(time_ms.0);
             values = numbers.map(XorValue::of).collect();
             values.iter().for_each(|value| writer.push(value.bits, 64));
         } else {
-            time.write(&mut writer, time_ms);
+            time.write(&mut writer, time_ms.0);
             values.iter_mut().zip(numbers).for_each(|(value, number)| value.write(&mut writer, number));
         }
     }

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use model::Samples;
 use model::varint::{ByteCursor, push_signed, push_unsigned};
+use model::{Samples, TimestampMs};
 
 use crate::bits::{BitReader, BitWriter, fits_signed, signed_of};
 use crate::error::ChunkFault;
@@ -100,11 +100,11 @@ pub(super) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     }
     out.timestamps.reserve(count);
     out.floats.reserve(count);
-    let mut push = |time_ms: i64, value: f64| {
+    let mut push = |time_ms: TimestampMs, value: f64| {
         out.timestamps.push(time_ms);
         out.floats.push(value);
     };
-    push(time_ms, value.float());
+    push(TimestampMs(time_ms), value.float());
     let mut delta = 0i64;
     let mut reader = BitReader::new(&[]);
     for at in 1..count {
@@ -117,7 +117,7 @@ pub(super) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
         }
         value.read(&mut reader)?;
         time_ms = time_ms.checked_add(delta).ok_or(ChunkFault::Malformed("a timestamp overflows"))?;
-        push(time_ms, value.float());
+        push(TimestampMs(time_ms), value.float());
     }
     out.complete_columns();
     Ok(())
@@ -135,16 +135,16 @@ pub(super) fn encode(samples: &Samples, run: Range<usize>) -> Vec<u8> {
     let mut bytes = (run.len() as u16).to_be_bytes().to_vec();
     let times = &samples.timestamps[run.clone()];
     let values = &samples.floats[run];
-    push_signed(&mut bytes, times[0]);
+    push_signed(&mut bytes, times[0].0);
     bytes.extend_from_slice(&values[0].to_bits().to_be_bytes());
     if times.len() > 1 {
-        push_unsigned(&mut bytes, times[1].wrapping_sub(times[0]) as u64);
+        push_unsigned(&mut bytes, times[1].wrapping_delta(times[0]) as u64);
     }
     let mut writer = BitWriter::after(bytes);
     let mut value = XorValue::of(values[0]);
     for (at, next) in values.iter().enumerate().skip(1) {
         if at > 1 {
-            let delta = |at: usize| times[at].wrapping_sub(times[at - 1]);
+            let delta = |at: usize| times[at].wrapping_delta(times[at - 1]);
             write_time(&mut writer, delta(at).wrapping_sub(delta(at - 1)));
         }
         value.write(&mut writer, *next);

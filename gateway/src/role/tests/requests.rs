@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ::tests::s3::{MemS3, RequestCounters};
 use block::{BlockReader, MergeOutput, NoDeletions, ObjectStoreConfig, ObjectStoreReader, open_store};
+use model::TimestampMs;
 
 use super::*;
 
@@ -22,13 +23,13 @@ fn store_of(s3: &MemS3) -> Arc<dyn ObjectStore> {
 
 /// Cuts a window of three metrics; the middle one has [`SERIES`] series, the others half as many.
 fn cut(window: i64) -> BuiltBlock {
-    let range = BlockRange::new(window * WINDOW_MS, (window + 1) * WINDOW_MS);
+    let range = BlockRange::from_ms(window * WINDOW_MS, (window + 1) * WINDOW_MS);
     let mut series = Vec::new();
     for (metric, count) in [("a", SERIES / 2), ("b", SERIES), ("c", SERIES / 2)] {
         for pod in 0..count {
             let mut all = Samples::default();
             let times = (range.start.0..range.end.0).step_by(SAMPLE_STEP_MS as usize);
-            times.for_each(|time| all.push(time, value(pod, time)));
+            times.for_each(|time| all.push(TimestampMs(time), value(pod, time)));
             series.push((labels(metric, pod), all));
         }
     }

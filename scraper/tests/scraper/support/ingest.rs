@@ -115,7 +115,7 @@ impl FakeIngestInner {
             let value = sample.value;
             let node = request.node;
             let shard = request.shard;
-            let record = AppendedSample { series, time_ms, value, histogram, node, shard };
+            let record = AppendedSample { series, time_ms: time_ms.0, value, histogram, node, shard };
             // The test may have stopped listening.
             let _ = self.records.send(record);
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use model::TimeRange;
+use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::DataMark;
 
@@ -32,7 +32,7 @@ impl ResultKey {
         Self {
             query: query.into(),
             step_ms: plan.query.step_ms,
-            phase_ms: plan.query.start_ms.rem_euclid(plan.query.step_ms),
+            phase_ms: plan.query.start_ms.phase_ms(plan.query.step_ms),
             lookback_ms: plan.lookback_ms,
             resolution_max_ms: plan.resolution_max_ms,
             use_start_timestamps,
@@ -46,8 +46,8 @@ impl ResultKey {
 pub(super) struct CachedResult {
     /// All changes up to here show in the result.
     pub(super) mark: DataMark,
-    pub(super) first_ms: i64,
-    pub(super) last_ms: i64,
+    pub(super) first_ms: TimestampMs,
+    pub(super) last_ms: TimestampMs,
     /// Sorted by labels.
     pub(super) series: Vec<MatrixSeries>,
     pub(super) warnings: Vec<String>,
@@ -141,10 +141,10 @@ impl KeptResults {
 /// Returns what series take, labels and histograms that others share included.
 pub(super) fn size_bytes(series: &[MatrixSeries]) -> u64 {
     let histograms = |one: &MatrixSeries| -> usize {
-        one.histograms.iter().map(|(_, histogram)| size_of::<i64>() + histogram.size_bytes()).sum()
+        one.histograms.iter().map(|(_, histogram)| size_of::<TimestampMs>() + histogram.size_bytes()).sum()
     };
     let size = |one: &MatrixSeries| {
-        let points = one.points.len() * size_of::<(i64, f64)>();
+        let points = one.points.len() * size_of::<(TimestampMs, f64)>();
         size_of::<MatrixSeries>() + one.labels.as_bytes().len() + points + histograms(one)
     };
     series.iter().map(size).sum::<usize>() as u64
@@ -169,9 +169,13 @@ pub(super) fn joined(early: &[MatrixSeries], range: TimeRange, late: &[MatrixSer
     all
 }
 
-fn chained<T: Clone>(early: &[(i64, T)], range: TimeRange, late: &[(i64, T)]) -> Vec<(i64, T)> {
-    let start = early.partition_point(|(time_ms, _)| *time_ms < range.start.0);
-    let end = early.partition_point(|(time_ms, _)| *time_ms <= range.end.0).max(start);
+fn chained<T: Clone>(
+    early: &[(TimestampMs, T)],
+    range: TimeRange,
+    late: &[(TimestampMs, T)],
+) -> Vec<(TimestampMs, T)> {
+    let start = early.partition_point(|(time_ms, _)| *time_ms < range.start);
+    let end = early.partition_point(|(time_ms, _)| *time_ms <= range.end).max(start);
     [&early[start..end], late].concat()
 }
 
@@ -183,7 +187,7 @@ mod tests {
 
     fn series(name: &str, times: &[i64]) -> MatrixSeries {
         let labels = LabelSet::from_pairs([("__name__", name)]);
-        let points = times.iter().map(|time_ms| (*time_ms, *time_ms as f64)).collect();
+        let points = times.iter().map(|time_ms| (TimestampMs(*time_ms), *time_ms as f64)).collect();
         MatrixSeries { labels, points, histograms: Vec::new() }
     }
 
@@ -192,15 +196,15 @@ mod tests {
         let early = [series("b", &[1, 2, 3]), series("c", &[1]), series("d", &[2, 3])];
         let late = [series("a", &[4]), series("b", &[5]), series("e", &[4])];
         let expected = [series("a", &[4]), series("b", &[2, 5]), series("d", &[2]), series("e", &[4])];
-        assert_eq!(joined(&early, TimeRange::new(2, 2), &late), expected);
+        assert_eq!(joined(&early, TimeRange::from_ms(2, 2), &late), expected);
     }
 
     #[test]
     fn results_that_were_not_used_for_longest_go_first() {
         let result = |size: usize| CachedResult {
             mark: DataMark::default(),
-            first_ms: 0,
-            last_ms: 0,
+            first_ms: TimestampMs(0),
+            last_ms: TimestampMs(0),
             series: vec![series("a", &vec![0; size])],
             warnings: Vec::new(),
             infos: Vec::new(),

@@ -1,5 +1,7 @@
 //! Which steps of a range query stand on their own, and which samples they need.
 
+use model::TimestampMs;
+
 use crate::ast::{AtModifier, DurationOp, DurationSpec, Expr, NodeKind};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
@@ -40,7 +42,7 @@ pub(super) fn before(
     expr: &Expr,
     plan: &QueryPlan,
     config: &EngineConfig,
-    until_ms: i64,
+    until_ms: TimestampMs,
     steps: usize,
 ) -> Result<usize, QueryError> {
     let needed_at = |first| {
@@ -52,7 +54,7 @@ pub(super) fn before(
     let mut to = steps;
     while from < to {
         let middle = from + (to - from) / 2;
-        if needed_at(middle)?.end.0 < until_ms {
+        if needed_at(middle)?.end < until_ms {
             from = middle + 1;
         } else {
             to = middle;
@@ -88,22 +90,22 @@ mod tests {
     #[test]
     fn steps_are_taken_up_to_the_first_change() {
         let config = EngineConfig::default();
-        let grid = StepGrid { start_ms: 1_000_000, step_ms: 10_000, steps: 20 };
+        let grid = StepGrid { start_ms: TimestampMs(1_000_000), step_ms: 10_000, steps: 20 };
         let check = |query: &str, until_ms, expected| {
             let expr = parsed(query);
             let plan = QueryPlan::new(&expr, grid, grid.end_ms(), (60_000, None), &config).expect(query);
             let found = before(&expr, &plan, &config, until_ms, 20).expect(query);
             assert_eq!(found, expected, "{query} {until_ms}");
         };
-        check("a", 1_050_000, 5);
-        check("a", 1_050_001, 6);
-        check("a", 1_000_000, 0);
-        check("a", i64::MIN, 0);
-        check("a", i64::MAX, 20);
-        check("a + a offset 30s", 1_050_001, 6);
-        check("a offset 30s", 1_050_001, 9);
-        check("a offset -30s", 1_050_001, 3);
-        check("a + b @ 2000", 2_000_000, 0);
-        check("rate(a[5m] @ 500)", 500_001, 20);
+        check("a", TimestampMs(1_050_000), 5);
+        check("a", TimestampMs(1_050_001), 6);
+        check("a", TimestampMs(1_000_000), 0);
+        check("a", TimestampMs::MIN, 0);
+        check("a", TimestampMs::MAX, 20);
+        check("a + a offset 30s", TimestampMs(1_050_001), 6);
+        check("a offset 30s", TimestampMs(1_050_001), 9);
+        check("a offset -30s", TimestampMs(1_050_001), 3);
+        check("a + b @ 2000", TimestampMs(2_000_000), 0);
+        check("rate(a[5m] @ 500)", TimestampMs(500_001), 20);
     }
 }

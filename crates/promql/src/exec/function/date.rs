@@ -1,5 +1,7 @@
 //! Parts of a date: of the proleptic Gregorian calendar, in UTC, from seconds since the epoch.
 
+use model::TimestampMs;
+
 use crate::function::FunctionKind as K;
 
 const SECONDS_PER_DAY: i128 = 86_400;
@@ -55,8 +57,8 @@ fn day_of_year(date: &CivilDate) -> i64 {
 }
 
 /// Prints a time as RFC 3339 has it, `2006-01-02T15:04:05Z`; milliseconds are cut off.
-pub(in crate::exec) fn text(time_ms: i64) -> String {
-    let seconds = i128::from(time_ms / 1000);
+pub(in crate::exec) fn text(time_ms: TimestampMs) -> String {
+    let seconds = i128::from(time_ms.0 / 1000);
     let CivilDate { year, month, day } = date(seconds.div_euclid(SECONDS_PER_DAY) as i64);
     let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
     let hour = second_of_day / 3600;

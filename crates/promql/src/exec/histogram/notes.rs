@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::TimestampMs;
 use model::float::{format_general, format_general_digits};
 
 use super::classic::ForcedMonotonicity;
@@ -33,8 +34,8 @@ struct MetricNotes {
 struct RaisedSamples {
     raised: ForcedMonotonicity,
     samples: u64,
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: TimestampMs,
+    last_ms: TimestampMs,
 }
 
 /// The notes by metric name.
@@ -42,7 +43,7 @@ struct RaisedSamples {
 pub(super) struct HistogramNotes(BTreeMap<String, MetricNotes>);
 
 impl HistogramNotes {
-    pub(super) fn add(&mut self, name: &str, said: SampleNote, time_ms: i64) {
+    pub(super) fn add(&mut self, name: &str, said: SampleNote, time_ms: TimestampMs) {
         if !self.0.contains_key(name) {
             self.0.insert(name.to_owned(), MetricNotes::default());
         }

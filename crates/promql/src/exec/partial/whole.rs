@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
-use model::{FloatHistogram, LabelSet};
+use model::{FloatHistogram, LabelSet, TimestampMs};
 use storage::{MemoryReservation, QueryMemory};
 
 use super::frame::{FRAME_BYTES, FrameError};
@@ -51,13 +51,13 @@ pub(crate) fn encode_whole(result: &QueryResult) -> Vec<Bytes> {
     match &result.value {
         QueryValue::Scalar { time_ms, value } => {
             out.push(SCALAR);
-            push_signed(&mut out, *time_ms);
+            push_signed(&mut out, time_ms.0);
             push_float(&mut out, *value);
             vec![out.into()]
         }
         QueryValue::String { time_ms, value } => {
             out.push(TEXT);
-            push_signed(&mut out, *time_ms);
+            push_signed(&mut out, time_ms.0);
             push_bytes(&mut out, value.as_bytes());
             vec![out.into()]
         }
@@ -83,7 +83,7 @@ fn with_series<T>(mut head: Vec<u8>, kind: u8, series: &[T], push: fn(&mut Vec<u
 
 fn push_sample(out: &mut Vec<u8>, sample: &VectorSample) {
     push_bytes(out, sample.labels.as_bytes());
-    push_signed(out, sample.time_ms);
+    push_signed(out, sample.time_ms.0);
     out.push(u8::from(sample.histogram.is_some()));
     match &sample.histogram {
         Some(held) => histogram::push(out, held),
@@ -92,11 +92,11 @@ fn push_sample(out: &mut Vec<u8>, sample: &VectorSample) {
 }
 
 /// Times come as distances, all of them before the values: so they compress to next to nothing.
-fn push_times(out: &mut Vec<u8>, times: impl ExactSizeIterator<Item = i64>) {
+fn push_times(out: &mut Vec<u8>, times: impl ExactSizeIterator<Item = TimestampMs>) {
     push_unsigned(out, times.len() as u64);
-    let mut last = 0i64;
+    let mut last = TimestampMs::ZERO;
     for time_ms in times {
-        push_signed(out, time_ms.wrapping_sub(last));
+        push_signed(out, time_ms.wrapping_delta(last));
         last = time_ms;
     }
 }
@@ -122,8 +122,10 @@ pub(crate) fn decode_whole(frames: &[Bytes], memory: &QueryMemory) -> Result<Rem
     let series = cursor.unsigned()?;
     let samples_read = cursor.unsigned()?;
     let value = match cursor.byte()? {
-        SCALAR => QueryValue::Scalar { time_ms: cursor.signed()?, value: float(&mut cursor)? },
-        TEXT => QueryValue::String { time_ms: cursor.signed()?, value: cursor.text()?.to_owned() },
+        SCALAR => QueryValue::Scalar { time_ms: TimestampMs(cursor.signed()?), value: float(&mut cursor)? },
+        TEXT => {
+            QueryValue::String { time_ms: TimestampMs(cursor.signed()?), value: cursor.text()?.to_owned() }
+        }
         VECTOR => QueryValue::Vector(read_all(&mut cursor, rest, &mut held, sample)?),
         MATRIX => QueryValue::Matrix(read_all(&mut cursor, rest, &mut held, matrix_series)?),
         _ => return Err(cursor.malformed("an unknown type of value").into()),
@@ -170,15 +172,15 @@ fn labels(cursor: &mut ByteCursor<'_>) -> Result<LabelSet, ReadError> {
 
 fn sample(cursor: &mut ByteCursor<'_>) -> Result<VectorSample, ReadError> {
     let labels = labels(cursor)?;
-    let time_ms = cursor.signed()?;
+    let time_ms = TimestampMs(cursor.signed()?);
     let histogram = if cursor.byte()? == 0 { None } else { Some(Arc::new(histogram::read(cursor)?)) };
     let value = if histogram.is_some() { 0.0 } else { float(cursor)? };
     Ok(VectorSample { labels, time_ms, value, histogram })
 }
 
-fn times(cursor: &mut ByteCursor<'_>) -> Result<Vec<i64>, ReadError> {
+fn times(cursor: &mut ByteCursor<'_>) -> Result<Vec<TimestampMs>, ReadError> {
     let count = cursor.count(1)?;
-    let mut last = 0i64;
+    let mut last = TimestampMs::ZERO;
     let mut times = Vec::with_capacity(count);
     for _ in 0..count {
         last = last.wrapping_add(cursor.signed()?);

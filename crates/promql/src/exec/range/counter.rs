@@ -1,5 +1,7 @@
 //! Rates, increases, deltas, resets (Prometheus, `promql/functions.go`).
 
+use model::TimestampMs;
+
 use super::over_time::total;
 use super::{RangeWindow, start_time};
 
@@ -59,12 +61,12 @@ fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, 
 
 /// What part of a window its samples cover.
 pub(super) struct WindowCoverage {
-    pub(super) first_ms: i64,
-    pub(super) last_ms: i64,
+    pub(super) first_ms: TimestampMs,
+    pub(super) last_ms: TimestampMs,
     /// One less than there are samples.
     pub(super) gaps: usize,
     /// When the first sample was zero, if that is known and in the window.
-    pub(super) counts_from_ms: Option<i64>,
+    pub(super) counts_from_ms: Option<TimestampMs>,
 }
 
 /// Returns by how much a change between samples grows to cover the whole range.
@@ -72,7 +74,7 @@ pub(super) struct WindowCoverage {
 /// A counter is never below zero, so it is not followed further back than to where it was zero: `to_zero` of what the
 /// samples cover, before the first.
 pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero: Option<f64>) -> f64 {
-    let seconds = |from: i64, to: i64| (to - from) as f64 / 1000.0;
+    let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);
     let mut to_end = seconds(sampled.last_ms, window.end_ms);
     let mut covered = seconds(sampled.first_ms, sampled.last_ms);

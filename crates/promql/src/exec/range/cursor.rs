@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 
+use model::TimestampMs;
+
 use crate::ast::RangeMode;
 use crate::plan::TimeReference;
 
 /// Walks over the samples of one series, from window to window.
 pub(super) struct WindowCursor<'a> {
-    times: &'a [i64],
+    times: &'a [TimestampMs],
     reference: &'a TimeReference,
     /// The first sample after the last window's start.
     first: usize,
@@ -16,7 +18,7 @@ pub(super) struct WindowCursor<'a> {
 }
 
 impl<'a> WindowCursor<'a> {
-    pub(super) fn new(times: &'a [i64], reference: &'a TimeReference) -> Self {
+    pub(super) fn new(times: &'a [TimestampMs], reference: &'a TimeReference) -> Self {
         Self { times, reference, first: 0, next: 0 }
     }
 
@@ -25,7 +27,7 @@ impl<'a> WindowCursor<'a> {
     ///
     /// An `anchored` window begins with the last sample at or before its start, if one is near; so does a `smoothed` one,
     /// which also ends with the first sample at or after its end, and may consist of that alone.
-    pub(super) fn advance(&mut self, end_ms: i64) -> Option<Range<usize>> {
+    pub(super) fn advance(&mut self, end_ms: TimestampMs) -> Option<Range<usize>> {
         let times = self.times;
         let reference = self.reference;
         let start_ms = end_ms.saturating_sub(reference.range_ms);

@@ -3,6 +3,7 @@
 
 pub(in super::super) mod native;
 
+use model::TimestampMs;
 use storage::Samples;
 
 use super::cursor::WindowCursor;
@@ -58,28 +59,28 @@ fn change(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> Option<f6
 }
 
 /// Returns how far back samples are looked at.
-fn lookback_start_ms(window: &RangeWindow<'_>) -> i64 {
+fn lookback_start_ms(window: &RangeWindow<'_>) -> TimestampMs {
     window.start_ms.saturating_sub(window.before_ms)
 }
 
 /// A sample, or the value on a border.
 #[derive(Clone, Copy)]
 struct BorderSample {
-    time_ms: i64,
+    time_ms: TimestampMs,
     value: f64,
     /// Its start timestamp; 0 if unknown.
-    start_ms: i64,
+    start_ms: TimestampMs,
 }
 
 impl BorderSample {
     fn of(window: &RangeWindow<'_>, index: usize) -> Self {
-        let start_ms = window.starts.get(index).copied().unwrap_or(0);
+        let start_ms = window.starts.get(index).copied().unwrap_or(TimestampMs::ZERO);
         Self { time_ms: window.times[index], value: window.values[index], start_ms }
     }
 
     /// Returns whether it is known to count from a later time on.
-    fn began_after(self, time_ms: i64) -> bool {
-        self.start_ms != 0 && self.start_ms > time_ms && self.start_ms < self.time_ms
+    fn began_after(self, time_ms: TimestampMs) -> bool {
+        self.start_ms != TimestampMs::ZERO && self.start_ms > time_ms && self.start_ms < self.time_ms
     }
 
     fn began_again_after(self, before: Self) -> bool {
@@ -129,13 +130,19 @@ struct BorderNeighbours {
 
 impl BorderNeighbours {
     /// Returns what the series is taken to have been at the border.
-    fn at(self, window: &RangeWindow<'_>, time_ms: i64, mode: RangeMode, counter: bool) -> BorderSample {
+    fn at(
+        self,
+        window: &RangeWindow<'_>,
+        time_ms: TimestampMs,
+        mode: RangeMode,
+        counter: bool,
+    ) -> BorderSample {
         let (mut from, mut to) = match (self.before, self.after) {
             (Some(before), Some(after)) if before.time_ms < time_ms => (before, after),
             (Some(before), _) => return BorderSample { time_ms, ..before },
             (None, after) => {
                 let after = after.expect("there is a sample on one side at least");
-                let start_ms = if after.start_ms <= time_ms { after.start_ms } else { 0 };
+                let start_ms = if after.start_ms <= time_ms { after.start_ms } else { TimestampMs::ZERO };
                 if !counter || !after.began_after(lookback_start_ms(window)) {
                     return BorderSample { time_ms, start_ms, ..after };
                 }
@@ -161,18 +168,23 @@ impl BorderNeighbours {
 }
 
 /// Returns the value between two points; a counter that fell in between began again at zero.
-pub(in super::super) fn interpolate(from: (i64, f64), to: (i64, f64), time_ms: i64, counter: bool) -> f64 {
+pub(in super::super) fn interpolate(
+    from: (TimestampMs, f64),
+    to: (TimestampMs, f64),
+    time_ms: TimestampMs,
+    counter: bool,
+) -> f64 {
     let start = if counter && to.1 < from.1 { 0.0 } else { from.1 };
-    start + (to.1 - start) * time_ms.saturating_sub(from.0) as f64 / to.0.saturating_sub(from.0) as f64
+    start + (to.1 - start) * time_ms.ms_since(from.0) as f64 / to.0.ms_since(from.0) as f64
 }
 
 /// Returns the points of a range as a result: one on each border, and the samples between them.
 pub(in super::super) fn points(
     samples: &Samples,
     reference: &TimeReference,
-    time_ms: i64,
+    time_ms: TimestampMs,
     mode: RangeMode,
-) -> Vec<(i64, f64)> {
+) -> Vec<(TimestampMs, f64)> {
     let end_ms = reference.window_end(time_ms);
     let Some(seen) = WindowCursor::new(&samples.timestamps, reference).advance(end_ms) else {
         return Vec::new();

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::FloatHistogram;
+use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use super::over_time::total;
@@ -56,7 +56,8 @@ impl<'a> RangeWindow<'a> {
 
     /// Returns a range of the floats and of the histograms, given how many there are.
     fn some_started(&self, range: impl Fn(usize) -> Range<usize>) -> Vec<StartedSample<'a>> {
-        let start = |starts: &[i64], index: usize| starts.get(index).copied().unwrap_or(0);
+        let start =
+            |starts: &[TimestampMs], index: usize| starts.get(index).copied().unwrap_or(TimestampMs::ZERO);
         let floats = range(self.values.len()).map(|index| StartedSample {
             time_ms: self.times[index],
             start_ms: start(self.starts, index),
@@ -125,7 +126,7 @@ impl RangeCall<'_> {
 
     /// Evaluates the function for a window that holds a histogram.
     fn sample(&self, window: &RangeWindow<'_>, notes: &mut EvalNotes) -> Option<WindowResult> {
-        let seconds = |time_ms: i64| Some(WindowResult::Float(time_ms as f64 / 1000.0));
+        let seconds = |time_ms: TimestampMs| Some(WindowResult::Float(time_ms.seconds()));
         match self.kind {
             K::Rate | K::Increase | K::Delta => histogram::extrapolated(self.kind, window, notes),
             K::Irate | K::Idelta => match window.last_started().last_chunk()? {

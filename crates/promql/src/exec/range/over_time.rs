@@ -85,7 +85,7 @@ pub(super) fn mad(window: &RangeWindow<'_>) -> Option<f64> {
 }
 
 fn seconds_of(window: &RangeWindow<'_>, index: usize) -> Option<f64> {
-    Some(window.times[index] as f64 / 1000.0)
+    Some(window.times[index].seconds())
 }
 
 /// Returns the index of the last sample that is not worse than any before.

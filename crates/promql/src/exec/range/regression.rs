@@ -1,5 +1,7 @@
 //! Least squares and smoothing (Prometheus, `promql/functions.go`).
 
+use model::TimestampMs;
+
 use super::RangeWindow;
 use crate::exec::kahan::KahanSum;
 
@@ -9,7 +11,7 @@ struct RegressionLine {
     intercept: f64,
 }
 
-fn fit(window: &RangeWindow<'_>, intercept_ms: i64) -> RegressionLine {
+fn fit(window: &RangeWindow<'_>, intercept_ms: TimestampMs) -> RegressionLine {
     let values = window.values;
     let constant = values[0];
     if values.iter().all(|value| *value == constant) {
@@ -22,7 +24,7 @@ fn fit(window: &RangeWindow<'_>, intercept_ms: i64) -> RegressionLine {
     let mut xy_sum = KahanSum::default();
     let mut xx_sum = KahanSum::default();
     for (time, y) in window.times.iter().zip(values) {
-        let x = time.saturating_sub(intercept_ms) as f64 / 1000.0;
+        let x = time.ms_since(intercept_ms) as f64 / 1000.0;
         x_sum.add(x);
         y_sum.add(*y);
         xy_sum.add(x * y);
@@ -45,7 +47,7 @@ pub(super) fn predict_linear(window: &RangeWindow<'_>) -> Option<f64> {
     if window.times.len() < 2 {
         return None;
     }
-    let line = fit(window, window.step_ms);
+    let line = fit(window, window.step_time);
     Some(line.slope * window.params[0] + line.intercept)
 }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::histogram::CounterResetHint;
-use model::{FloatHistogram, is_stale};
+use model::{FloatHistogram, TimestampMs, is_stale};
 use storage::Samples;
 
 use super::start_time;
@@ -14,10 +14,10 @@ use crate::plan::StepGrid;
 /// The native histograms of a series, in time order.
 #[derive(Debug, Default)]
 pub(in super::super) struct HistogramSeries {
-    pub(in super::super) times: Vec<i64>,
+    pub(in super::super) times: Vec<TimestampMs>,
     pub(in super::super) values: Vec<Arc<FloatHistogram>>,
     /// The start timestamp of each, 0 if unknown; empty when all are unknown.
-    pub(super) starts: Vec<i64>,
+    pub(super) starts: Vec<TimestampMs>,
     /// How many hidden samples each stands for besides itself; empty when there are none.
     hidden: Vec<u32>,
     /// Whether each follows a counter reset after the one before it; empty when not computed.
@@ -27,9 +27,9 @@ pub(in super::super) struct HistogramSeries {
 /// Those that a window sees.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in super::super) struct HistogramsSeen<'a> {
-    pub(in super::super) times: &'a [i64],
+    pub(in super::super) times: &'a [TimestampMs],
     pub(in super::super) values: &'a [Arc<FloatHistogram>],
-    pub(in super::super) starts: &'a [i64],
+    pub(in super::super) starts: &'a [TimestampMs],
     /// How many hidden samples each stands for besides itself; empty when there are none.
     pub(in super::super) hidden: &'a [u32],
     /// Whether each follows a counter reset after the one before it, seen or not; empty when not computed.
@@ -132,27 +132,31 @@ mod tests {
     #[test]
     fn markers_of_both_kinds_go_and_times_stay() {
         let mut samples = Samples::default();
-        samples.push(1, 1.0);
-        samples.push_histogram(2, histogram(2.0));
-        samples.push(3, model::stale_nan());
-        samples.push_histogram(4, histogram(model::stale_nan()));
-        samples.push(5, 5.0);
-        samples.start_last(3);
-        samples.push_histogram(6, histogram(6.0));
+        samples.push(TimestampMs(1), 1.0);
+        samples.push_histogram(TimestampMs(2), histogram(2.0));
+        samples.push(TimestampMs(3), model::stale_nan());
+        samples.push_histogram(TimestampMs(4), histogram(model::stale_nan()));
+        samples.push(TimestampMs(5), 5.0);
+        samples.start_last(TimestampMs(3));
+        samples.push_histogram(TimestampMs(6), histogram(6.0));
         let histograms = split(&mut samples);
-        assert_eq!((samples.timestamps, samples.floats), (vec![1, 5], vec![1.0, 5.0]));
-        assert_eq!(samples.start_timestamps, [0, 3]);
+        assert_eq!((samples.timestamps, samples.floats), ([1, 5].map(TimestampMs).to_vec(), vec![1.0, 5.0]));
+        assert_eq!(samples.start_timestamps, [0, 3].map(TimestampMs));
         let sums: Vec<f64> = histograms.values.iter().map(|histogram| histogram.sum).collect();
-        assert_eq!((histograms.times, sums, histograms.starts), (vec![2, 6], vec![2.0, 6.0], vec![0, 0]));
+        assert_eq!(
+            (histograms.times, sums, histograms.starts),
+            ([2, 6].map(TimestampMs).to_vec(), vec![2.0, 6.0], [0, 0].map(TimestampMs).to_vec())
+        );
     }
 
     #[test]
     fn a_subquery_forgets_resets_but_not_gauges() {
         let hinted = |reset_hint| Some(Arc::new(FloatHistogram { reset_hint, ..FloatHistogram::default() }));
         let cells = [hinted(CounterResetHint::Reset), None, hinted(CounterResetHint::Gauge)];
-        let histograms = cells_to_histograms(&cells, &StepGrid { start_ms: 10, step_ms: 5, steps: 3 });
+        let histograms =
+            cells_to_histograms(&cells, &StepGrid { start_ms: TimestampMs(10), step_ms: 5, steps: 3 });
         let hints: Vec<_> = histograms.values.iter().map(|histogram| histogram.reset_hint).collect();
-        assert_eq!(histograms.times, [10, 20]);
+        assert_eq!(histograms.times, [10, 20].map(TimestampMs));
         assert_eq!(hints, [CounterResetHint::Unknown, CounterResetHint::Gauge]);
     }
 }

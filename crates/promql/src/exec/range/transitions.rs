@@ -1,5 +1,7 @@
 //! Resets and changes among samples of which some are histograms. Going from one kind to the other is both.
 
+use model::TimestampMs;
+
 use super::mixed::WindowSample;
 use super::start_time;
 use crate::function::FunctionKind;
@@ -7,8 +9,8 @@ use crate::function::FunctionKind;
 /// A sample with its start timestamp, 0 if unknown.
 #[derive(Clone, Copy)]
 pub(super) struct StartedSample<'a> {
-    pub(super) time_ms: i64,
-    pub(super) start_ms: i64,
+    pub(super) time_ms: TimestampMs,
+    pub(super) start_ms: TimestampMs,
     pub(super) point: WindowSample<'a>,
 }
 

@@ -32,6 +32,7 @@ pub(super) fn without_buckets(samples: &mut Samples) {
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
     use model::histogram::HistogramSpan;
 
     use super::*;
@@ -53,7 +54,7 @@ mod tests {
                 positive_buckets: vec![first, 9.0 - first],
                 ..FloatHistogram::default()
             };
-            samples.push_histogram(index as i64, Arc::new(histogram));
+            samples.push_histogram(TimestampMs(index as i64), Arc::new(histogram));
             if index == 1 {
                 let marker = FloatHistogram { sum: model::stale_nan(), ..FloatHistogram::default() };
                 samples.histograms.push((9, Arc::new(marker)));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
 use model::histogram::CounterResetHint;
+use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use crate::exec::note::{EvalNote, EvalNotes};
@@ -63,7 +63,7 @@ pub(super) fn fill(
 }
 
 /// Finds the samples next to a time that are near enough.
-fn neighbours(times: &[i64], reference: &TimeReference, time_ms: i64) -> SampleNeighbours {
+fn neighbours(times: &[TimestampMs], reference: &TimeReference, time_ms: TimestampMs) -> SampleNeighbours {
     let next = times.partition_point(|time| *time <= time_ms);
     let first_ms = time_ms.saturating_sub(reference.range_ms);
     let last_ms = time_ms.saturating_add(reference.after_ms);
@@ -75,9 +75,9 @@ fn neighbours(times: &[i64], reference: &TimeReference, time_ms: i64) -> SampleN
 
 /// Two gauges may fall; anything else that falls was reset.
 fn between(
-    from: (i64, &FloatHistogram),
-    to: (i64, &FloatHistogram),
-    time_ms: i64,
+    from: (TimestampMs, &FloatHistogram),
+    to: (TimestampMs, &FloatHistogram),
+    time_ms: TimestampMs,
     notes: &mut EvalNotes,
 ) -> Option<FloatHistogram> {
     let is_gauge = |histogram: &FloatHistogram| histogram.reset_hint == CounterResetHint::Gauge;

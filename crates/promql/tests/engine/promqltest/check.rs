@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{FloatHistogram, LabelSet};
+use model::{FloatHistogram, LabelSet, TimestampMs};
 use promql::{MatrixSeries, QueryError, QueryResult, QueryValue};
 
 use super::same::{almost_equal, is_expected};
@@ -78,7 +78,7 @@ fn value(eval: &EvalCase, value: &QueryValue) -> Result<(), String> {
                     histograms: sample.histogram.iter().map(|h| (sample.time_ms, Arc::clone(h))).collect(),
                 })
                 .collect();
-            let time_ms = samples.first().map_or(0, |sample| sample.time_ms);
+            let time_ms = samples.first().map_or(0, |sample| sample.time_ms.0);
             if eval.ordered {
                 let order = |labels: Vec<&LabelSet>| labels.into_iter().cloned().collect::<Vec<_>>();
                 let expected = order(eval.series.iter().map(|line| &line.labels).collect());
@@ -141,19 +141,19 @@ fn points(line: &SeriesLine, got: &MatrixSeries, start_ms: i64, step_ms: i64) ->
         }
     }
     let equal = floats.len() == got.points.len()
-        && floats.iter().zip(&got.points).all(|(a, b)| a.0 == b.0 && almost_equal(a.1, b.1));
+        && floats.iter().zip(&got.points).all(|(a, b)| a.0 == b.0.0 && almost_equal(a.1, b.1));
     if !equal {
         return Err(format!("expected {floats:?}, got {:?} {}", got.points, texts(&got.histograms)));
     }
     let equal = histograms.len() == got.histograms.len()
-        && histograms.iter().zip(&got.histograms).all(|(a, b)| a.0 == b.0 && is_expected(a.1, &b.1));
+        && histograms.iter().zip(&got.histograms).all(|(a, b)| a.0 == b.0.0 && is_expected(a.1, &b.1));
     if !equal {
         return Err(format!("expected {histograms:?}, got {:?} {}", got.histograms, texts(&got.histograms)));
     }
     Ok(())
 }
 
-fn texts(histograms: &[(i64, Arc<FloatHistogram>)]) -> String {
+fn texts(histograms: &[(TimestampMs, Arc<FloatHistogram>)]) -> String {
     histograms
         .iter()
         .map(|(time_ms, histogram)| format!("{time_ms}: {histogram}"))
@@ -168,9 +168,10 @@ pub(crate) fn middle_of_range(eval: &EvalCase, time_ms: i64, value: &QueryValue)
     };
     let mut middle = Vec::new();
     for one in found {
-        let points: Vec<_> = one.points.iter().copied().filter(|(time, _)| *time == time_ms).collect();
+        let points: Vec<_> =
+            one.points.iter().copied().filter(|(time, _)| *time == TimestampMs(time_ms)).collect();
         let histograms: Vec<_> =
-            one.histograms.iter().filter(|(time, _)| *time == time_ms).cloned().collect();
+            one.histograms.iter().filter(|(time, _)| *time == TimestampMs(time_ms)).cloned().collect();
         if !points.is_empty() || !histograms.is_empty() {
             middle.push(MatrixSeries { labels: one.labels.clone(), points, histograms });
         }

@@ -14,6 +14,7 @@ mod starts;
 
 use std::sync::Arc;
 
+use model::TimestampMs;
 use promql::notation::MemoryStorage;
 use promql::{Engine, EngineConfig, ParserOptions, QueryOptions};
 use storage::Queryable;
@@ -70,7 +71,7 @@ pub(crate) async fn run(text: &str, engine: &Engine, arrange: Arrange) -> Script
     for command in script::parse(text).expect("the script is well formed") {
         match command {
             ScriptCommand::Clear => memory = MemoryStorage::default(),
-            ScriptCommand::Load(series) => memory.load(0, series),
+            ScriptCommand::Load(series) => memory.load(TimestampMs(0), series),
             ScriptCommand::Eval(eval) => match run_eval(&eval, &memory, &subject).await {
                 Ok(()) => report.passed += 1,
                 Err(problem) => {
@@ -98,7 +99,10 @@ async fn run_eval(eval: &EvalCase, memory: &MemoryStorage, subject: &TestSubject
         }
         EvalKind::Range { start_ms, end_ms, step_ms } => {
             let data = subject.data(memory);
-            let result = subject.engine.range(data, &eval.query, start_ms, end_ms, step_ms, &options).await;
+            let result = subject
+                .engine
+                .range(data, &eval.query, TimestampMs(start_ms), TimestampMs(end_ms), step_ms, &options)
+                .await;
             check::eval(eval, result)
         }
     }
@@ -113,14 +117,21 @@ async fn instant(
     subject: &TestSubject<'_>,
 ) -> Result<(), String> {
     let options = QueryOptions::default();
-    check::eval(eval, subject.engine.instant(subject.data(memory), query, time_ms, &options).await)?;
+    check::eval(
+        eval,
+        subject.engine.instant(subject.data(memory), query, TimestampMs(time_ms), &options).await,
+    )?;
     if !eval.repeats_as_range() {
         return Ok(());
     }
     let around = 60_000;
     let start_ms = time_ms - around;
     let end_ms = time_ms + around;
-    match subject.engine.range(subject.data(memory), query, start_ms, end_ms, around, &options).await {
+    match subject
+        .engine
+        .range(subject.data(memory), query, TimestampMs(start_ms), TimestampMs(end_ms), around, &options)
+        .await
+    {
         Ok(result) => check::middle_of_range(eval, time_ms, &result.value),
         Err(error) => Err(format!("as a range query: {error}")),
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use model::FloatHistogram;
 use model::histogram::CounterResetHint;
+use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use super::super::cursor::WindowCursor;
@@ -21,9 +21,9 @@ use crate::plan::TimeReference;
 /// One step's range.
 struct StepRange {
     /// The start, which does not belong to the range.
-    start_ms: i64,
+    start_ms: TimestampMs,
     /// The end, which belongs to the range.
-    end_ms: i64,
+    end_ms: TimestampMs,
 }
 
 impl RangeCall<'_> {
@@ -54,7 +54,7 @@ impl RangeCall<'_> {
                 }
                 continue;
             }
-            let near = |times: &[i64]| is_near(times, reference, &ends);
+            let near = |times: &[TimestampMs]| is_near(times, reference, &ends);
             match (near(&floats.timestamps), near(&histograms.times)) {
                 (true, true) => notes.add(EvalNote::MixedWindow),
                 (true, false) => {
@@ -95,7 +95,7 @@ impl RangeCall<'_> {
             notes.add(EvalNote::NotCounter);
         }
         let last = seen.times.len() - 1;
-        let between = |index: usize, time_ms: i64, notes: &mut EvalNotes| {
+        let between = |index: usize, time_ms: TimestampMs, notes: &mut EvalNotes| {
             let point = |index: usize| (seen.times[index], &*seen.values[index]);
             interpolate(point(index), point(index + 1), time_ms, counter, notes)
         };
@@ -163,9 +163,9 @@ fn lost_by_resets(
 /// Returns the histogram between two others; a counter that was reset in between began again at zero. `None` when exponential
 /// and custom buckets meet.
 pub(in crate::exec) fn interpolate(
-    from: (i64, &FloatHistogram),
-    to: (i64, &FloatHistogram),
-    time_ms: i64,
+    from: (TimestampMs, &FloatHistogram),
+    to: (TimestampMs, &FloatHistogram),
+    time_ms: TimestampMs,
     counter: bool,
     notes: &mut EvalNotes,
 ) -> Option<FloatHistogram> {
@@ -173,7 +173,7 @@ pub(in crate::exec) fn interpolate(
         notes.add(EvalNote::MixedBuckets);
         return None;
     }
-    let fraction = time_ms.saturating_sub(from.0) as f64 / to.0.saturating_sub(from.0) as f64;
+    let fraction = time_ms.ms_since(from.0) as f64 / to.0.ms_since(from.0) as f64;
     let mut between = to.1.clone();
     if counter && to.1.detect_reset(from.1) {
         between.scale(fraction);
@@ -186,7 +186,7 @@ pub(in crate::exec) fn interpolate(
 }
 
 /// Returns whether there is any sample in the range or so near that it may stand in for a border.
-fn is_near(times: &[i64], reference: &TimeReference, ends: &StepRange) -> bool {
+fn is_near(times: &[TimestampMs], reference: &TimeReference, ends: &StepRange) -> bool {
     let first = ends.start_ms.saturating_sub(reference.before_ms);
     let next = times.partition_point(|time_ms| *time_ms <= first);
     times.get(next).is_some_and(|time_ms| *time_ms <= ends.end_ms.saturating_add(reference.after_ms))
@@ -200,11 +200,12 @@ fn points<'a>(
     ends: &StepRange,
 ) -> Vec<StartedSample<'a>> {
     let first = ends.start_ms.saturating_sub(reference.before_ms);
-    let seen = |times: &[i64]| {
+    let seen = |times: &[TimestampMs]| {
         times.partition_point(|time_ms| *time_ms <= first)
             ..times.partition_point(|time_ms| *time_ms <= ends.end_ms)
     };
-    let start = |starts: &[i64], index: usize| starts.get(index).copied().unwrap_or(0);
+    let start =
+        |starts: &[TimestampMs], index: usize| starts.get(index).copied().unwrap_or(TimestampMs::ZERO);
     let of_floats = seen(&floats.timestamps).map(|index| {
         let point = WindowSample::Float(floats.floats[index]);
         StartedSample {
