@@ -17,7 +17,7 @@ service::metrics! {
         pub(crate) round_failures: Counter = "round_failures",
         /// When the last whole round ended
         pub(crate) last_success: Gauge<i64> = "last_success_timestamp_seconds",
-        /// Blocks tombstoned
+        /// Blocks tombstoned by this compactor
         pub(crate) tombstoned: Counter = "blocks_tombstoned_by_retention",
         /// Blocks whose objects were deleted
         pub(crate) deleted: Counter = "blocks_deleted",
@@ -55,7 +55,7 @@ service::metrics! {
         pub(crate) taken_back: Counter = "blocks_taken_back",
         /// Deletes of series that are not folded into a block yet, over all active blocks
         pub(crate) delete_notes: Gauge = "delete_notes",
-        /// Merges committed
+        /// Merges committed by this compactor
         jobs: Counter = "jobs_done",
         /// Blocks that merges replaced
         inputs: Counter = "inputs",

@@ -17,19 +17,19 @@ const READS_IN_FLIGHT_MAX: usize = 128;
 pub(crate) struct MeteredReader<R> {
     inner: R,
     metrics: StoreMetrics,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 impl<R> MeteredReader<R> {
     pub(crate) fn new(inner: R, metrics: StoreMetrics) -> Self {
-        Self { inner, metrics, places: Semaphore::new(READS_IN_FLIGHT_MAX) }
+        Self { inner, metrics, permits: Semaphore::new(READS_IN_FLIGHT_MAX) }
     }
 }
 
 #[async_trait]
 impl<R: RangeReader> RangeReader for MeteredReader<R> {
     async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError> {
-        let _place = self.places.acquire().await.expect("the semaphore is never closed");
+        let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
         let started = Instant::now();
         let read = self.inner.read(key, range).await;
         self.metrics.seconds.observe(started.elapsed().as_secs_f64());

@@ -45,7 +45,7 @@ pub struct IngesterConfig {
     pub future_ms_max: i64,
     /// How long a published window stays readable in the head, so that queries pinned before the publication end in peace.
     pub publish_grace: Duration,
-    /// How pushes are taken.
+    /// Settings for pushed samples.
     pub pushes: PushConfig,
     /// Evaluates parts of queries over the heads led here, within its own limits.
     pub engine: Engine,

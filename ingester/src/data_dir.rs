@@ -178,7 +178,7 @@ impl DataDir {
         }
     }
 
-    /// Tells whether a cluster was ever seen from this disk: it must not be founded a second time.
+    /// Returns whether a cluster was ever seen from this disk: it must not be founded a second time.
     pub(crate) fn has_seen_cluster(&self) -> bool {
         self.identity.seat.as_ref().is_some_and(|seat| seat.founded)
     }
@@ -198,7 +198,7 @@ impl DataDir {
         self.write(StoredIdentity { seat: Some(seat), ..self.identity.clone() })
     }
 
-    /// Tells whether the node left the cluster for good: nothing on this disk is of use any more.
+    /// Returns whether the node left the cluster for good: nothing on this disk is of use any more.
     pub(crate) fn was_dismissed(&self) -> bool {
         self.identity.seat.as_ref().is_some_and(|seat| seat.dismissed)
     }
@@ -219,7 +219,7 @@ impl DataDir {
         self.write(StoredIdentity { format: FORMAT_WITH_LEVEL, level, ..self.identity.clone() })
     }
 
-    /// Tells whether the cluster refuses calls without its key, as last seen from this disk.
+    /// Returns whether the cluster refuses calls without its key, as last seen from this disk.
     pub fn requires_key(&self) -> bool {
         self.identity.requires_key
     }

@@ -13,7 +13,7 @@ use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
 use peers::PeerAddresses;
 
-/// See the module.
+/// gRPC service that returns digests of heads.
 pub(crate) struct DigestService {
     pub(crate) shards: Arc<HostedShards>,
     pub(crate) addresses: Arc<PeerAddresses>,

@@ -21,7 +21,7 @@ pub enum IngesterError {
     WrongIdentity {
         /// Path of the data directory.
         path: PathBuf,
-        /// Whose it is.
+        /// Owner that the directory names.
         found: String,
         /// Identity that the process expects.
         expected: String,

@@ -43,7 +43,7 @@ pub(crate) struct IngestService {
     pub(crate) shutdown: CancellationToken,
 }
 
-type Outcome = Result<Bytes, Failure>;
+type BatchAnswer = Result<Bytes, Failure>;
 
 #[tonic::async_trait]
 impl Ingest for IngestService {
@@ -100,7 +100,7 @@ impl IngestService {
     }
 
     /// Checks a request and queues its batch, in the order of the stream.
-    async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<Outcome>, Failure> {
+    async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<BatchAnswer>, Failure> {
         let node = NodeId(request.node);
         let epoch = Epoch(request.epoch);
         if self.is_deposed(node, epoch) {
@@ -122,7 +122,7 @@ impl IngestService {
         replica.submit(request.batch, ShardId(request.newest_shard)).await
     }
 
-    /// Tells whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
+    /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
     fn is_deposed(&self, node: NodeId, epoch: Epoch) -> bool {
         let state = self.feed.state();
         let member = state.members.get(&node).filter(|_| node.0 != 0);
@@ -133,7 +133,7 @@ impl IngestService {
         self,
         sequence: u64,
         (shard, batch): (ShardId, Bytes),
-        submitted: Result<oneshot::Receiver<Outcome>, Failure>,
+        submitted: Result<oneshot::Receiver<BatchAnswer>, Failure>,
     ) -> AppendResponse {
         let unknown =
             || failure(ErrorKind::Unavailable, "this node is stopping; the batch's fate is unknown");

@@ -92,11 +92,11 @@ service::metrics! {
 service::metrics! {
     /// What the heads of this node did with exemplars, with Prometheus's names.
     struct ExemplarMetrics in "prometheus_tsdb_exemplar" {
-        /// Exemplars appended
+        /// Exemplars appended to heads
         appended: Counter = "exemplars_appended",
         /// Exemplars refused because their series has a later one
         out_of_order: Counter = "out_of_order_exemplars",
-        /// Exemplars held
+        /// Exemplars held in heads
         held: Gauge = "exemplars_in_storage",
         /// Series with exemplars
         series: Gauge = "series_with_exemplars_in_storage",

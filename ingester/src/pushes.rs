@@ -20,7 +20,7 @@ use consensus::{ConsensusError, RaftGroup};
 use model::TimestampMs;
 use otlp::wire::metrics_service_server::MetricsServiceServer;
 use proto::connect::MESSAGE_BYTES_MAX;
-use proto::turns::InTurn;
+use proto::turns::ConcurrencyLimited;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use storage::StorageError;
@@ -33,7 +33,7 @@ use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
 use crate::control::feed::ControlFeed;
 
-/// How pushes are taken.
+/// Settings for pushed samples.
 #[derive(Clone, Debug)]
 pub struct PushConfig {
     /// How metrics of OpenTelemetry get their names and labels.
@@ -52,7 +52,7 @@ impl Default for PushConfig {
 pub(crate) struct PushReceivers {
     intake: Arc<Intake>,
     otlp: OtlpReceiver,
-    otlp_service: InTurn<MetricsServiceServer<OtlpService>>,
+    otlp_service: ConcurrencyLimited<MetricsServiceServer<OtlpService>>,
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     session: Arc<ClusterSession>,
@@ -76,7 +76,7 @@ impl PushReceivers {
         let otlp_service = MetricsServiceServer::new(OtlpService(otlp.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .accept_compressed(CompressionEncoding::Gzip);
-        let otlp_service = InTurn::new(otlp_service);
+        let otlp_service = ConcurrencyLimited::new(otlp_service);
         Self { intake, otlp, otlp_service, control, feed, session, sample_interval: config.sample_interval }
     }
 
@@ -91,7 +91,7 @@ impl PushReceivers {
     }
 
     /// Returns the gRPC service of OpenTelemetry.
-    pub(crate) fn otlp_service(&self) -> InTurn<MetricsServiceServer<OtlpService>> {
+    pub(crate) fn otlp_service(&self) -> ConcurrencyLimited<MetricsServiceServer<OtlpService>> {
         self.otlp_service.clone()
     }
 

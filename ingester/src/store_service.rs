@@ -314,7 +314,7 @@ async fn send_frames(
     }
 }
 
-/// Returns the next frame of a selection of which so many series were sent; `None` at its end.
+/// Returns the next frame of a selection of which this many series were sent; `None` at its end.
 fn next_frame(
     head: &Head,
     selection: &mut HeadSelection,

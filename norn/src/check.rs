@@ -1,6 +1,6 @@
 //! `norn check`: whether files are what they should be, with promtool's exit codes and, where it has them, its words.
 //!
-//! 0 for nothing to complain of, 1 for what cannot be read, 2 for a wrong command line, 3 for what can be read and is no good
+//! 0 for nothing to complain of, 1 for what cannot be read, 2 for a wrong command line, 3 for what can be read and is invalid
 //! practice.
 
 mod files;

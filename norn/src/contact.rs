@@ -16,7 +16,7 @@ use crate::{access, settings};
 /// How long an ingester may take to hand over the control state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an ingester is when nobody says.
+/// Where an ingester is by default.
 const ADDRESS: &str = "127.0.0.1:9095";
 
 /// A cluster, known by the gRPC addresses of some of its ingesters.

@@ -17,22 +17,22 @@ pub(crate) struct FatalError {
 }
 
 impl FatalError {
-    /// Makes a fault of what a person gave.
+    /// Creates a fault of what a person gave.
     pub(crate) fn usage(line: impl Display) -> Self {
         Self { line: line.to_string(), code: USAGE }
     }
 
-    /// Makes a fault of what happened afterwards.
+    /// Creates a fault of what happened afterwards.
     pub(crate) fn failed(line: impl Display) -> Self {
         Self { line: line.to_string(), code: FAILED }
     }
 
-    /// Makes a fault of an error with everything that caused it, in one line.
+    /// Creates a fault of an error with everything that caused it, in one line.
     pub(crate) fn of(what: &str, error: &dyn Error) -> Self {
         Self::failed(format!("{what}: {}", service::chain(error)))
     }
 
-    /// Makes a fault of which everything has been said already.
+    /// Creates a fault of which everything has been said already.
     pub(crate) fn told(code: u8) -> Self {
         Self { line: String::new(), code }
     }

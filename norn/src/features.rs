@@ -100,22 +100,22 @@ impl FeatureFlags {
         }
     }
 
-    /// Tells whether rates heed since when samples have been counting.
+    /// Returns whether rates heed since when samples have been counting.
     pub(crate) fn use_start_timestamps(&self) -> bool {
         self.has(START_TIMESTAMPS)
     }
 
-    /// Tells whether the configuration file is looked at for changes.
+    /// Returns whether the configuration file is looked at for changes.
     pub(crate) fn auto_reload(&self) -> bool {
         self.has(AUTO_RELOAD)
     }
 
-    /// Tells whether statistics may tell the samples of each step.
+    /// Returns whether statistics may tell the samples of each step.
     pub(crate) fn per_step_stats(&self) -> bool {
         self.has(PER_STEP_STATS)
     }
 
-    /// Tells whether metric names that operations drop are removed only at the end.
+    /// Returns whether metric names that operations drop are removed only at the end.
     pub(crate) fn delayed_name_removal(&self) -> bool {
         self.has(DELAYED_NAME_REMOVAL)
     }
@@ -133,7 +133,7 @@ impl FeatureFlags {
         }
     }
 
-    /// Tells whether targets are asked for bodies compressed by Zstandard.
+    /// Returns whether targets are asked for bodies compressed by Zstandard.
     pub(crate) fn zstd_scrape(&self) -> bool {
         self.has(ZSTD_SCRAPE)
     }

@@ -58,7 +58,7 @@ async fn guard(
 }
 
 impl OwnPages {
-    /// Tells whether a request comes from no page, or from one that may change something.
+    /// Returns whether a request comes from no page, or from one that may change something.
     fn may_change(&self, headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let origin = text(header::ORIGIN);

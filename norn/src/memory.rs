@@ -14,13 +14,13 @@ const SCRAPED_SERIES_PERCENT: u64 = 25;
 /// What the process may use where the system does not tell.
 const UNKNOWN_BYTES: u64 = 8 << 30;
 
-/// Returns what all queries together may hold when nobody says.
+/// Returns what all queries together may hold by default.
 pub(crate) fn for_queries_bytes() -> u64 {
     let read = |path: &str| fs::read_to_string(path).ok();
     usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * QUERIES_PERCENT
 }
 
-/// Returns what the heads of an ingester may hold when nobody says.
+/// Returns what the heads of an ingester may hold by default.
 pub(crate) fn for_heads_bytes() -> u64 {
     let read = |path: &str| fs::read_to_string(path).ok();
     usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * HEADS_PERCENT

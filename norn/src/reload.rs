@@ -45,7 +45,7 @@ use crate::settings::{self, ProcessSettings};
 const REQUESTS_MAX: usize = 16;
 
 /// What became of a reload: the fault, if there is one.
-type Outcome = Result<(), String>;
+type ReloadResult = Result<(), String>;
 
 /// Whether the last reload worked, under Prometheus's names.
 #[derive(Clone, Default)]
@@ -85,7 +85,7 @@ pub(crate) struct ConfigReloader {
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
     alertmanager: Option<AlertmanagerFile>,
-    /// What is in force.
+    /// Global settings currently in effect.
     global: ScrapeDefaults,
     jobs: Vec<ScrapeConfig>,
     remote_write: Vec<RemoteWrite>,
@@ -99,7 +99,7 @@ pub(crate) struct ConfigReloader {
     tracing: Option<TracingConfig>,
     tracer: SpanExporter,
     context: service::ServiceContext,
-    /// Who is told.
+    /// Roles that receive a new configuration.
     roles: ReloadableRoles,
     /// What the flags say to the ruler.
     ruler: RulerConfig,
@@ -110,7 +110,7 @@ pub(crate) struct ConfigReloader {
     metrics: ReloadMetrics,
     /// What the API shows.
     shown: Arc<RwLock<ShownConfig>>,
-    requests: mpsc::Receiver<oneshot::Sender<Outcome>>,
+    requests: mpsc::Receiver<oneshot::Sender<ReloadResult>>,
 }
 
 /// Makes the reloader, and the routes by which it is asked.
@@ -165,7 +165,7 @@ pub(crate) fn prepare(
     (reloader, router)
 }
 
-async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<Outcome>>>) -> (StatusCode, String) {
+async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult>>>) -> (StatusCode, String) {
     let (done, outcome) = oneshot::channel();
     let asked = requests.send(done).await;
     let outcome = if asked.is_ok() { outcome.await.ok() } else { None };
@@ -230,7 +230,7 @@ impl ConfigReloader {
         }
     }
 
-    fn reload(&mut self) -> Outcome {
+    fn reload(&mut self) -> ReloadResult {
         let alertmanager = self.alertmanager.as_mut().map(|file| file.reload(true));
         match alertmanager {
             Some(outcome) if self.file.is_none() => outcome,
@@ -239,7 +239,7 @@ impl ConfigReloader {
         }
     }
 
-    fn reload_own(&mut self) -> Outcome {
+    fn reload_own(&mut self) -> ReloadResult {
         // A fault is told again to whoever asks again.
         self.fault = None;
         match self.read() {
@@ -276,7 +276,7 @@ impl ConfigReloader {
             && self.roles.ruler.iter().zip(rules).all(|(ruler, rules)| ruler.has(rules))
     }
 
-    fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> Outcome {
+    fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
         let labels = &config.global.external_labels;
         let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write, labels);
         if let Some(Err(fault)) = self.roles.remotes.as_ref().map(set) {
@@ -321,7 +321,7 @@ impl ConfigReloader {
         Ok(())
     }
 
-    fn failed(&mut self, fault: String) -> Outcome {
+    fn failed(&mut self, fault: String) -> ReloadResult {
         self.metrics.successful.set(0);
         self.shown.write().is_outdated = true;
         if self.fault.as_ref() != Some(&fault) {

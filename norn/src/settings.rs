@@ -32,18 +32,18 @@ use crate::server::read_http_config;
 pub(crate) use node::NodeSettings;
 pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 
-/// The length of a window when nobody says.
+/// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
 /// The out-of-order allowance when nobody says, as a part of a window: writers whose clocks or queues lag a little must
 /// not lose samples whenever a window is cut.
 const OUT_OF_ORDER_PART: u64 = 4;
 /// How many exemplars a cluster keeps, as with Prometheus.
 const EXEMPLARS_MAX: u32 = 100_000;
-/// How many shards a cluster of processes is founded with when nobody says.
+/// How many shards a cluster of processes is founded with by default.
 const SHARDS: u32 = 4;
 /// How many replicas a shard of a cluster has.
 const REPLICAS: u32 = 3;
-/// The name of a cluster when nobody says.
+/// The name of a cluster by default.
 pub(crate) const CLUSTER_NAME: &str = "norn";
 /// Where a standalone process keeps its objects when nobody says, below its data directory.
 pub(crate) const OBJECTS_DIR: &str = "objects";
@@ -279,7 +279,7 @@ fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
     Ok(config)
 }
 
-/// Tells whether a process belongs to a cluster. A querier without one may read others.
+/// Returns whether a process belongs to a cluster. A querier without one may read others.
 fn standing_of(role: MemberRole, norn: &NornConfig) -> ClusterStanding {
     let reads_others = !norn.global.clusters.is_empty()
         || !norn.global.cluster_files.is_empty()

@@ -82,7 +82,7 @@ pub(crate) fn run(flags: &TestFlags) -> Result<(), FatalError> {
     if report.has_failures() { Err(FatalError::told(FAILED)) } else { Ok(()) }
 }
 
-/// Makes a matcher of names in which one of the expressions is found.
+/// Creates a matcher of names in which one of the expressions is found.
 fn name_matcher(expressions: &[String]) -> Result<Option<Matcher>, FatalError> {
     if expressions.is_empty() {
         return Ok(None);

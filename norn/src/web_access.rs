@@ -66,7 +66,7 @@ impl WebAccess {
         if self.own.as_ref().is_some_and(|own| own.has_tls) { "https" } else { "http" }
     }
 
-    /// Makes a configuration that scrapes this process at `address`, whose routes lie below `route_prefix`.
+    /// Creates a configuration that scrapes this process at `address`, whose routes lie below `route_prefix`.
     pub(crate) fn scrape_itself(&self, address: &str, route_prefix: &str) -> Config {
         let credentials = self.own.as_ref().map(|own| {
             // It asks its own socket, whose certificate is made for other names.
@@ -85,7 +85,7 @@ impl WebAccess {
     }
 }
 
-/// Makes a text that nobody can guess.
+/// Creates a text that nobody can guess.
 pub(crate) fn new_token() -> io::Result<String> {
     let mut bits = [0; 32];
     File::open("/dev/urandom")?.read_exact(&mut bits)?;

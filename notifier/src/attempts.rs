@@ -44,7 +44,7 @@ enum AttemptState {
 }
 
 impl DeliveryAttempts {
-    /// Tells whether a notification may be sent at this moment. What was refused is tried again at the next look at its group.
+    /// Returns whether a notification may be sent at this moment. What was refused is tried again at the next look at its group.
     pub(crate) fn may_start(&self, due: &DueNotification, now: Instant) -> bool {
         let Some(attempt) = self.0.get(&due.key) else { return true };
         match attempt.state {

@@ -56,7 +56,7 @@ pub trait NotifierBook: Send + Sync + 'static {
     /// Returns since when nobody can write the book, as far as this process knows. Whoever notified last goes on meanwhile.
     fn unavailable_since(&self) -> Option<TimestampMs>;
 
-    /// Tells whether this process is the one that notifies. It is asked right before each request.
+    /// Returns whether this process is the one that notifies. It is asked right before each request.
     async fn may_notify(&self) -> bool;
 }
 

@@ -27,7 +27,7 @@ use crate::book::{BookError, BookView, NotifierBook};
 /// How long it is waited until the copy shows what was committed: far longer than that takes, unless the copy begins anew.
 const SHOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// Notification state that the control group stores.
 pub struct ClusterBook {
     session: Arc<ClusterSession>,
     view: watch::Sender<BookView>,

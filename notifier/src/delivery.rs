@@ -39,7 +39,7 @@ pub(crate) struct DeliveryJob {
     pub(crate) now: TimestampMs,
 }
 
-/// What came of it.
+/// Result of one delivery.
 pub(crate) struct DeliveryResult {
     pub(crate) key: LogKey,
     pub(crate) entry: LogEntry,

@@ -106,7 +106,7 @@ impl NotifierRole {
         });
     }
 
-    /// Tells whether a setup says the same as the one in force.
+    /// Returns whether a setup says the same as the one in force.
     pub fn has(&self, setup: &NotifierSetup) -> bool {
         self.setup.borrow().is_same(setup)
     }

@@ -77,12 +77,12 @@ impl NotifierSetup {
         Ok(Self { texts, ..setup })
     }
 
-    /// Tells whether both were read from files that say the same.
+    /// Returns whether both were read from files that say the same.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.texts == other.texts
     }
 
-    /// Makes a setup of a configuration and template files, each with its name.
+    /// Creates a setup of a configuration and template files, each with its name.
     ///
     /// # Errors
     /// [`SetupError::Templates`] with the faults of all templates.

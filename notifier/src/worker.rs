@@ -228,7 +228,7 @@ impl NotifierWorker {
         Some(prepared)
     }
 
-    /// Takes up what came of attempts. Tells whether that calls for another plan.
+    /// Takes up what came of attempts. Returns whether that calls for another plan.
     async fn note_all(&mut self, back: Vec<Result<DeliveryResult, JoinError>>) -> bool {
         let mut taken = Vec::new();
         let mut is_news = false;
@@ -279,7 +279,7 @@ impl NotifierWorker {
         true
     }
 
-    /// Notes in the book what was told, with what could not be noted before. Tells whether all of it is there.
+    /// Notes in the book what was told, with what could not be noted before. Returns whether all of it is there.
     async fn log(&mut self, entries: Vec<(LogKey, LogEntry)>) -> bool {
         self.unlogged.extend(entries);
         if self.unlogged.is_empty() {

@@ -140,7 +140,7 @@ impl Connector {
     /// Returns the channel to `host:port`; it connects when first used and reconnects by itself.
     ///
     /// # Errors
-    /// A sentence when the address is not `host:port`.
+    /// A message when the address is not `host:port`.
     pub fn channel(&self, address: &str) -> Result<Channel, String> {
         let mut channels = self.channels.lock().expect("no code panics under this lock");
         if let Some(channel) = channels.get(address) {
@@ -190,22 +190,22 @@ pub async fn serve_everybody(
     server().add_routes(routes).serve_with_incoming_shutdown(incoming(listener, tls), shutdown).await
 }
 
-/// Takes connections that say something, as long as there are places.
+/// Takes connections that say something, as long as there are permits.
 fn incoming<T: AsRef<Acceptor> + Send + Sync + 'static>(
     listener: TcpListener,
     tls: Option<Arc<FollowedValue<T>>>,
 ) -> impl Stream<Item = io::Result<PeerConnection>> {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let accept = move |stream: io::Result<TcpStream>| {
         let tls = tls.as_ref().map(|tls| tls.get());
-        let places = Arc::clone(&places);
+        let permits = Arc::clone(&permits);
         async move {
-            let place = places.acquire_owned().await.expect("the semaphore is never closed");
+            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
             let link = match tls {
                 Some(tls) => (*tls).as_ref().accept(stream?).await?,
                 None => PeerConnection::plain(begun(stream?).await?),
             };
-            Ok(link.with_place(place))
+            Ok(link.with_permit(permit))
         }
     };
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));

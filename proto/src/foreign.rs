@@ -46,7 +46,7 @@ impl Fault {
 /// Returns the channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
 ///
 /// # Errors
-/// A sentence when the address is not `host:port`.
+/// A message when the address is not `host:port`.
 pub fn channel(
     address: &str,
     tls: Option<Arc<FollowedValue<Dialer>>>,

@@ -62,7 +62,7 @@ impl FrameBuilder {
         self.data.len()
     }
 
-    /// Tells whether there is no series.
+    /// Returns whether there is no series.
     pub fn is_empty(&self) -> bool {
         self.frame.labels_sizes.is_empty()
     }

@@ -20,7 +20,7 @@ pub(crate) struct PeerIdentity {
     pub(crate) role: Option<&'static str>,
 }
 
-/// Is told what the first read gave: nothing when the other end hung up.
+/// Receives the result of the first read: no bytes if the peer closed the connection.
 type FirstRead = Box<dyn FnOnce(Result<&[u8], &io::Error>) + Send>;
 
 /// A connection to a peer, plain or encrypted.
@@ -28,34 +28,34 @@ pub(crate) struct PeerConnection {
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     role: Option<&'static str>,
     first_read: Option<FirstRead>,
-    /// Its place among the connections of a listener.
-    _place: Option<OwnedSemaphorePermit>,
+    /// Counts against the listener's connection limit.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PeerConnection {
     pub(crate) fn plain(stream: TcpStream) -> Self {
-        Self { stream: Either::Left(stream), role: None, first_read: None, _place: None }
+        Self { stream: Either::Left(stream), role: None, first_read: None, _permit: None }
     }
 
     pub(crate) fn encrypted(stream: TlsStream<TcpStream>, role: Option<&'static str>) -> Self {
-        Self { stream: Either::Right(Box::new(stream)), role, first_read: None, _place: None }
+        Self { stream: Either::Right(Box::new(stream)), role, first_read: None, _permit: None }
     }
 
-    /// Gives a place back once the connection ends.
-    pub(crate) fn with_place(self, place: OwnedSemaphorePermit) -> Self {
-        Self { _place: Some(place), ..self }
+    /// Gives a permit back once the connection ends.
+    pub(crate) fn with_permit(self, permit: OwnedSemaphorePermit) -> Self {
+        Self { _permit: Some(permit), ..self }
     }
 
-    /// Has somebody told what the first read gives.
-    pub(crate) fn noticing(self, told: impl FnOnce(Result<&[u8], &io::Error>) + Send + 'static) -> Self {
-        Self { first_read: Some(Box::new(told)), ..self }
+    /// Reports the result of the first read to a callback.
+    pub(crate) fn noticing(self, callback: impl FnOnce(Result<&[u8], &io::Error>) + Send + 'static) -> Self {
+        Self { first_read: Some(Box::new(callback)), ..self }
     }
 
-    /// Passes on what a write gave. When it failed before the other end said anything, that end may have said why it hung up.
+    /// Passes on the result of a write. If it failed before the first read, the peer may have sent its reason for closing.
     fn written<T>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if matches!(written, Poll::Ready(Err(_))) && self.first_read.is_some() {
             let mut byte = [0];
-            // What comes is told on the way; the connection is of no use any more.
+            // The read only serves to call the callback; the connection is lost.
             let _ = Pin::new(self).poll_read(context, &mut ReadBuf::new(&mut byte));
         }
         written
@@ -83,9 +83,9 @@ impl AsyncRead for PeerConnection {
         let known = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if let Poll::Ready(read) = &read
-            && let Some(told) = self.first_read.take()
+            && let Some(callback) = self.first_read.take()
         {
-            told(read.as_ref().map(|()| &buffer.filled()[known..]));
+            callback(read.as_ref().map(|()| &buffer.filled()[known..]));
         }
         read
     }

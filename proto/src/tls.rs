@@ -61,9 +61,9 @@ impl AsRef<Dialer> for ClusterTls {
 }
 
 /// Reads files that are followed; each error names its file.
-struct Reader<'a>(&'a mut FollowedFiles);
+struct PemReader<'a>(&'a mut FollowedFiles);
 
-impl Reader<'_> {
+impl PemReader<'_> {
     fn read(&mut self, path: &Path) -> Result<Vec<u8>, String> {
         self.0.read(path).map_err(|error| in_file(path, &error))
     }
@@ -87,13 +87,13 @@ impl ClusterTls {
     /// Reads the files, and reloads them when they change.
     ///
     /// # Errors
-    /// A sentence that names the file.
+    /// A message that names the file.
     pub fn open(files: TlsFiles) -> Result<FollowedValue<Self>, String> {
         FollowedValue::new("cluster certificate", move |followed| Self::read(&files, followed))
     }
 
     fn read(files: &TlsFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
-        let mut reader = Reader(followed);
+        let mut reader = PemReader(followed);
         let identity = reader.identity(&files.certificate, &files.key)?;
         let authorities = reader.authorities(&files.authorities)?;
         let name = format!("{}.{DOMAIN}", files.cluster);

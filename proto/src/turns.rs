@@ -1,5 +1,4 @@
-//! Takes turns at a service that everybody may call: requests wait with their bodies unread until there is a place, and none keeps it for
-//! ever.
+//! Limits concurrent calls to a public service: requests wait for a permit with their bodies unread, and time out.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,25 +18,25 @@ const PLACES: usize = 16;
 /// How long one may take, its body included.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A service whose calls wait for a place. Clones share the places.
+/// A service whose calls wait for a permit. Clones share the permits.
 #[derive(Clone, Debug)]
-pub struct InTurn<S> {
+pub struct ConcurrencyLimited<S> {
     service: S,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl<S> InTurn<S> {
-    /// Puts turns before a service.
+impl<S> ConcurrencyLimited<S> {
+    /// Wraps a service in the limit.
     pub fn new(service: S) -> Self {
-        Self { service, places: Arc::new(Semaphore::new(PLACES)) }
+        Self { service, permits: Arc::new(Semaphore::new(PLACES)) }
     }
 }
 
-impl<S: NamedService> NamedService for InTurn<S> {
+impl<S: NamedService> NamedService for ConcurrencyLimited<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S> Service<Request<Body>> for InTurn<S>
+impl<S> Service<Request<Body>> for ConcurrencyLimited<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
@@ -52,9 +51,9 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let service = self.service.clone();
-        let places = Arc::clone(&self.places);
+        let permits = Arc::clone(&self.permits);
         Box::pin(async move {
-            let _place = places.acquire_owned().await.expect("the semaphore is never closed");
+            let _permit = permits.acquire_owned().await.expect("the semaphore is never closed");
             let answer = tokio::time::timeout(TIMEOUT, service.oneshot(request)).await;
             answer.unwrap_or_else(|_| {
                 let reason = format!("the request took longer than {} seconds", TIMEOUT.as_secs());
@@ -78,7 +77,7 @@ mod tests {
             }
             Ok::<_, Infallible>(Response::new(Body::empty()))
         });
-        let in_turn = InTurn::new(service);
+        let in_turn = ConcurrencyLimited::new(service);
         let ask = |path: &str| {
             let request = Request::builder().uri(path).body(Body::empty()).expect("a request");
             in_turn.clone().oneshot(request)

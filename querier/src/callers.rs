@@ -22,7 +22,7 @@ impl CalledEntry<'_> {
     /// Returns what calls the entry's servers. Changed certificates are taken up until `over` is cancelled.
     ///
     /// # Errors
-    /// A sentence with the place and the file that is no good.
+    /// A sentence with the place and the file that is invalid.
     pub(crate) fn connector(
         self,
         context: &ServiceContext,

@@ -5,7 +5,7 @@
 //!    among those that hold the same.
 //! 2. A query's view (`view`) asks those that may have something, each once (`remote`) or, when it is silent, twice
 //!    (`hedge`), and merges what they say.
-//! 3. `serve` answers the queriers of others in the same way; `own` is what it announces of the own cluster.
+//! 3. `serve` answers the queriers of others in the same way; `own` is what it announces of the local cluster.
 //! 4. `pages` are the rules and targets of all clusters.
 //! 5. `files` follows the files with further entries.
 //!
@@ -108,7 +108,7 @@ impl ClusterSet {
     /// Reads these clusters from now on, beside the own one; those that stay are not disturbed.
     ///
     /// # Errors
-    /// A sentence that names the cluster and the certificate that is no good. Then nothing changes.
+    /// A message that names the cluster and the certificate that is invalid. Then nothing changes.
     pub(crate) fn set(&self, context: &ServiceContext, configs: Vec<RemoteCluster>) -> Result<(), String> {
         let mut entries = self.entries.write();
         let entry = |config: RemoteCluster| match entries.iter().find(|entry| entry.config == config) {
@@ -145,7 +145,7 @@ impl ClusterSet {
         self.parties(completeness).1
     }
 
-    /// Returns what is known of the own cluster, and the entries with what each is asked for.
+    /// Returns what is known of the local cluster, and the entries with what each is asked for.
     fn parties(&self, completeness: Completeness) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
         let (name, mut own) = self.identity();
         let entries = self.entries();

@@ -32,7 +32,7 @@ use crate::select::in_time;
 
 /// How long the other queriers have to reach the catalogue's new version: longer than the lease of one that is gone.
 const REACH_PATIENCE: Duration = Duration::from_secs(30);
-/// How long one attempt at one querier takes at the most.
+/// How long one attempt at one querier takes at most.
 const REACH_ATTEMPT: Duration = Duration::from_secs(2);
 /// The pause before a querier that did not answer is asked again.
 const REACH_PAUSE: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ impl SeriesDeletes {
         membership.ok_or_else(|| unavailable("this querier is not a member of the cluster at the moment"))
     }
 
-    /// Makes an order, unless it would surely be refused later. Epochs of memberships are given once, so the name is new.
+    /// Creates an order, unless it would surely be refused later. Epochs of memberships are given once, so the name is new.
     fn order(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<DeleteOrder, StorageError> {
         let count = self.orders.fetch_add(1, Ordering::Relaxed);
         let id = DeleteId(u128::from(self.membership()?.epoch.0) << 64 | u128::from(count));

@@ -35,7 +35,7 @@ pub(crate) fn families(state: &ControlState) -> Vec<ShardFamily> {
     families.into_values().collect()
 }
 
-/// Tells whether a shard, or one whose slots it has, may have samples before a time.
+/// Returns whether a shard, or one whose slots it has, may have samples before a time.
 fn holds_before(state: &ControlState, shard: ShardId, time_ms: TimestampMs) -> bool {
     let has_block = |shard: ShardId| {
         state.catalogue.active().any(|meta| meta.shard == shard && meta.range.start < time_ms)

@@ -278,7 +278,7 @@ pub(crate) fn kind_of(status: &Status) -> ErrorKind {
     if is_away(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
 }
 
-/// Tells whether the transport made a status: the peer did not answer.
+/// Returns whether the transport made a status: the peer did not answer.
 pub(crate) fn is_away(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }

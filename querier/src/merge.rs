@@ -8,7 +8,7 @@ pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> V
     all
 }
 
-/// Cuts a list to its first `limit` values; tells whether any was lost.
+/// Cuts a list to its first `limit` values; returns whether any was lost.
 pub(crate) fn truncate<T>(values: &mut Vec<T>, limit: Option<usize>) -> bool {
     let Some(limit) = limit.filter(|limit| *limit < values.len()) else { return false };
     values.truncate(limit);

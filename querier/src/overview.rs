@@ -56,12 +56,12 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
 }
 
 /// Replicas by group and node.
-type Replicas = HashMap<(u32, NodeId), RaftStatus>;
+type ReplicaStatuses = HashMap<(u32, NodeId), RaftStatus>;
 
 /// What the ingesters said.
 #[derive(Default)]
 struct IngesterReports {
-    replicas: Replicas,
+    replicas: ReplicaStatuses,
     /// The release of each member, and the highest level that it reads.
     software: HashMap<NodeId, (String, u32)>,
     next_level: String,
@@ -161,7 +161,7 @@ fn member(member: &ClusterMember, software: Option<&(String, u32)>) -> MemberSta
     }
 }
 
-fn replica(state: &ControlState, group: u32, node: NodeId, told: &mut Replicas) -> ReplicaStatus {
+fn replica(state: &ControlState, group: u32, node: NodeId, told: &mut ReplicaStatuses) -> ReplicaStatus {
     let member = state.members.get(&node);
     ReplicaStatus {
         node: node.0,
@@ -176,7 +176,7 @@ fn hosted(placement: &GroupPlacement, replica: ReplicaStatus) -> ReplicaStatus {
     ReplicaStatus { leaving: placement.leaving.contains(&NodeId(replica.node)), ..replica }
 }
 
-fn shards(state: &ControlState, told: &mut Replicas) -> Vec<ShardStatus> {
+fn shards(state: &ControlState, told: &mut ReplicaStatuses) -> Vec<ShardStatus> {
     let map = &state.shard_map;
     let mut slots = BTreeMap::<ShardId, u32>::new();
     let ends = map.runs.iter().skip(1).map(|(first, _)| *first).chain([model::ids::SLOT_COUNT]);

@@ -79,7 +79,7 @@ impl KeptSamples {
         Self { kept_ms, imported }
     }
 
-    /// Returns from when on a head has all samples.
+    /// Returns from what time a head has all samples.
     fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> TimestampMs {
         let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
         let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
@@ -167,7 +167,7 @@ impl ShardGroup {
 }
 
 /// What one peer evaluated; `None` when it does not know how.
-type Answer = Option<(Vec<Bytes>, MemoryReservation)>;
+type PeerFrames = Option<(Vec<Bytes>, MemoryReservation)>;
 
 /// Who has the samples of some shards for a time.
 enum SpanOwner {
@@ -191,7 +191,7 @@ impl SpanOwner {
         }
     }
 
-    /// Tells whether there may be samples of a range.
+    /// Returns whether there may be samples of a range.
     fn has(&self, needed: TimeRange) -> Result<bool, StorageError> {
         match self {
             Self::Heads(_) => Ok(true),
@@ -204,7 +204,7 @@ impl SpanOwner {
         fragment: Bytes,
         needed: TimeRange,
         memory: &QueryMemory,
-    ) -> Result<Answer, StorageError> {
+    ) -> Result<PeerFrames, StorageError> {
         match self {
             Self::Heads(group) => from_heads(group, fragment, needed, memory).await,
             Self::Blocks(group) => from_blocks(group, fragment, needed, memory).await,
@@ -249,7 +249,7 @@ async fn from_heads(
     fragment: Bytes,
     needed: TimeRange,
     memory: &QueryMemory,
-) -> Result<Answer, StorageError> {
+) -> Result<PeerFrames, StorageError> {
     let ShardGroup { view, heads, leader, .. } = group;
     let start_ms = group.kept_until_ms.map_or(needed.start, |until_ms| needed.start.max(until_ms));
     // Imported blocks may reach beyond the seam: then no single evaluator has all samples of a series.
@@ -281,7 +281,7 @@ async fn from_blocks(
     fragment: Bytes,
     needed: TimeRange,
     memory: &QueryMemory,
-) -> Result<Answer, StorageError> {
+) -> Result<PeerFrames, StorageError> {
     let ShardGroup { view, gateways, .. } = group;
     let blocks = view.plan(needed)?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
@@ -300,8 +300,8 @@ async fn from_blocks(
 }
 
 /// Puts answers one behind the other; `None` when one is missing, or there is none.
-fn joined(answers: impl IntoIterator<Item = Answer>) -> Answer {
-    let mut all: Answer = None;
+fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
+    let mut all: PeerFrames = None;
     for answer in answers {
         let (frames, memory) = answer?;
         match &mut all {
@@ -320,7 +320,7 @@ async fn evaluate(
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
     memory: QueryMemory,
-) -> Result<ServedAnswer<Answer>, CallError> {
+) -> Result<ServedAnswer<PeerFrames>, CallError> {
     let mut stream = client.evaluate(request).await.map_err(own_fault)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();

@@ -47,7 +47,7 @@ const SILENT_FOR: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct KnownReplicas {
     leaders: GroupLeaders<ShardId>,
-    /// From when on a shard's heads had all samples when one was last asked, ms.
+    /// From what time a shard's heads had all samples when one was last asked, ms.
     held_from_ms: Mutex<HashMap<ShardId, TimestampMs>>,
     /// When one did not answer last. Entries go when they are old.
     silent: Mutex<HashMap<String, Instant>>,
@@ -61,7 +61,7 @@ impl KnownReplicas {
         self.silent.lock().get(address).is_some_and(|at| at.elapsed() < SILENT_FOR)
     }
 
-    /// Returns from when on a shard's heads have all samples, those included that blocks hold; `None` where nobody said.
+    /// Returns from what time a shard's heads have all samples, those included that blocks hold; `None` where nobody said.
     pub(crate) fn held_from_ms(&self, shard: ShardId) -> Option<TimestampMs> {
         self.held_from_ms.lock().get(&shard).copied()
     }

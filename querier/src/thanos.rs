@@ -63,7 +63,7 @@ impl ThanosServices {
         Routes::from(routes.into_axum_router().layer(axum::middleware::from_fn(snappy::decompress)))
     }
 
-    /// Returns the external labels of the own cluster; none where there is no own one.
+    /// Returns the external labels of the local cluster; none where there is no own one.
     fn external(&self) -> ExternalLabels {
         let own = self.clusters.own.as_ref().and_then(|own| own.known());
         own.map(|known| ExternalLabels::new(&known.external)).unwrap_or_default()

@@ -3,7 +3,7 @@
 //! 1. [`FollowedSource`] follows an entry of `norn.global.thanos`: where its stores are, and what each has (`endpoint`).
 //! 2. A selector is sent to those that may have something (`select`). Replicas become one series by Thanos's own rule, so that a
 //!    query says the same here and there (`samples`, `selection::merge_replicas`).
-//! 3. [`StoresBeside`] puts that beside what Norn has. A cluster that Norn holds is left out of what stores say, or cut at the time from
+//! 3. [`ViewWithStores`] puts that beside what Norn has. A cluster that Norn holds is left out of what stores say, or cut at the time from
 //!    which on Norn holds it ([`HeldCluster`]), so that nothing counts twice.
 //!
 //! Stores only send samples, so everything is evaluated here while there is a source.
@@ -40,7 +40,7 @@ use crate::seams::{SamplePart, seamed};
 /// Thanos endpoints whose series are read.
 pub(crate) struct ThanosStores {
     sources: Arc<Vec<Arc<FollowedSource>>>,
-    /// From when on the own cluster's samples count, where stores have older ones, ms.
+    /// From what time the local cluster's samples count, where stores have older ones, ms.
     pub(crate) own_since_ms: Option<TimestampMs>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct ThanosStores {
 pub(crate) struct HeldCluster {
     /// What its series carry.
     pub(crate) external: BTreeMap<String, String>,
-    /// From when on Norn's samples of it count, and before which those of the stores do, ms; `None` for always.
+    /// From what time Norn's samples of it count, and before which those of the stores do, ms; `None` for always.
     pub(crate) since_ms: Option<TimestampMs>,
 }
 
@@ -64,7 +64,7 @@ impl ThanosStores {
     /// Follows the sources of the configuration.
     ///
     /// # Errors
-    /// A sentence that names the source and the certificate that is no good.
+    /// A message that names the source and the certificate that is invalid.
     pub(crate) fn new(context: &ServiceContext, config: &GlobalConfig) -> Result<Self, String> {
         let follow = |config: &ThanosSource| {
             let source = Arc::new(FollowedSource::new(context, config.clone())?);
@@ -94,12 +94,12 @@ impl ThanosStores {
         held: Vec<HeldCluster>,
         completeness: Completeness,
     ) -> Arc<dyn Queryable> {
-        Arc::new(StoresBeside { own, sources: Arc::clone(&self.sources), held, completeness })
+        Arc::new(ViewWithStores { own, sources: Arc::clone(&self.sources), held, completeness })
     }
 }
 
-/// See the module.
-struct StoresBeside {
+/// A view of Norn's data together with that of Thanos stores.
+struct ViewWithStores {
     own: Arc<dyn Queryable>,
     sources: Arc<Vec<Arc<FollowedSource>>>,
     held: Vec<HeldCluster>,
@@ -109,7 +109,7 @@ struct StoresBeside {
 const BEFORE_ALL_MS: TimestampMs = TimestampMs::MIN;
 const AFTER_ALL_MS: TimestampMs = TimestampMs::MAX;
 
-impl StoresBeside {
+impl ViewWithStores {
     /// Returns when the samples of a series in Norn count.
     fn own_times(&self, labels: &LabelSet) -> TimeRange {
         let since_ms = self.held_of(labels).and_then(|held| held.since_ms);
@@ -128,7 +128,7 @@ impl StoresBeside {
         self.held.iter().find(|held| held.is_of(|name| Some(labels.get(name).to_owned())))
     }
 
-    /// Tells whether a store may have samples that count.
+    /// Returns whether a store may have samples that count.
     fn may_have(&self, endpoint: &StoreEndpoint, matchers: &[Matcher], range: TimeRange) -> bool {
         let counts = |set: &wire::LabelSet| {
             let value = |name: &str| {
@@ -213,7 +213,7 @@ fn listed<T: Ord>(
 }
 
 #[async_trait]
-impl Queryable for StoresBeside {
+impl Queryable for ViewWithStores {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let select = |source: &Arc<FollowedSource>| {
             let source = Arc::clone(source);

@@ -220,7 +220,7 @@ impl ClusterView {
         self.settle(answer).await
     }
 
-    /// Tells whether any series that a request selects lacks a label of its own by this name.
+    /// Returns whether any series that a request selects lacks a label of its own by this name.
     async fn any_without(&self, name: &str, request: &LabelRequest) -> Result<bool, StorageError> {
         let absent = Matcher::equal(name, "");
         let mut selectors: Vec<Vec<Matcher>> = request

@@ -17,7 +17,7 @@ use support::{TestCluster, block};
 const END_MS: i64 = 300_000;
 const SERIES: usize = 24;
 
-/// A split, and from when on it holds.
+/// A split, and from what time it holds.
 type Split = (u32, u32, i64);
 
 fn series() -> Vec<(LabelSet, Vec<(i64, f64)>)> {

@@ -42,7 +42,7 @@ const RULES_A_COMMAND_MAX: usize = 4_096;
 /// Shared with work on the CPU pool, which goes on when whoever waits for it is gone.
 type SharedMemory = Arc<Mutex<RuleMemory>>;
 
-/// See the module.
+/// Alert state of one rule group.
 pub(crate) struct GroupAlerts {
     group: Arc<LoadedGroup>,
     session: Arc<ClusterSession>,
@@ -257,7 +257,7 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Tells whether annotations are due in the book: somebody notifies, and has had those of the last time for long enough.
+    /// Returns whether annotations are due in the book: somebody notifies, and has had those of the last time for long enough.
     fn has_new_annotations(&self, slot_ms: TimestampMs) -> bool {
         let since_ms = (slot_ms - self.annotations_committed_ms).abs();
         since_ms >= self.settings.times.resend_delay_ms

@@ -43,7 +43,7 @@ pub struct AlertmanagerAccess {
 pub struct AlertSettings {
     /// After which times what happens.
     pub times: AlertTimes,
-    /// How many alerts wait for one Alertmanager at the most.
+    /// How many alerts wait for one Alertmanager at most.
     pub queue_capacity: usize,
     /// Where people find the web page, without a slash at the end: a URL; or a path or nothing, on the address of a querier.
     pub external_url: String,

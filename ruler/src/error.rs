@@ -66,7 +66,7 @@ pub enum RulerError {
 }
 
 impl RulerError {
-    /// Tells whether a query has no answer, which says nothing about what it asks for.
+    /// Returns whether a query has no answer, which says nothing about what it asks for.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(
             self,

@@ -54,7 +54,7 @@ struct ExpansionRound {
 }
 
 impl TemplateExpander {
-    /// Makes an alert of each series of a result.
+    /// Creates an alert of each series of a result.
     ///
     /// # Errors
     /// [`RulerError::Worker`] when an expansion panicked. A template that fails leaves the reason in its place.
@@ -129,7 +129,7 @@ impl TemplateExpander {
         format!("__alert_{}", self.rule.alert)
     }
 
-    /// Makes an alert of one series; or returns the query that one of its templates asks for.
+    /// Creates an alert of one series; or returns the query that one of its templates asks for.
     fn alert(
         &self,
         [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],

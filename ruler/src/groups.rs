@@ -35,7 +35,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) senders: Arc<AlertSenders>,
 }
 
-/// See the module.
+/// One worker for each rule group.
 pub(crate) struct GroupWorkers {
     ports: WorkerPorts,
     rules: Mutex<RunningRules>,
@@ -88,7 +88,7 @@ impl GroupWorkers {
         self.rules.lock().running.iter().map(|running| running.status.get()).collect()
     }
 
-    /// Tells whether the files say what is in force.
+    /// Returns whether the files say what is in force.
     pub(crate) fn has_files(&self, config: &RulerConfig, files: &[NamedFile]) -> bool {
         let rules = self.rules.lock();
         rules.config == *config && rules.files == files

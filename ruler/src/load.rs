@@ -18,7 +18,7 @@ use crate::{RulerConfig, RulerError};
 pub(crate) struct NamedFile {
     /// As the configuration leads to it.
     pub(crate) name: String,
-    /// What it says.
+    /// Parsed content of the file.
     pub(crate) file: RuleFile,
 }
 

@@ -39,13 +39,13 @@ pub struct RehearsalTerms {
 pub struct RuleFailure {
     /// Name of the rule.
     pub rule: String,
-    /// When it was evaluated.
+    /// Time of the failed evaluation.
     pub slot_ms: TimestampMs,
-    /// Why it failed.
+    /// Error of the evaluation.
     pub reason: String,
 }
 
-/// See the module.
+/// Evaluates rules over samples in memory.
 pub struct RuleRehearsal {
     engine: Engine,
     memory: MemoryStorage,

@@ -131,7 +131,7 @@ impl RulerRole {
         });
     }
 
-    /// Tells whether these rules are in force.
+    /// Returns whether these rules are in force.
     pub fn has(&self, rules: &RuleFiles) -> bool {
         self.groups.has_files(&rules.config, &rules.files)
     }

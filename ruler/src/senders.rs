@@ -41,19 +41,19 @@ use self::sender::AlertSender;
 /// How long the next changes are gathered after some were applied.
 const GATHER_PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Sends alerts to all Alertmanagers.
 pub(crate) struct AlertSenders {
     context: ServiceContext,
     session: Arc<ClusterSession>,
     metrics: SendersMetrics,
-    /// How many alerts wait for one Alertmanager at the most.
+    /// How many alerts wait for one Alertmanager at most.
     capacity: usize,
     dialer: StreamDialer,
     alerting: watch::Sender<AlertingConfig>,
     present: Mutex<CurrentSenders>,
 }
 
-/// Who is told now.
+/// The current Alertmanagers.
 #[derive(Default)]
 struct CurrentSenders {
     alerting: AlertingConfig,
@@ -205,7 +205,7 @@ impl AlertSenders {
         present.put(&messages);
     }
 
-    /// Tells whether the configuration is that of the senders.
+    /// Returns whether the configuration is that of the senders.
     fn is_settled(&self, present: &CurrentSenders) -> bool {
         *self.alerting.borrow() == present.alerting
     }

@@ -45,7 +45,7 @@ pub struct RuleStatus {
     pub last_error: String,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
     pub last_evaluation_ms: Option<TimestampMs>,
-    /// How long it took.
+    /// Duration of the last evaluation.
     pub evaluation_time: Duration,
     /// Of an alerting rule those that are pending or firing, by their labels.
     pub alerts: Arc<[(LabelSet, RuleAlert)]>,
@@ -66,7 +66,7 @@ pub struct GroupStatus {
     pub held: bool,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
     pub last_evaluation_ms: Option<TimestampMs>,
-    /// How long it took.
+    /// Duration of the last evaluation.
     pub evaluation_time: Duration,
     /// In the order of evaluation.
     pub rules: Vec<RuleStatus>,

@@ -46,7 +46,7 @@ pub(crate) fn limit_of(configured: u64) -> u64 {
 }
 
 /// A body with its share of the room for all.
-type Decoded = (Vec<u8>, Option<OwnedSemaphorePermit>);
+type DecodedBody = (Vec<u8>, Option<OwnedSemaphorePermit>);
 
 /// Decodes a body. As in Prometheus, a body of exactly the limit is too large.
 pub(crate) fn decode(
@@ -54,7 +54,7 @@ pub(crate) fn decode(
     encoding: BodyEncoding,
     limit: u64,
     room: &Arc<Semaphore>,
-) -> Result<Decoded, ScraperError> {
+) -> Result<DecodedBody, ScraperError> {
     let decoded = match encoding {
         BodyEncoding::Identity => (body, None),
         BodyEncoding::Gzip => read_to_limit(MultiGzDecoder::new(body.as_slice()), "gzip", limit, room)?,
@@ -77,7 +77,7 @@ fn read_to_limit(
     encoding: &'static str,
     limit: u64,
     room: &Arc<Semaphore>,
-) -> Result<Decoded, ScraperError> {
+) -> Result<DecodedBody, ScraperError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let mut decoded = Vec::new();
     let mut share = None;

@@ -10,7 +10,7 @@ use remote_write::RemoteReceivers;
 
 /// How many samples may wait for an append, over all targets: about 100 MB.
 const WAITING_SAMPLES_MAX: usize = 4_000_000;
-/// What the series of all targets take at the most when nobody says.
+/// What the series of all targets take at most by default.
 const SERIES_BYTES_MAX: usize = 1 << 30;
 /// How long a scrape's samples wait for an append: an outage of this length loses nothing, memory permitting.
 const RETRY_FOR: Duration = Duration::from_secs(300);

@@ -25,7 +25,7 @@ impl SeriesRoom {
         self.bytes_max
     }
 
-    /// Tells whether there is no room for new series.
+    /// Returns whether there is no room for new series.
     pub(crate) fn is_full(&self) -> bool {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= self.bytes_max;
         if is_full != self.was_full.load(Ordering::Relaxed) && !self.was_full.swap(is_full, Ordering::Relaxed)

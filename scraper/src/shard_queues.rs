@@ -174,7 +174,7 @@ impl ShardQueues {
         self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
     }
 
-    /// Returns from when on a shard may get what waits for it; `None` while nothing does, or another batch has to end first.
+    /// Returns from what time a shard may get what waits for it; `None` while nothing does, or another batch has to end first.
     fn due_at(&self, map: &ShardMap, shard: ShardId) -> Option<Instant> {
         let queue = self.queues.get(&shard).filter(|queue| queue.in_flight.is_none())?;
         let first = queue.waiting.front()?;

@@ -43,7 +43,7 @@ pub(crate) enum RunMode {
 /// Parses the command line.
 ///
 /// # Errors
-/// A sentence that names what is wrong.
+/// A message that names what is wrong.
 pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, String> {
     let mut arguments = arguments;
     let mut seed = None;

@@ -41,7 +41,7 @@ fn configure(dir: &Path, alertmanager: &str, waits_for: &str) -> [String; 1] {
     [format!("--config.file={}", dir.join("prometheus.yml").display())]
 }
 
-/// Writes so many series again and again; who does not answer is asked later.
+/// Writes this many series again and again; who does not answer is asked later.
 fn write(address: &str, count: usize) -> JoinHandle<()> {
     let remote = RemoteWriter::new(address);
     tokio::spawn(async move {
@@ -66,7 +66,7 @@ async fn alerts(api: &ApiClient) -> Result<Known, String> {
     Ok(data["alerts"].as_array().ok_or("no list")?.iter().map(one).collect())
 }
 
-/// Waits until so many alerts are known.
+/// Waits until this many alerts are known.
 async fn all_alerts(api: &ApiClient, count: usize) -> Known {
     until("all alerts", async || {
         let known = alerts(api).await?;

@@ -20,7 +20,7 @@ const ALERTS: usize = 50_000;
 const BATCH: usize = 5_000;
 /// How long lease commands are measured before the storm: what they take then is the machine's.
 const CALM: Duration = Duration::from_secs(10);
-/// What the names of hosts begin with; a number of so many digits follows.
+/// What the names of hosts begin with; a number of this many digits follows.
 const HOST: &str = "host-";
 const HOST_DIGITS: usize = 5;
 

@@ -19,12 +19,12 @@ use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms};
 const MINUTE_MS: i64 = 60_000;
 const WINDOW_MS: i64 = 120 * MINUTE_MS;
 
-/// A sample of a case: a value, or what stands for one, at so many minutes after the time of the case.
+/// A sample of a case: a value, or what stands for one, at this many minutes after the time of the case.
 #[derive(Clone, Copy)]
 enum SamplePoint {
     Float(f64, i64),
     Stale(i64),
-    /// A native histogram of so many observations.
+    /// A native histogram of this many observations.
     Histogram(u64, i64),
 }
 use SamplePoint::{Float, Histogram as Hist, Stale};

@@ -76,7 +76,7 @@ impl ComparedSide {
         text
     }
 
-    /// Waits for so many messages, and returns them in an order of their own.
+    /// Waits for this many messages, and returns them in an order of their own.
     async fn messages(&self, count: usize) -> Vec<String> {
         self.inbox.nth(count).await;
         let plain = |mut message: Value| {
@@ -202,7 +202,7 @@ async fn same_messages(sides: &[ComparedSide; 2]) {
     same_after(sides, &posted(|name, _| name != "Down", &starts_at, true), 14).await;
 }
 
-/// Posts the same to both, and waits until the receivers of both have got so many messages in all: the same ones.
+/// Posts the same to both, and waits until the receivers of both have got this many messages in all: the same ones.
 async fn same_after(sides: &[ComparedSide; 2], alerts: &Value, count: usize) {
     for side in sides {
         side.post("/api/v2/alerts", alerts).await;

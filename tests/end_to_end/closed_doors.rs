@@ -28,7 +28,7 @@ const WRONG_KEY: &str = "0123456789abcdef0123456789abcdef";
 /// The pause between two writes, and between two queries.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Makes a connector with the keys of a file.
+/// Creates a connector with the keys of a file.
 fn with_keys(file: &Path) -> Connector {
     let keys = ClusterKeys::open(file).expect("a file with keys");
     Connector::new(CallCredentials { keys: Some(Arc::new(keys)), tls: None })

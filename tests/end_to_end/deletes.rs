@@ -157,7 +157,7 @@ async fn is_merged(api: &ApiClient, dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Tells whether no block is subject to a delete any more.
+/// Returns whether no block is subject to a delete any more.
 async fn is_clean(api: &ApiClient) -> Result<(), String> {
     let (_, metrics) = api.get("/metrics").await?;
     let line = metrics.lines().find(|line| line.starts_with("norn_compactor_merge_delete_notes "));

@@ -32,7 +32,7 @@ use crate::real_programs::RunningProgram;
 
 pub(crate) const BINARY: &str = "NORN_TEST_PROMETHEUS";
 const SEED: u64 = 3;
-/// Of 100 queries, so many at least must yield something: errors and empty answers show little.
+/// Of 100 queries, this many at least must yield something: errors and empty answers show little.
 const TELLING_PERCENT_MIN: usize = 50;
 /// How many queries are under way at a time: fewer than either server takes.
 const TOGETHER: usize = 8;

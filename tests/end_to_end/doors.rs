@@ -48,7 +48,7 @@ fn issue(dir: &Path) -> TestAuthority {
     authority
 }
 
-/// Makes a client that opens a connection for each request.
+/// Creates a client that opens a connection for each request.
 fn client(trusted: &[&TestAuthority], credentials: Option<&'static str>) -> Client {
     let certificates =
         trusted.iter().map(|authority| Certificate::from_pem(authority.pem().as_bytes()).expect("PEM"));

@@ -45,7 +45,7 @@ impl GrafanaCall {
         format!("{}{}{}", self.path, if self.path.contains('?') { "&" } else { "?" }, self.form)
     }
 
-    /// Tells whether Prometheus answers it as well.
+    /// Returns whether Prometheus answers it as well.
     pub(crate) fn is_known_to_prometheus(&self) -> bool {
         !matches!(self.same, ComparedPart::MoreThanPrometheus)
     }

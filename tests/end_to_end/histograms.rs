@@ -16,7 +16,7 @@ use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, u
 const WINDOW_MS: i64 = 20_000;
 pub(crate) const WINDOWS: i64 = 6;
 const STEP_MS: i64 = 1000;
-/// After so many samples the counters begin anew.
+/// After this many samples the counters begin anew.
 const RESET_AT: i64 = 70;
 
 const QUERIES: [&str; 26] = [
@@ -160,7 +160,7 @@ fn parse(answer: Result<(u16, String), String>) -> Value {
     json
 }
 
-/// Tells whether two answers are the same but for the last digits of numbers.
+/// Returns whether two answers are the same but for the last digits of numbers.
 fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),

@@ -17,7 +17,7 @@ use crate::import::snapshot;
 use crate::pushdown::alike;
 use crate::real_programs::RunningProgram;
 
-/// From when on Norn has samples of the first cluster: its first full hour is the next one.
+/// From what time Norn has samples of the first cluster: its first full hour is the next one.
 const BEGINS_MS: i64 = data::START_MS + 3_000_000;
 const SINCE: &str = "2023-11-14T23:00:00Z";
 const REPLICA: &str = "prometheus_replica";
@@ -148,7 +148,7 @@ fn leave_out_seam(data: &mut Value) {
     }
 }
 
-/// Tells whether two results are the same but for a hundredth of each number.
+/// Returns whether two results are the same but for a hundredth of each number.
 ///
 /// A Querier adds up what a counter lost by resets before it reads any rate, Norn only where it merges replicas. So a rate right after a
 /// reset differs a little, and Norn's is the one that is nearer to Prometheus's.

@@ -21,7 +21,7 @@ fn run(script: &str, variables: &[(&str, String)]) {
     assert!(ended.expect("node runs").success(), "{script} found a fault");
 }
 
-/// Tells whether there is a browser to try the page in; says it loudly when there is none.
+/// Returns whether there is a browser to try the page in; says it loudly when there is none.
 fn has_browser() -> bool {
     let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/node_modules/playwright-core");
     let has_node = Command::new("node").arg("--version").output().is_ok();

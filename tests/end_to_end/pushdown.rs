@@ -35,7 +35,7 @@ async fn evaluations(gateway: &ApiClient) -> Result<f64, String> {
     Ok(text.lines().filter(line).filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
 }
 
-/// Tells whether two results are the same, but for the last bits of floats.
+/// Returns whether two results are the same, but for the last bits of floats.
 pub(crate) fn alike(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| alike(a, b)),

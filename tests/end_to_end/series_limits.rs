@@ -13,7 +13,7 @@ use crate::harness::{
 pub(crate) const LIMIT_METRICS: [&str; 3] =
     ["norn_limit_series", "norn_limit_series_max", "norn_limit_refused_samples_total"];
 
-/// Writes a configuration that gives each team so many series, and scrapes targets of one of them.
+/// Writes a configuration that gives each team this many series, and scrapes targets of one of them.
 fn configure(dir: &Path, series: u64, targets: &[&str]) {
     let text = format!(
         "global: {{scrape_interval: 1s}}\nnorn:\n  limits: {{label: team, series: {series}, overrides: {{free: 0}}}}\n\

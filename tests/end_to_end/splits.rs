@@ -15,7 +15,7 @@ fn value(number: usize, write: usize) -> f64 {
     (number * 10_000 + write) as f64
 }
 
-/// Tells whether all samples are there, each once, whoever evaluates.
+/// Returns whether all samples are there, each once, whoever evaluates.
 async fn count(api: &ApiClient, times_ms: &[i64]) -> Result<(), String> {
     let now_ms = times_ms.last().copied().unwrap_or_default();
     let time = format!("{}.{:03}", now_ms / 1000, now_ms % 1000);

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use crate::plan::tests::{block, empty_state};
 
-    /// Three blocks of so many samples each.
+    /// Three blocks of this many samples each.
     fn state(samples: u64) -> ControlState {
         let mut state = empty_state();
         for id in [1, 2, 3] {

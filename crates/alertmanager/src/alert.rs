@@ -57,7 +57,7 @@ pub struct PostedAlert {
     pub has_default_end: bool,
     /// Where it comes from; may be empty.
     pub generator_url: String,
-    /// When it became known.
+    /// Time at which the alert was first received.
     pub received_at: TimestampMs,
     /// When something about it changed last.
     pub updated_at: TimestampMs,
@@ -66,7 +66,7 @@ pub struct PostedAlert {
 }
 
 impl PostedAlert {
-    /// Makes an alert of what a ruler says about one of its own. `source` is where people see the rule's expression, and
+    /// Creates an alert of what a ruler says about one of its own. `source` is where people see the rule's expression, and
     /// `external_labels` are those of the cluster, which its alerts have unless they say otherwise.
     pub fn of_rule(
         notice: AlertNotice,
@@ -126,12 +126,12 @@ impl PostedAlert {
         self.labels.as_bytes().len() + annotations.sum::<usize>() + self.generator_url.len()
     }
 
-    /// Tells whether it is over at a time.
+    /// Returns whether it is over at a time.
     pub fn is_resolved(&self, at: TimestampMs) -> bool {
         self.ends_at <= at
     }
 
-    /// Returns from when on everybody who looks knows that it is over.
+    /// Returns from what time everybody who looks knows that it is over.
     ///
     /// That is later than `ends_at` when a message about the end took its time. Plans are made for times in the past, and must
     /// not change afterwards.
@@ -167,7 +167,7 @@ impl PostedAlert {
         joined
     }
 
-    /// Tells whether a newer message says something that must be remembered. An end that only moves is remembered when half of
+    /// Returns whether a newer message says something that must be remembered. An end that only moves is remembered when half of
     /// the time to the known one is used up, so that most repetitions cost nothing.
     pub(crate) fn is_changed_by(&self, newer: &Self) -> bool {
         let now = newer.updated_at;

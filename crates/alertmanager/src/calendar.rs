@@ -1,4 +1,4 @@
-//! Tells whether a time lies within intervals of the calendar, each in its own time zone.
+//! Returns whether a time lies within intervals of the calendar, each in its own time zone.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use jiff::civil::{DateTime, Weekday};
 use jiff::tz::TimeZone;
 use model::TimestampMs;
 
-/// Tells whether all conditions of an interval hold at a time.
+/// Returns whether all conditions of an interval hold at a time.
 pub fn is_within(interval: &TimeInterval, at: TimestampMs) -> bool {
     let Ok(time) = Timestamp::from_millisecond(at.0) else { return false };
     // The configuration was read with the same time zones.
@@ -46,7 +46,7 @@ fn weekday(local: DateTime) -> i32 {
     i32::from(weekday.to_sunday_zero_offset())
 }
 
-/// Tells whether the day is in a range, whose ends stop at those of the month.
+/// Returns whether the day is in a range, whose ends stop at those of the month.
 fn has_day(range: DayRange, local: DateTime) -> bool {
     let days = i32::from(local.date().days_in_month());
     let from_start = |day: i32| if day < 0 { days + day + 1 } else { day };

@@ -29,13 +29,13 @@ pub enum AlertmanagerCommand {
         /// The time of the plan that says so; what fires again since then stays.
         at: TimestampMs,
     },
-    /// Makes a silence, or changes one.
+    /// Creates a silence, or changes one.
     PutSilence {
-        /// Which one is changed.
+        /// Silence to replace; `None` for a new one.
         edited: Option<SilenceId>,
         /// What a new one is called, also when it replaces a changed one.
         new_id: SilenceId,
-        /// What it says.
+        /// Matchers, times and comment of the silence.
         draft: SilenceDraft,
         /// The proposer's clock.
         at: TimestampMs,
@@ -76,7 +76,7 @@ impl AlertmanagerCommand {
     /// Reads a command.
     ///
     /// # Errors
-    /// [`StateError`] when the bytes are none, or of a newer version.
+    /// [`StateError`] when the bytes are malformed, or of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
         match bytes {
             [VERSION, body @ ..] => Ok(encoding::decode(body)?),

@@ -31,12 +31,12 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// Tells whether all of some alerts were told to fire.
+    /// Returns whether all of some alerts were told to fire.
     pub(crate) fn has_all_firing(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.firing.binary_search(alert).is_ok())
     }
 
-    /// Tells whether all of some alerts were told to be over.
+    /// Returns whether all of some alerts were told to be over.
     pub(crate) fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.resolved.binary_search(alert).is_ok())
     }

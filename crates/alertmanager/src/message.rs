@@ -62,7 +62,7 @@ pub struct MessageAlert {
     /// When it ended; `None` while it fires.
     #[serde(rename = "endsAt", serialize_with = "serialize_time")]
     pub ends_at: Option<TimestampMs>,
-    /// Where it comes from.
+    /// Link to the alert's source.
     #[serde(rename = "generatorURL")]
     pub generator_url: String,
     /// Fingerprint of the labels.
@@ -146,7 +146,7 @@ impl NotificationMessage {
         WebhookMessage { message: self, version: WEBHOOK_VERSION, group_key, truncated_alerts }
     }
 
-    /// Tells whether an alert fires.
+    /// Returns whether an alert fires.
     pub fn is_firing(&self) -> bool {
         self.alerts.iter().any(|alert| alert.status == FIRING)
     }

@@ -95,7 +95,7 @@ pub struct GroupedAlert {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlertStatus {
     /// Its receiver knows.
-    Told,
+    Notified,
     /// These silences hide it.
     Silenced(Vec<SilenceId>),
     /// This alert hides it.
@@ -108,7 +108,7 @@ pub enum AlertStatus {
     NobodyToTell,
 }
 
-/// Why somebody is told.
+/// Reason for a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotificationReason {
     /// Nobody was told of the group, or that was over.

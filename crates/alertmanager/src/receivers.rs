@@ -29,20 +29,20 @@ pub trait TemplateRenderer {
     /// Renders a template as plain text.
     ///
     /// # Errors
-    /// A sentence that names the place in the template.
+    /// A message that names the place in the template.
     fn text(&self, template: &str) -> Result<String, String>;
 
     /// Renders a template as HTML, in which values are escaped.
     ///
     /// # Errors
-    /// A sentence that names the place in the template.
+    /// A message that names the place in the template.
     fn html(&self, template: &str) -> Result<String, String>;
 }
 
 /// What a request or mail is made of.
 #[derive(Clone, Copy)]
 pub struct ReceiverInput<'a> {
-    /// What is said.
+    /// Notification to deliver.
     pub message: &'a NotificationMessage,
     /// The group's key.
     pub group_key: &'a str,
@@ -74,7 +74,7 @@ pub struct HttpMessage {
     pub url: HttpUrl,
     /// Headers by name.
     pub headers: Vec<(&'static str, String)>,
-    /// What is sent.
+    /// Body of the request.
     pub body: Vec<u8>,
 }
 
@@ -99,7 +99,7 @@ pub fn sources(integration: &IntegrationConfig) -> Vec<&SecretSource> {
 /// Makes what is to be sent.
 ///
 /// # Errors
-/// A sentence when a template fails, or leaves something empty that must not be: sending it again would not help.
+/// A message when a template fails, or leaves something empty that must not be: sending it again would not help.
 pub fn build(integration: &IntegrationConfig, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, String> {
     Ok(OutgoingMessage::Http(match &integration.target {
         IntegrationTarget::Webhook(webhook) => vec![webhook::build(webhook, letter)?],
@@ -138,7 +138,7 @@ impl ReceiverInput<'_> {
 }
 
 impl HttpMessage {
-    /// Makes a request with JSON. A user and password in the URL become a header.
+    /// Creates a request with JSON. A user and password in the URL become a header.
     fn json(method: &'static str, url: &str, body: &impl serde::Serialize) -> Result<Self, String> {
         let mut headers = vec![("Content-Type", "application/json".to_owned())];
         let url = match split_user(url) {

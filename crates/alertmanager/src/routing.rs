@@ -80,7 +80,7 @@ impl RoutingTree {
         found
     }
 
-    /// Adds the routes that take an alert; tells whether there is one.
+    /// Adds the routes that take an alert; returns whether there is one.
     fn find(&self, place: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
         let route = &self.routes[place];
         if !AlertMatcher::all_match(&route.matchers, labels) {

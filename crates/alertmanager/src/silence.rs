@@ -18,7 +18,7 @@ const PATTERNS_BYTES_MAX: usize = 4 << 20;
 pub struct SilenceId(pub [u8; 16]);
 
 impl SilenceId {
-    /// Makes an id of random bytes.
+    /// Creates an id of random bytes.
     pub fn from_random(mut bytes: [u8; 16]) -> Self {
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
@@ -69,7 +69,7 @@ pub struct SilenceMatcher {
 pub struct SilenceDraft {
     /// Which alerts: one of the sets must match, with all of its matchers.
     pub matcher_sets: Vec<Vec<SilenceMatcher>>,
-    /// From when on.
+    /// From what time.
     pub starts_at: TimestampMs,
     /// Until when, exclusive.
     pub ends_at: TimestampMs,
@@ -86,7 +86,7 @@ pub struct SilenceDraft {
 pub struct StoredSilence {
     /// Id of the silence.
     pub id: SilenceId,
-    /// What it says.
+    /// Matchers, times and comment of the silence.
     pub draft: SilenceDraft,
     /// When it was changed last.
     pub updated_at: TimestampMs,
@@ -157,7 +157,7 @@ impl SilenceDraft {
         self.created_by.len() + self.comment.len() + matchers.chain(annotations).sum::<usize>()
     }
 
-    /// Tells whether a silence may be changed to another one while it keeps its id, so that what it hid can still be told
+    /// Returns whether a silence may be changed to another one while it keeps its id, so that what it hid can still be told
     /// from its history.
     pub(crate) fn can_become(&self, other: &Self, now: TimestampMs) -> bool {
         let is_same_second = self.starts_at.whole_seconds() == other.starts_at.whole_seconds();

@@ -99,7 +99,7 @@ impl AlertmanagerState {
         self.alerts.get(labels)
     }
 
-    /// Tells whether there is nothing to remember.
+    /// Returns whether there is nothing to remember.
     pub fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.silences.is_empty() && self.log.is_empty()
     }
@@ -134,7 +134,7 @@ impl AlertmanagerState {
         posted.into_iter().filter(is_new).collect()
     }
 
-    /// Tells whether [`AlertmanagerCommand::Prune`] would remove anything.
+    /// Returns whether [`AlertmanagerCommand::Prune`] would remove anything.
     pub fn has_expired(&self, at: TimestampMs) -> bool {
         self.log.values().any(|entry| entry.expires_at <= at)
             || self.silences.values().any(|silence| is_old(silence, at))

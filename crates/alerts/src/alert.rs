@@ -46,7 +46,7 @@ pub struct AlertStage {
     pub fired_at_ms: Option<TimestampMs>,
     /// Since when it fires only because of the rule's `keep_firing_for`.
     pub kept_since_ms: Option<TimestampMs>,
-    /// When it was over.
+    /// Time at which the alert resolved.
     pub resolved_at_ms: Option<TimestampMs>,
 }
 
@@ -110,7 +110,7 @@ impl RuleAlert {
     /// Reads the stored form.
     ///
     /// # Errors
-    /// [`ReadError`] when the bytes are none.
+    /// [`ReadError`] when the bytes are malformed.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ReadError> {
         let mut cursor = ByteCursor::new(bytes);
         let flags = cursor.byte()?;

@@ -97,7 +97,7 @@ impl AlertBookState {
         self.groups.iter().map(|(name, group)| (name.as_str(), group))
     }
 
-    /// Tells whether nobody ever took a group, or all were dropped.
+    /// Returns whether nobody ever took a group, or all were dropped.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

@@ -129,12 +129,12 @@ impl RuleChange {
     }
 }
 
-/// Returns what a removed alert takes in a command, at the most.
+/// Returns what a removed alert takes in a command, at most.
 fn removed_bytes(labels: &LabelSet) -> usize {
     labels.as_bytes().len() + 5
 }
 
-/// Returns what an alert takes in a command, at the most.
+/// Returns what an alert takes in a command, at most.
 pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
     labels.as_bytes().len() + alert.len() + 10
 }
@@ -153,7 +153,7 @@ pub enum BookCommand {
     Change {
         /// Which, and under which lease.
         right: GroupRight,
-        /// What became of them.
+        /// Changes, by rule.
         rules: Vec<RuleChange>,
     },
     /// Forgets a group with its alerts: its rules are gone.
@@ -196,7 +196,7 @@ impl BookCommand {
     /// Reads a command.
     ///
     /// # Errors
-    /// A sentence when the bytes are none, or of a newer version.
+    /// A message when the bytes are malformed, or of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         match bytes {
             [VERSION, body @ ..] if bytes.len() <= COMMAND_BYTES_MAX => {

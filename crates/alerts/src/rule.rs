@@ -374,12 +374,12 @@ impl RuleBook {
     }
 }
 
-/// Tells whether an alert has come as far in the book, where that matters.
+/// Returns whether an alert has come as far in the book, where that matters.
 fn may_tell(in_book: Option<&BTreeMap<LabelSet, BookedAlert>>, labels: &LabelSet, alert: &RuleAlert) -> bool {
     in_book.is_none_or(|book| book.get(labels).is_some_and(|known| known.stage == alert.stage))
 }
 
-/// Tells whether an alert whose series is absent is remembered, and how.
+/// Returns whether an alert whose series is absent is remembered, and how.
 fn continues_absent(
     stage: &mut AlertStage,
     slot_ms: TimestampMs,

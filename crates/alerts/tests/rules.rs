@@ -155,9 +155,9 @@ fn notices_have_prometheus_s_times() {
 /// seconds, an evaluation each 30, in simulated time.
 #[test]
 fn the_timelines_of_the_compliance_tests() {
-    type Told = &'static [(char, i64, i64)];
+    type Notices = &'static [(char, i64, i64)];
     type Active = &'static [(i64, i64)];
-    let cases: [(&str, i64, Active, Told); 4] = [
+    let cases: [(&str, i64, Active, Notices); 4] = [
         (
             "PendingAndFiringAndResolved_SimpleAlert",
             360,

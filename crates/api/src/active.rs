@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;
@@ -12,9 +12,9 @@ use crate::targets::rfc3339;
 const TOP_DEFAULT: usize = 100;
 
 /// Lists them, the oldest first.
-pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let active = served.queries.active();
-    Ok(Answer::new(active.len() * 8, move |json| {
+    Ok(ApiAnswer::new(active.len() * 8, move |json| {
         json.array(&active, |json, query| {
             json.object(|json| {
                 json.count("id", query.id);
@@ -30,11 +30,11 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<Answer, Api
 }
 
 /// Lists what the queries that ended lately cost by their text, the dearest first.
-pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
     let mut costs = served.queries.costs();
     costs.truncate(limit);
-    Ok(Answer::new(costs.len() * 10, move |json| {
+    Ok(ApiAnswer::new(costs.len() * 10, move |json| {
         json.array(&costs, |json, cost| {
             json.object(|json| {
                 json.text("query", &cost.text);
@@ -52,11 +52,11 @@ pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<Answer,
 }
 
 /// Stops the one whose id stands in the path.
-pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let id = &params.path;
     let fault = |_| ApiError::parameter("id", format!("{id:?} is not the id of a query"));
     if !served.queries.cancel(id.parse().map_err(fault)?) {
         return Err(ApiError::NotFound(format!("there is no active query with the id {id}")));
     }
-    Ok(Answer::new(1, |json| json.text_map([("status", "cancelled")])))
+    Ok(ApiAnswer::new(1, |json| json.text_map([("status", "cancelled")])))
 }

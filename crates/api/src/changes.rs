@@ -12,7 +12,7 @@ use model::{LabelSet, TimestampMs};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query::{options, reach};
@@ -75,7 +75,7 @@ struct Ranked {
 }
 
 /// `query`, and optional `time`, `range` (how far back the other time is), `limit`, and the options of `query`.
-pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let after_ms = params.time_or("time", served.queries.now_ms())?;
     let range_ms = params.duration_ns("range")?.map_or(RANGE_MS, |ns| ns / 1_000_000);
     if range_ms <= 0 {
@@ -119,7 +119,7 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Ans
             json.member("parts").array(&ranked, write_part);
         });
     };
-    Ok(Answer::new(weight, write).with_notices(warnings, Vec::new()))
+    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
 async fn evaluate(

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -31,32 +31,32 @@ const VALUES_MAX: usize = 1000;
 /// About how many JSON elements a member, a replica or a block has.
 const ELEMENTS_PER_ENTRY: usize = 12;
 
-/// See the module.
-pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+/// Answers `/api/v1/status/cluster`.
+pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let mut status = served.cluster.cluster().await?;
     let warnings = std::mem::take(&mut status.warnings);
     let replicas: usize = status.shards.iter().map(|shard| 1 + shard.replicas.len()).sum();
     let weight = (status.members.len() + replicas + status.jobs.len()) * ELEMENTS_PER_ENTRY;
     let write = move |json: &mut JsonWriter| write_cluster(json, &status);
-    Ok(Answer::new(weight, write).with_notices(warnings, Vec::new()))
+    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
-/// See the module.
-pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+/// Answers how much of each series limit is used.
+pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let values_max = number(&params, "limit", 1, VALUES_MAX, VALUES_DEFAULT)?;
     let mut limits = served.cluster.limits(values_max).await?;
     let warnings = std::mem::take(&mut limits.warnings);
     let weight = limits.values.len() * ELEMENTS_PER_ENTRY;
     let write = move |json: &mut JsonWriter| write_limits(json, &limits);
-    Ok(Answer::new(weight, write).with_notices(warnings, Vec::new()))
+    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
-/// See the module.
-pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+/// Answers `/api/v1/status/blocks`.
+pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = number(&params, "limit", 1, BLOCKS_MAX, BLOCKS_DEFAULT)?;
     let offset = number(&params, "offset", 0, usize::MAX, 0)?;
     // What sorts is part of the writing, which is done off the async threads when it weighs much.
-    Ok(Answer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
+    Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
         let page = served.cluster.blocks(offset, limit);
         json.object(|json| {
             json.count("total", page.total);
@@ -68,8 +68,8 @@ pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<Answ
 }
 
 /// `/api/v1/status/tsdb/blocks`: the newest blocks that queries read, in Prometheus's words.
-pub(crate) async fn tsdb_blocks(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
-    Ok(Answer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
+pub(crate) async fn tsdb_blocks(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
+    Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
         let mut page = served.cluster.blocks(0, BLOCKS_MAX);
         page.blocks.retain(|block| block.tombstoned.is_none());
         json.object(|json| json.member("blocks").array(&page.blocks, write_tsdb_block));

@@ -31,15 +31,15 @@ pub(crate) const BYTES_PER_ELEMENT: usize = 32;
 type WriteData = Box<dyn FnOnce(&mut JsonWriter) + Send>;
 
 /// A result that is not yet written.
-pub(crate) struct Answer {
+pub(crate) struct ApiAnswer {
     weight: usize,
     write: WriteData,
     warnings: Vec<String>,
     infos: Vec<String>,
 }
 
-impl Answer {
-    /// Makes an answer from what writes its `data`; `weight` is about how many elements that has.
+impl ApiAnswer {
+    /// Creates an answer from what writes its `data`; `weight` is about how many elements that has.
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
         Self { weight, write: Box::new(write), warnings: Vec::new(), infos: Vec::new() }
     }
@@ -74,7 +74,7 @@ impl Answer {
 pub(crate) fn route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
     route_on(MethodFilter::GET.or(MethodFilter::POST), served, handler)
 }
@@ -83,7 +83,7 @@ where
 pub(crate) fn post_route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
     route_on(MethodFilter::POST, served, handler)
 }
@@ -111,7 +111,7 @@ where
 fn route_on<H, F>(methods: MethodFilter, served: &Arc<QueryApi>, handler: H) -> MethodRouter
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
-    F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+    F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
     let served = Arc::clone(served);
     let serve = move |request: Request| async move {
@@ -129,8 +129,8 @@ where
     on(methods, serve)
 }
 
-async fn respond(answer: Answer, takes_gzip: bool) -> Response {
-    let encode = move |answer: Answer| {
+async fn respond(answer: ApiAnswer, takes_gzip: bool) -> Response {
+    let encode = move |answer: ApiAnswer| {
         let body = answer.encode();
         if takes_gzip && body.len() >= GZIP_BYTES_MIN { (compress(&body), true) } else { (body, false) }
     };
@@ -180,7 +180,7 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
     (status, headers, body).into_response()
 }
 
-/// Tells whether a caller takes compressed answers.
+/// Returns whether a caller takes compressed answers.
 pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|part| {

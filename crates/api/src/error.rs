@@ -100,7 +100,7 @@ impl ApiError {
         (row.http, row.prometheus)
     }
 
-    /// Tells whether a fresh view may give an answer.
+    /// Returns whether a fresh view may give an answer.
     pub(crate) fn is_conflict(&self) -> bool {
         self.kind() == ErrorKind::Conflict
     }

@@ -6,14 +6,14 @@ use model::{Exemplar, SeriesExemplars};
 use storage::LabelRequest;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query::whole_reach;
 use crate::query_api::QueryApi;
 
 /// `query`, whose selectors count, and optional `start` and `end`. A query without a selector has none.
-pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let range = params.range()?;
     if range.is_empty() {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
@@ -23,13 +23,13 @@ pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<A
         promql::parse_with(params.get("query"), parser).map_err(|e| ApiError::BadData(e.to_string()))?;
     let selectors: Vec<_> = query.selectors().map(<[_]>::to_vec).collect();
     if selectors.is_empty() {
-        return Ok(Answer::new(0, |json| json.raw("[]")));
+        return Ok(ApiAnswer::new(0, |json| json.raw("[]")));
     }
     let request = LabelRequest { selectors, range, limit: None };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.exemplars(&request).await?);
     let found = served.queries.read(whole_reach(&params), run).await?;
     let weight = found.iter().map(|series| 4 + series.exemplars.len() * 4).sum();
-    Ok(Answer::new(weight, move |json| json.array(&found, write_series)))
+    Ok(ApiAnswer::new(weight, move |json| json.array(&found, write_series)))
 }
 
 fn write_series(json: &mut JsonWriter, series: &SeriesExemplars) {

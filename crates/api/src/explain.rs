@@ -9,7 +9,7 @@ use promql::{
 use storage::ClusterRead;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::{options, reach, steps};
@@ -21,7 +21,7 @@ const TEXT_BYTES_MAX: usize = 80;
 const ELEMENTS_PER_NODE: usize = 10;
 
 /// Explains `query` at `time`, or from `start` to `end` in steps of `step`; runs it unless `analyze=false`.
-pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let query = params.get("query").to_owned();
     // What all of the query takes is asked for.
     let options =
@@ -44,7 +44,7 @@ pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<Ans
         (result.explanation.map(|one| *one).unwrap_or_default(), result.pushed.runs)
     };
     let weight = explanation.nodes.len() * ELEMENTS_PER_NODE;
-    Ok(Answer::new(weight, move |json| write(json, &query, &explanation, &pushed, 0)))
+    Ok(ApiAnswer::new(weight, move |json| write(json, &query, &explanation, &pushed, 0)))
 }
 
 async fn explain_only(

@@ -14,7 +14,7 @@ use promql::{Expr, QueryError, QueryOptions, QueryValue};
 use storage::{LabelRequest, Queryable};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::params::Params;
 use crate::query::{options, reach};
 use crate::query_api::QueryApi;
@@ -45,7 +45,7 @@ struct Hint {
 }
 
 /// A query without a result.
-struct Riddle<'a> {
+struct EmptyQuery<'a> {
     served: &'a QueryApi,
     expr: Expr,
     time_ms: TimestampMs,
@@ -54,10 +54,10 @@ struct Riddle<'a> {
 }
 
 /// `query`, and optional `time` and the options of `query`.
-pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let engine = served.queries.engine();
     let expr = promql::parse_with(params.get("query"), engine.config().parser).map_err(QueryError::Parse)?;
-    let riddle = Riddle {
+    let riddle = EmptyQuery {
         served: &served,
         expr,
         time_ms: params.time_or("time", served.queries.now_ms())?,
@@ -72,7 +72,7 @@ pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<Answe
         hints.extend(riddle.unmet_condition());
     }
     hints.truncate(HINTS_MAX);
-    Ok(Answer::new(hints.len() * 4, move |json| {
+    Ok(ApiAnswer::new(hints.len() * 4, move |json| {
         json.array(&hints, |json, hint| {
             json.object(|json| {
                 json.text("text", &hint.text);
@@ -85,7 +85,7 @@ pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<Answe
     }))
 }
 
-impl Riddle<'_> {
+impl EmptyQuery<'_> {
     /// Looks for the first selector that matches nothing.
     async fn missing_series(&self) -> Result<Vec<Hint>, ApiError> {
         let selectors = self.expr.nodes().filter_map(|(id, node)| match &node.kind {
@@ -254,7 +254,7 @@ impl Riddle<'_> {
         })
     }
 
-    /// Tells whether there were series with these labels lately.
+    /// Returns whether there were series with these labels lately.
     async fn matches(&self, matchers: &[Matcher]) -> Result<bool, ApiError> {
         let request = LabelRequest { limit: Some(1), ..self.request(matchers.to_vec()) };
         let run = async |data: Arc<dyn Queryable>| Ok(data.series(&request).await?);

@@ -76,7 +76,7 @@ pub struct Intake {
     pairs: Arc<dyn HaPairs>,
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
-    told: Told,
+    told: StoredMetadata,
 }
 
 impl Intake {
@@ -87,7 +87,7 @@ impl Intake {
         observer: Arc<dyn PushObserver>,
     ) -> Arc<Self> {
         let slots = Semaphore::new(REQUESTS_MAX);
-        Arc::new(Self { appender, pairs, observer, slots, told: Told::default() })
+        Arc::new(Self { appender, pairs, observer, slots, told: StoredMetadata::default() })
     }
 
     /// Waits until one more request may be held in memory.
@@ -106,7 +106,7 @@ impl Intake {
     ) -> Result<T, Pushed> {
         tokio::time::timeout(BODY_TIMEOUT, body).await.map_err(|_| {
             let reason = format!("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs());
-            let pushed = Pushed::of(Fate::Later(reason));
+            let pushed = Pushed::of(PushVerdict::Later(reason));
             self.observer.pushed(protocol, &pushed);
             pushed
         })
@@ -120,10 +120,10 @@ impl Intake {
             Err(error) => Err(error),
         };
         let mut pushed = pushed.unwrap_or_else(|error| Pushed::failed(&error));
-        if let (Fate::Stored | Fate::Refused(_), Some(invalid)) = (&pushed.fate, invalid) {
+        if let (PushVerdict::Stored | PushVerdict::Refused(_), Some(invalid)) = (&pushed.fate, invalid) {
             pushed.fate = match std::mem::take(&mut pushed.fate) {
-                Fate::Refused(reason) => Fate::Refused(format!("{reason}; {invalid}")),
-                _ => Fate::Refused(invalid),
+                PushVerdict::Refused(reason) => PushVerdict::Refused(format!("{reason}; {invalid}")),
+                _ => PushVerdict::Refused(invalid),
             };
         }
         self.observer.pushed(protocol, &pushed);
@@ -132,7 +132,7 @@ impl Intake {
 
     /// Refuses a push that cannot be read.
     pub fn refuse(&self, protocol: Protocol, reason: String) -> Pushed {
-        let pushed = Pushed::of(Fate::Refused(reason));
+        let pushed = Pushed::of(PushVerdict::Refused(reason));
         self.observer.pushed(protocol, &pushed);
         pushed
     }
@@ -154,7 +154,7 @@ impl Intake {
             histograms: count(|series| series.histograms.len()),
             exemplars: count(|series| series.exemplars.len()),
             refused: 0,
-            fate: Fate::PassedOver(format!(
+            fate: PushVerdict::PassedOver(format!(
                 "replicas did not match, rejecting sample: replica={replica}, elected={elected}"
             )),
         }))
@@ -178,7 +178,7 @@ impl Intake {
         let histogram_count = written(&histograms);
         outcome.merge(histograms);
         let refused = outcome.refused();
-        let fate = refusal(&outcome).map_or(Fate::Stored, Fate::Refused);
+        let fate = refusal(&outcome).map_or(PushVerdict::Stored, PushVerdict::Refused);
         Ok(Pushed { samples, histograms: histogram_count, exemplars, refused, fate })
     }
 
@@ -216,12 +216,12 @@ pub struct Pushed {
     /// Samples and histograms that cannot be stored.
     pub refused: u64,
     /// What the sender must know.
-    pub fate: Fate,
+    pub fate: PushVerdict,
 }
 
 /// What a sender must know of a push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Fate {
+pub enum PushVerdict {
     /// Everything is stored.
     #[default]
     Stored,
@@ -237,7 +237,7 @@ pub enum Fate {
 
 impl Pushed {
     /// Makes the result of a push that fails before anything is stored.
-    pub(crate) fn of(fate: Fate) -> Self {
+    pub(crate) fn of(fate: PushVerdict) -> Self {
         Self { fate, ..Self::default() }
     }
 
@@ -246,11 +246,11 @@ impl Pushed {
         let is_passing = matches!(error.kind, ErrorKind::LimitExceeded | ErrorKind::Cancelled);
         let retry = proto::error::row_of(error.kind).retry || is_passing;
         let fate = match error.kind {
-            _ if retry => Fate::Later(error.to_string()),
-            ErrorKind::Invalid => Fate::Refused(error.to_string()),
+            _ if retry => PushVerdict::Later(error.to_string()),
+            ErrorKind::Invalid => PushVerdict::Refused(error.to_string()),
             _ => {
                 tracing::error!(error = error as &dyn std::error::Error, "a push failed");
-                Fate::Failed(error.to_string())
+                PushVerdict::Failed(error.to_string())
             }
         };
         Self::of(fate)
@@ -259,21 +259,22 @@ impl Pushed {
     /// Returns the HTTP status; `success` is that of a push of which everything is stored.
     pub fn status(&self, success: StatusCode) -> StatusCode {
         match self.fate {
-            Fate::Stored => success,
-            Fate::Refused(_) => StatusCode::BAD_REQUEST,
-            Fate::PassedOver(_) => StatusCode::ACCEPTED,
-            Fate::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Fate::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            PushVerdict::Stored => success,
+            PushVerdict::Refused(_) => StatusCode::BAD_REQUEST,
+            PushVerdict::PassedOver(_) => StatusCode::ACCEPTED,
+            PushVerdict::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
+            PushVerdict::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
 
     /// Returns why not everything is stored; `None` when it is.
     pub(crate) fn reason(&self) -> Option<&str> {
         match &self.fate {
-            Fate::Stored => None,
-            Fate::Refused(reason) | Fate::PassedOver(reason) | Fate::Later(reason) | Fate::Failed(reason) => {
-                Some(reason)
-            }
+            PushVerdict::Stored => None,
+            PushVerdict::Refused(reason)
+            | PushVerdict::PassedOver(reason)
+            | PushVerdict::Later(reason)
+            | PushVerdict::Failed(reason) => Some(reason),
         }
     }
 
@@ -297,7 +298,7 @@ pub(crate) fn with_pause(mut response: Response) -> Response {
     response
 }
 
-/// Makes an answer of one line.
+/// Creates an answer of one line.
 pub(crate) fn answer(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
 }
@@ -326,16 +327,16 @@ fn refusal(outcome: &AppendOutcome) -> Option<String> {
     if reasons.is_empty() { None } else { Some(reasons.join("; ")) }
 }
 
-/// Which metadata shards were told already: senders say the same again and again, and each time would be kept in the log.
+/// Metadata that shards already store: senders repeat it, and each repetition would be kept in the log.
 #[derive(Default)]
-struct Told {
+struct StoredMetadata {
     /// Fingerprints of the metadata.
     known: Mutex<HashSet<u64>>,
     hasher: RandomState,
 }
 
-impl Told {
-    /// Leaves out what was told; returns the fingerprints of the rest, to be noted once it is stored.
+impl StoredMetadata {
+    /// Removes what is stored; returns the fingerprints of the rest, to be noted once it is stored.
     fn keep_new(&self, metadata: &mut Vec<MetricMetadata>) -> Vec<u64> {
         let mut new = Vec::new();
         let known = self.known.lock();

@@ -19,7 +19,7 @@ pub(crate) struct JsonWriter {
 }
 
 impl JsonWriter {
-    /// Makes a writer with room for so many bytes.
+    /// Creates a writer with room for this many bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes) }
     }

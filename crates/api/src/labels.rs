@@ -7,21 +7,21 @@ use model::MetricMetadata;
 use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::escape::unescape;
 use crate::params::Params;
 use crate::query::{reach, whole_reach};
 use crate::query_api::QueryApi;
 
 /// `/api/v1/labels`: optional `match[]`, `start`, `end`, `limit`.
-pub(crate) async fn names(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn names(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let request = request(&served, &params)?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.label_names(&request).await?);
     Ok(texts(served.queries.read(reach(&params), run).await?))
 }
 
 /// `/api/v1/label/{name}/values`: the same.
-pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let name = unescape(&params.path);
     if name.is_empty() {
         return Err(ApiError::BadData(format!("invalid label name: {name:?}")));
@@ -32,7 +32,7 @@ pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<Answ
 }
 
 /// `/api/v1/series`: the same, and at least one `match[]`.
-pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     if params.all("match[]").next().is_none() {
         return Err(ApiError::BadData("no match[] parameter provided".to_owned()));
     }
@@ -42,14 +42,14 @@ pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<Answ
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
     let found = served.queries.read(reach(&params), run).await?;
-    let answer = Answer::new(found.values.len() * 8, move |json| {
+    let answer = ApiAnswer::new(found.values.len() * 8, move |json| {
         json.array(&found.values, |json, labels| json.labels(labels));
     });
     Ok(answer.with_notices(found.warnings, Vec::new()))
 }
 
 /// `/api/v1/metadata`: optional `metric`, `limit` (families), `limit_per_metric`.
-pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let families_max = count(&params, "limit")?;
     let entries_max = count(&params, "limit_per_metric")?;
     let family = Some(params.get("metric")).filter(|family| !family.is_empty());
@@ -63,7 +63,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<An
         }
     }
     let weight = families.len() * 4;
-    Ok(Answer::new(weight, move |json| {
+    Ok(ApiAnswer::new(weight, move |json| {
         json.raw("{");
         for (at, (family, entries)) in families.iter().take(families_max.unwrap_or(usize::MAX)).enumerate() {
             json.key(at, family);
@@ -99,7 +99,7 @@ fn request(served: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError>
     Ok(LabelRequest { selectors, range, limit })
 }
 
-fn texts(found: LabelResponse<String>) -> Answer {
+fn texts(found: LabelResponse<String>) -> ApiAnswer {
     let LabelResponse { values, warnings } = found;
-    Answer::new(values.len(), move |json| json.texts(&values)).with_notices(warnings, Vec::new())
+    ApiAnswer::new(values.len(), move |json| json.texts(&values)).with_notices(warnings, Vec::new())
 }

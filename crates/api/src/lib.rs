@@ -57,7 +57,7 @@ pub use self::otlp::OtlpReceiver;
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;
-pub use intake::{Fate, HaPairs, Intake, Protocol, PushObserver, Pushed};
+pub use intake::{HaPairs, Intake, Protocol, PushObserver, PushVerdict, Pushed};
 pub use origin::RequestOrigin;
 pub use pushed::PushedGroups;
 pub use queries::{ActiveQuery, Queries, QueryPorts};

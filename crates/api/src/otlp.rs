@@ -19,7 +19,7 @@ use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, Expor
 use prost::Message as _;
 
 use crate::body::decompress;
-use crate::intake::{Fate, Intake, Protocol, Pushed, answer, with_pause};
+use crate::intake::{Intake, Protocol, PushVerdict, Pushed, answer, with_pause};
 use crate::write::BODY_BYTES_MAX;
 
 const PROTOBUF: &str = "application/x-protobuf";
@@ -50,7 +50,7 @@ enum Form {
 }
 
 impl OtlpReceiver {
-    /// Makes a receiver that names series by these rules.
+    /// Creates a receiver that names series by these rules.
     pub fn new(intake: Arc<Intake>, rules: OtlpConfig) -> Self {
         Self { intake, rules: Arc::new(rules) }
     }
@@ -63,22 +63,22 @@ impl OtlpReceiver {
     /// Stores what can be stored.
     ///
     /// # Errors
-    /// What became of the push, when it is not known to be stored: its fate is [`Fate::Later`] or [`Fate::Failed`].
+    /// What became of the push, when it is not known to be stored: its fate is [`PushVerdict::Later`] or [`PushVerdict::Failed`].
     pub async fn receive(
         &self,
         request: ExportMetricsServiceRequest,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
         let rules = Arc::clone(&self.rules);
         let translated = tokio::task::spawn_blocking(move || otlp::translate(&request, &rules)).await;
-        let translated = translated.map_err(|error| Pushed::of(Fate::Failed(error.to_string())))?;
+        let translated = translated.map_err(|error| Pushed::of(PushVerdict::Failed(error.to_string())))?;
         let pushed = self.intake.push(Protocol::Otlp, translated.request, translated.reason).await;
         let partial_success = match &pushed.fate {
-            Fate::Stored | Fate::PassedOver(_) => None,
-            Fate::Refused(reason) => Some(ExportMetricsPartialSuccess {
+            PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
+            PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
                 rejected_data_points: (translated.rejected + pushed.refused) as i64,
                 error_message: reason.clone(),
             }),
-            Fate::Later(_) | Fate::Failed(_) => return Err(pushed),
+            PushVerdict::Later(_) | PushVerdict::Failed(_) => return Err(pushed),
         };
         Ok(ExportMetricsServiceResponse { partial_success })
     }
@@ -105,9 +105,9 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
 /// Makes the answer to a push that is not known to be stored.
 fn refuse(form: Form, pushed: &Pushed) -> Response {
     let code = match pushed.fate {
-        Fate::Later(_) => 14,
-        Fate::Refused(_) => 3,
-        Fate::Stored | Fate::PassedOver(_) | Fate::Failed(_) => 13,
+        PushVerdict::Later(_) => 14,
+        PushVerdict::Refused(_) => 3,
+        PushVerdict::Stored | PushVerdict::PassedOver(_) | PushVerdict::Failed(_) => 13,
     };
     let message = pushed.reason().unwrap_or_default().to_owned();
     let (content_type, body) = match form {

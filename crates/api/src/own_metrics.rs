@@ -11,7 +11,7 @@ use model::{LabelSet, MatchOp, Matcher, MetricType};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -22,16 +22,16 @@ const BOUND: &str = "le";
 
 /// A family with its series in their order.
 #[derive(Default)]
-struct Family {
+struct OwnFamily {
     name: String,
     help: String,
     metric_type: MetricType,
-    metrics: Vec<Metric>,
+    metrics: Vec<OwnSeries>,
 }
 
 /// A series; of a histogram all that belong together.
 #[derive(Default)]
-struct Metric {
+struct OwnSeries {
     /// Without the name, and without the bound.
     labels: LabelSet,
     /// Of a histogram its sum.
@@ -42,7 +42,7 @@ struct Metric {
 }
 
 /// Optional `metric_name_pattern`, which must match the whole name.
-pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let pattern = match params.get("metric_name_pattern") {
         "" => None,
         pattern => Some(
@@ -56,12 +56,12 @@ pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Resul
         .map_err(|error| ApiError::Internal(error.to_string()))?
         .map_err(|error| ApiError::Internal(format!("the own metrics cannot be read: {error}")))?;
     families.retain(|family| pattern.as_ref().is_none_or(|pattern| pattern.matches(&family.name)));
-    Ok(Answer::new(families.len() * 10, move |json| json.array(&families, Family::write)))
+    Ok(ApiAnswer::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
 }
 
 /// Reads an OpenMetrics text.
-fn families(text: &[u8]) -> Result<Vec<Family>, ParseError> {
-    let mut families: Vec<Family> = Vec::new();
+fn families(text: &[u8]) -> Result<Vec<OwnFamily>, ParseError> {
+    let mut families: Vec<OwnFamily> = Vec::new();
     let mut parser = ExpositionParser::new(ExpositionFormat::OpenMetrics, HistogramForm::Classic, text);
     while let Some(entry) = parser.next_entry()? {
         match entry {
@@ -81,23 +81,23 @@ fn families(text: &[u8]) -> Result<Vec<Family>, ParseError> {
             ExpositionEntry::Unit { .. } | ExpositionEntry::Comment => {}
         }
     }
-    families.iter_mut().for_each(Family::rename);
+    families.iter_mut().for_each(OwnFamily::rename);
     Ok(families)
 }
 
 /// Returns the last family if it has this name, else a new one.
-fn of_name<'a>(families: &'a mut Vec<Family>, name: &str) -> &'a mut Family {
+fn of_name<'a>(families: &'a mut Vec<OwnFamily>, name: &str) -> &'a mut OwnFamily {
     if families.last().is_none_or(|last| last.name != name) {
-        families.push(Family { name: name.to_owned(), ..Family::default() });
+        families.push(OwnFamily { name: name.to_owned(), ..OwnFamily::default() });
     }
     families.last_mut().expect("one was just added")
 }
 
-impl Family {
+impl OwnFamily {
     fn add(&mut self, labels: &LabelSet, value: f64) {
         let own = labels.without(&[METRIC_NAME, BOUND]);
         if self.metrics.last().is_none_or(|last| last.labels != own) {
-            self.metrics.push(Metric { labels: own, ..Metric::default() });
+            self.metrics.push(OwnSeries { labels: own, ..OwnSeries::default() });
         }
         let metric = self.metrics.last_mut().expect("one was just added");
         let name = labels.metric_name();
@@ -143,7 +143,7 @@ impl Family {
     }
 }
 
-impl Metric {
+impl OwnSeries {
     fn write(&self, json: &mut Members<'_>, metric_type: MetricType) {
         if metric_type != MetricType::Histogram {
             number(json.member("value"), self.value);

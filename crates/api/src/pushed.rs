@@ -29,7 +29,7 @@ use crate::intake::answer;
 /// The largest body; what is kept of it is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Where groups are kept.
+/// Storage of pushed groups.
 #[async_trait]
 pub trait PushedGroups: Send + Sync {
     /// Returns all groups, in the order of their labels, with every change that was answered before.

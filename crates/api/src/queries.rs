@@ -87,7 +87,7 @@ pub struct QueryPorts {
     pub now_ms: fn() -> TimestampMs,
 }
 
-/// See the module.
+/// Admits, tracks and cancels the queries of a process.
 pub struct Queries {
     ports: QueryPorts,
     gate: Gate,

@@ -10,7 +10,7 @@ use model::TimestampMs;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
 use storage::StorageError;
 
-use crate::endpoint::{Answer, BYTES_PER_ELEMENT};
+use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
 use crate::json::{JsonWriter, write_value};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
@@ -32,7 +32,7 @@ enum Stats {
 }
 
 /// What is told beside a result.
-struct Beside {
+struct ResultExtras {
     stats: Stats,
     report: QueryReport,
     /// What the query was expected to cost, if that was asked for.
@@ -41,7 +41,7 @@ struct Beside {
 
 /// `/api/v1/query`: `query`, and optional `time`, `timeout`, `lookback_delta`, `limit`, `stats`, `cost`,
 /// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`.
-pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?;
     let time_ms = params.time_or("time", served.queries.now_ms())?;
     let queries = &served.queries;
@@ -52,12 +52,12 @@ pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<Ans
     let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
     let asked = Asked { text: query, steps: Some(steps) };
     let (result, report) = queries.run(asked, reach(&params), options, run).await?;
-    let beside = Beside { stats, report, estimate };
+    let beside = ResultExtras { stats, report, estimate };
     Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
 }
 
 /// `/api/v1/query_range`: `query`, `start`, `end`, `step`, and the options of `query`.
-pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?;
     let (start_ms, end_ms, step_ms) = steps(&params, served.queries.limits().points_max)?;
     let queries = &served.queries;
@@ -70,7 +70,7 @@ pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<Answe
     };
     let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
     let (result, report) = queries.run(asked, reach(&params), options, run).await?;
-    let beside = Beside { stats, report, estimate };
+    let beside = ResultExtras { stats, report, estimate };
     Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
 }
 
@@ -153,8 +153,8 @@ fn answer(
     mut result: QueryResult,
     limit: Option<usize>,
     query: String,
-    Beside { stats, report, estimate }: Beside,
-) -> Result<Answer, ApiError> {
+    ResultExtras { stats, report, estimate }: ResultExtras,
+) -> Result<ApiAnswer, ApiError> {
     let mut warnings = std::mem::take(&mut result.warnings);
     let infos = std::mem::take(&mut result.infos);
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
@@ -187,10 +187,10 @@ fn answer(
         }
         json.raw("}");
     };
-    Ok(Answer::new(weight, write).with_notices(warnings, infos))
+    Ok(ApiAnswer::new(weight, write).with_notices(warnings, infos))
 }
 
-/// Cuts a value to so many series; tells whether any was lost.
+/// Cuts a value to this many series; returns whether any was lost.
 fn truncate(value: &mut QueryValue, limit: usize) -> bool {
     let before = match value {
         QueryValue::Scalar { .. } | QueryValue::String { .. } => return false,

@@ -30,11 +30,11 @@ use crate::sources::Completeness;
 
 /// The largest request, compressed and decompressed alike.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// How many queries one request has at the most.
+/// How many queries one request has at most.
 const QUERIES_MAX: usize = 100;
 /// How much memory the patterns of all queries may take once they are compiled.
 const PATTERNS_BYTES_MAX: usize = 64 << 20;
-/// How many samples an answer has at the most; Prometheus's default.
+/// How many samples an answer has at most; Prometheus's default.
 const SAMPLES_MAX: usize = 50_000_000;
 
 const MEDIA_TYPE: &str = "application/x-protobuf";

@@ -8,7 +8,7 @@ use axum::routing::get;
 use crate::endpoint::{admin_route, post_route, route};
 use crate::external::cross_origin;
 use crate::query_api::QueryApi;
-use crate::search::Sought;
+use crate::search::SearchSubject;
 use crate::{
     active, admin, changes, cluster, exemplars, explain, features, federate, hints, labels, notifications,
     openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
@@ -32,9 +32,9 @@ pub fn query_routes(api: QueryApi) -> Router {
         .route("/api/v1/parse_query", route(&served, syntax::parse_query))
         .route("/api/v1/labels", route(&served, labels::names))
         .route("/api/v1/label/{name}/values", route(&served, labels::values))
-        .route("/api/v1/search/metric_names", search::route(&served, Sought::MetricNames))
-        .route("/api/v1/search/label_names", search::route(&served, Sought::LabelNames))
-        .route("/api/v1/search/label_values", search::route(&served, Sought::LabelValues))
+        .route("/api/v1/search/metric_names", search::route(&served, SearchSubject::MetricNames))
+        .route("/api/v1/search/label_names", search::route(&served, SearchSubject::LabelNames))
+        .route("/api/v1/search/label_values", search::route(&served, SearchSubject::LabelValues))
         .route("/api/v1/series", route(&served, labels::series))
         .route("/api/v1/metadata", route(&served, labels::metadata))
         .route("/api/v1/scrape_pools", route(&served, targets::scrape_pools))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{Matcher, TimestampMs};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::clusters;
@@ -25,9 +25,9 @@ struct Wanted {
     kind: String,
 }
 
-/// Optional `type` (`alert`, `record`), `rule_name[]`, `rule_group[]`, `file[]` and `match[]`; with `group_limit` so many groups at a
+/// Optional `type` (`alert`, `record`), `rule_name[]`, `rule_group[]`, `file[]` and `match[]`; with `group_limit` this many groups at a
 /// time, from `group_next_token` on. With `exclude_alerts` the rules' alerts are left out.
-pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let wanted = Wanted::read(&served, &params)?;
     let limit = page_size(&params)?;
     let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
@@ -47,7 +47,7 @@ pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<Answe
     let next = groups.get(limit).map(RuleGroup::token);
     groups.truncate(limit);
     let weight = groups.iter().map(|group| 8 + group.rules.iter().map(Rule::weight).sum::<usize>()).sum();
-    let answer = Answer::new(weight, move |json| {
+    let answer = ApiAnswer::new(weight, move |json| {
         json.object(|json| {
             json.member("groups").array(&groups, |json, group| json.object(|json| group.write(json)));
             if let Some(next) = &next {
@@ -124,7 +124,7 @@ impl Wanted {
 }
 
 /// All alerts that are pending or firing.
-pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let found = served.rules.groups(AlertList::Listed, &clusters(&params)).await?;
     let RuleGroups { groups, warnings } = found;
     let alerts = groups.into_iter().flat_map(|group| group.rules).filter_map(|rule| match rule.kind {
@@ -132,7 +132,7 @@ pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<Answ
         RuleKind::Recording => None,
     });
     let alerts: Vec<ActiveAlert> = alerts.flatten().collect();
-    let answer = Answer::new(8 + alerts.len() * ALERT_WEIGHT, move |json| {
+    let answer = ApiAnswer::new(8 + alerts.len() * ALERT_WEIGHT, move |json| {
         json.object(|json| {
             json.member("alerts").array(&alerts, |json, alert| json.object(|json| alert.write(json)));
         });
@@ -239,9 +239,9 @@ fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: TimestampMs) 
 }
 
 /// `/api/v1/alertmanagers`: who gets alerts.
-pub(crate) async fn alertmanagers(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn alertmanagers(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let Alertmanagers { active, dropped, warnings } = served.rules.alertmanagers().await?;
-    let answer = Answer::new(1 + active.len() + dropped.len(), move |json| {
+    let answer = ApiAnswer::new(1 + active.len() + dropped.len(), move |json| {
         json.object(|json| {
             for (name, urls) in [("activeAlertmanagers", &active), ("droppedAlertmanagers", &dropped)] {
                 json.member(name).array(urls, |json, url| json.object(|json| json.text("url", url)));

@@ -35,9 +35,9 @@ const TERMS_MAX: usize = 32;
 /// Of longer values only so much is compared with the terms.
 const COMPARED_CHARS_MAX: usize = 1024;
 
-/// What is looked for.
+/// Subject of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sought {
+pub(crate) enum SearchSubject {
     /// Names of metrics.
     MetricNames,
     /// Names of labels.
@@ -56,7 +56,7 @@ enum Order {
 
 /// How a value is compared with a term.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Likeness {
+enum MatchMode {
     /// The term is a part of it; the earlier, the better.
     Part,
     /// The same, or it is as like the term as this, by Jaro and Winkler.
@@ -70,7 +70,7 @@ enum Likeness {
 struct Terms {
     /// None is empty. In lower case when case does not matter.
     terms: Vec<String>,
-    likeness: Likeness,
+    likeness: MatchMode,
     case_matters: bool,
 }
 
@@ -78,7 +78,7 @@ struct Terms {
 type Hit = (String, f64);
 
 /// Serves the search.
-pub(crate) fn route(served: &Arc<QueryApi>, sought: Sought) -> MethodRouter {
+pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> MethodRouter {
     let served = Arc::clone(served);
     let serve = async move |request: Request| {
         let answer = async { search(&served, sought, &Params::read(request).await?).await };
@@ -92,7 +92,7 @@ pub(crate) fn route(served: &Arc<QueryApi>, sought: Sought) -> MethodRouter {
     on(MethodFilter::GET.or(MethodFilter::POST), serve)
 }
 
-async fn search(served: &QueryApi, sought: Sought, params: &Params) -> Result<Vec<u8>, ApiError> {
+async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Result<Vec<u8>, ApiError> {
     let now_ms = served.queries.now_ms();
     let range = TimeRange::new(params.time_or("start", now_ms - RANGE_MS)?, params.time_or("end", now_ms)?);
     if range.end < range.start {
@@ -108,12 +108,12 @@ async fn search(served: &QueryApi, sought: Sought, params: &Params) -> Result<Ve
     let batch_size = positive(params, "batch_size", LIMIT_DEFAULT)?.min(limit).min(BATCH_MAX);
     let includes_score = flag(params, "include_score", false)?;
     let label = match (sought, params.get("label")) {
-        (Sought::MetricNames, _) => Some(METRIC_NAME),
-        (Sought::LabelNames, _) => None,
-        (Sought::LabelValues, "") => {
+        (SearchSubject::MetricNames, _) => Some(METRIC_NAME),
+        (SearchSubject::LabelNames, _) => None,
+        (SearchSubject::LabelValues, "") => {
             return Err(ApiError::BadData("missing required parameter \"label\"".to_owned()));
         }
-        (Sought::LabelValues, label) => Some(label),
+        (SearchSubject::LabelValues, label) => Some(label),
     };
     let mut request = LabelRequest { selectors, range, limit: None };
     // What the indexes can find by themselves need not come here whole.
@@ -131,7 +131,7 @@ async fn search(served: &QueryApi, sought: Sought, params: &Params) -> Result<Ve
     warnings.retain(|warning| warning != TRUNCATED);
 
     let mut families = Families::default();
-    if sought == Sought::MetricNames && flag(params, "include_metadata", false)? {
+    if sought == SearchSubject::MetricNames && flag(params, "include_metadata", false)? {
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(None).await?);
         families = Families::new(served.queries.read(Completeness::Exact, run).await?);
     }
@@ -139,7 +139,7 @@ async fn search(served: &QueryApi, sought: Sought, params: &Params) -> Result<Ve
         let mut hits = terms.hits(values, order);
         let has_more = hits.len() > limit;
         hits.truncate(limit);
-        let key = if sought == Sought::LabelValues { "value" } else { "name" };
+        let key = if sought == SearchSubject::LabelValues { "value" } else { "name" };
         write(&hits, batch_size, &warnings, has_more, |json, (value, score)| {
             json.object(|json| {
                 json.text(key, value);
@@ -244,9 +244,9 @@ impl Terms {
             })?,
         };
         let likeness = match (params.get("fuzz_alg"), f64::from(threshold) / 100.0) {
-            ("" | "subsequence", least) => Likeness::Subsequence(least),
-            ("jarowinkler", 0.0) => Likeness::Part,
-            ("jarowinkler", least) => Likeness::Similar(least),
+            ("" | "subsequence", least) => MatchMode::Subsequence(least),
+            ("jarowinkler", 0.0) => MatchMode::Part,
+            ("jarowinkler", least) => MatchMode::Similar(least),
             (name, _) => {
                 let reason =
                     format!("unsupported fuzz_alg {name:?}: must be one of [subsequence jarowinkler]");
@@ -256,17 +256,17 @@ impl Terms {
         Ok(Self { terms, likeness, case_matters })
     }
 
-    /// Makes selectors find only series whose label may match a term; tells whether each of them does.
+    /// Makes selectors find only series whose label may match a term; returns whether each of them does.
     fn narrow(&self, label: &str, selectors: &mut Vec<Vec<Matcher>>) -> bool {
         let pattern = |term: &String| match self.likeness {
-            Likeness::Part => Some(regexp::escape(term)),
-            Likeness::Subsequence(_) => {
+            MatchMode::Part => Some(regexp::escape(term)),
+            MatchMode::Subsequence(_) => {
                 let characters: Vec<String> =
                     term.chars().map(|character| regexp::escape(&character.to_string())).collect();
                 Some(characters.join(".*"))
             }
             // What is like a term need not have any character of it in its place.
-            Likeness::Similar(_) => None,
+            MatchMode::Similar(_) => None,
         };
         let Some(terms) = self.terms.iter().map(pattern).collect::<Option<Vec<_>>>() else { return false };
         if terms.is_empty() {
@@ -280,7 +280,7 @@ impl Terms {
             selectors.push(Vec::new());
         }
         selectors.iter_mut().for_each(|selector| selector.push(matcher.clone()));
-        self.likeness == Likeness::Part
+        self.likeness == MatchMode::Part
     }
 
     /// Returns the values that match, in order.
@@ -306,7 +306,7 @@ impl Terms {
     }
 }
 
-impl Likeness {
+impl MatchMode {
     fn score(self, term: &str, value: &str) -> Option<f64> {
         if value.starts_with(term) {
             return Some(1.0);
@@ -371,22 +371,22 @@ mod tests {
 
     #[test]
     fn a_term_scores_by_how_it_is_there() {
-        let score = |likeness: Likeness, term: &str, value: &str| {
+        let score = |likeness: MatchMode, term: &str, value: &str| {
             likeness.score(term, value).map(|score| (score * 1000.0).round() / 1000.0)
         };
         for (likeness, term, value, expected) in [
-            (Likeness::Part, "http", "http_requests_total", Some(1.0)),
-            (Likeness::Part, "requests", "http_requests_total", Some(0.591)),
-            (Likeness::Part, "htpt", "http_requests_total", None),
-            (Likeness::Similar(0.7), "requests", "http_requests_total", Some(0.591)),
-            (Likeness::Similar(0.7), "htpt_requests", "http_requests_total", Some(0.895)),
-            (Likeness::Similar(0.95), "htpt_requests", "http_requests_total", None),
+            (MatchMode::Part, "http", "http_requests_total", Some(1.0)),
+            (MatchMode::Part, "requests", "http_requests_total", Some(0.591)),
+            (MatchMode::Part, "htpt", "http_requests_total", None),
+            (MatchMode::Similar(0.7), "requests", "http_requests_total", Some(0.591)),
+            (MatchMode::Similar(0.7), "htpt_requests", "http_requests_total", Some(0.895)),
+            (MatchMode::Similar(0.95), "htpt_requests", "http_requests_total", None),
             // Two runs of two, one character skipped between them, one left behind: (8 - 1/6 - 1/12) / 16.
-            (Likeness::Subsequence(0.0), "abcd", "ab_cd_", Some(0.484)),
+            (MatchMode::Subsequence(0.0), "abcd", "ab_cd_", Some(0.484)),
             // A later start is better: (4 - 3/5) / 4.
-            (Likeness::Subsequence(0.0), "ab", "a_xab", Some(0.849)),
-            (Likeness::Subsequence(0.9), "ab", "a_xab", None),
-            (Likeness::Subsequence(0.0), "ba", "a_xab", None),
+            (MatchMode::Subsequence(0.0), "ab", "a_xab", Some(0.849)),
+            (MatchMode::Subsequence(0.9), "ab", "a_xab", None),
+            (MatchMode::Subsequence(0.0), "ba", "a_xab", None),
         ] {
             assert_eq!(score(likeness, term, value), expected, "{term} in {value}: {likeness:?}");
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -14,9 +14,9 @@ const PROMETHEUS_VERSION: &str = "3.16.0";
 
 /// `buildinfo`: Prometheus's six fields, and our own version in a seventh. Never `features`, whose mere presence makes
 /// Grafana take the server for Mimir.
-pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let status = served.status.clone();
-    Ok(Answer::new(1, move |json| {
+    Ok(ApiAnswer::new(1, move |json| {
         json.text_map([
             ("version", PROMETHEUS_VERSION),
             ("revision", &status.revision),
@@ -31,11 +31,11 @@ pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<Answe
 }
 
 /// `runtimeinfo`, without the facts of Go's runtime.
-pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let status = served.status.clone();
     let config = status.config.read().clone();
     let now_ms = served.queries.now_ms();
-    Ok(Answer::new(1, move |json: &mut JsonWriter| {
+    Ok(ApiAnswer::new(1, move |json: &mut JsonWriter| {
         json.raw("{");
         for (at, (key, text)) in [
             ("startTime", &rfc3339(status.started_ms)),
@@ -57,20 +57,20 @@ pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Ans
 }
 
 /// Answers requests for `/api/v1/status/flags`.
-pub(crate) async fn flags(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn flags(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let flags = served.status.flags.clone();
-    Ok(Answer::new(flags.len(), move |json| {
+    Ok(ApiAnswer::new(flags.len(), move |json| {
         json.text_map(flags.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     }))
 }
 
 /// Answers requests for `/api/v1/status/config`.
-pub(crate) async fn config(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn config(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     Ok(yaml(served.status.config.read().yaml.clone()))
 }
 
 /// `scrape_pools/config`: the job `scrapePool`.
-pub(crate) async fn job_config(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn job_config(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let job = params.get("scrapePool");
     if job.is_empty() {
         return Err(ApiError::BadData("missing required parameter \"scrapePool\"".to_owned()));
@@ -81,13 +81,13 @@ pub(crate) async fn job_config(served: Arc<QueryApi>, params: Params) -> Result<
     })
 }
 
-fn yaml(text: String) -> Answer {
-    Answer::new(1, move |json| json.text_map([("yaml", text.as_str())]))
+fn yaml(text: String) -> ApiAnswer {
+    ApiAnswer::new(1, move |json| json.text_map([("yaml", text.as_str())]))
 }
 
 /// `walreplay`: a process answers once its log is replayed.
-pub(crate) async fn wal_replay(_: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
-    Ok(Answer::new(1, |json| {
+pub(crate) async fn wal_replay(_: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
+    Ok(ApiAnswer::new(1, |json| {
         json.object(|json| ["min", "max", "current"].iter().for_each(|name| json.count(name, 0)));
     }))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use model::TimestampMs;
 
 use crate::ApiError;
-use crate::endpoint::{Answer, INLINE_WEIGHT_MAX};
+use crate::endpoint::{ApiAnswer, INLINE_WEIGHT_MAX};
 use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -27,12 +27,12 @@ struct Store<'a> {
     other: Option<(&'a OtherCluster, TimestampMs)>,
 }
 
-pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn stores(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let status = served.cluster.cluster().await?;
     let now_ms = served.queries.now_ms();
     let checked = rfc3339(now_ms);
     // Sorts all blocks, which is not for async threads.
-    Ok(Answer::new(INLINE_WEIGHT_MAX + 1, move |json| {
+    Ok(ApiAnswer::new(INLINE_WEIGHT_MAX + 1, move |json| {
         let mut blocks = served.cluster.blocks(0, usize::MAX).blocks;
         blocks.retain(|block| block.tombstoned.is_none());
         let own = || vec![&status.external_labels];

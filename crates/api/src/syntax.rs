@@ -7,24 +7,24 @@ use std::sync::Arc;
 use promql::Expr;
 
 use crate::ApiError;
-use crate::endpoint::{Answer, BYTES_PER_ELEMENT};
+use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
 use crate::params::Params;
 use crate::query_api::QueryApi;
 
 /// `/api/v1/format_query`: the `query` on several lines where it is long.
-pub(crate) async fn format_query(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn format_query(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let text = parsed(&served, &params, |expr| {
         let reason = "the query is nested too deeply to be formatted: the text would be longer than 16 MiB";
         expr.prettify().ok_or_else(|| ApiError::parameter("query", reason))
     });
     let text = text.await?;
-    Ok(Answer::new(text.len() / BYTES_PER_ELEMENT, move |json| json.text(&text)))
+    Ok(ApiAnswer::new(text.len() / BYTES_PER_ELEMENT, move |json| json.text(&text)))
 }
 
 /// `/api/v1/parse_query`: the syntax tree of the `query`.
-pub(crate) async fn parse_query(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn parse_query(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let json = parsed(&served, &params, |expr| Ok(tree::write(expr))).await?;
-    Ok(Answer::new(json.len() / BYTES_PER_ELEMENT, move |writer| writer.raw(&json)))
+    Ok(ApiAnswer::new(json.len() / BYTES_PER_ELEMENT, move |writer| writer.raw(&json)))
 }
 
 /// Parses the `query` off the async threads, since its regular expressions may take a while, and makes something of it.

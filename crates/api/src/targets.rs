@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::{ErrorKind, TimestampMs};
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::{Params, selector};
 use crate::query::clusters;
@@ -18,7 +18,7 @@ use crate::sources::{ActiveTarget, RelabelStep, TargetMetadata, Targets, Targets
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Optional `state` (`active`, `dropped`, `any`) and `scrapePool`.
-pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let state = params.get("state").to_lowercase();
     let is_shown = |kind: &str| state.is_empty() || state == "any" || state == kind;
     let pool = params.get("scrapePool");
@@ -40,12 +40,12 @@ pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Ans
     }
     let warnings = std::mem::take(&mut targets.warnings);
     let weight = targets.active.len() * 20 + targets.dropped.len() * 10;
-    let answer = Answer::new(weight, move |json| write(json, &targets, &dropped_counts));
+    let answer = ApiAnswer::new(weight, move |json| write(json, &targets, &dropped_counts));
     Ok(answer.with_notices(warnings, Vec::new()))
 }
 
 /// The jobs that have targets.
-pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let found = served.targets.targets(&clusters(&params)).await?;
     let Targets { active, dropped, warnings } = found;
     let pools = active.into_iter().map(|target| target.scrape_pool);
@@ -53,11 +53,11 @@ pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Resul
     let write = move |json: &mut JsonWriter| {
         json.object(|json| json.member("scrapePools").array(&pools, |json, pool| json.text(pool)));
     };
-    Ok(Answer::new(1, write).with_notices(warnings, Vec::new()))
+    Ok(ApiAnswer::new(1, write).with_notices(warnings, Vec::new()))
 }
 
 /// Optional `match_target`, `metric` and `limit`, after which no further target is shown.
-pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = match params.get("limit") {
         "" => None,
         text => {
@@ -83,14 +83,14 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<An
         found.entries.truncate(end.unwrap_or(usize::MAX));
     }
     let TargetsMetadata { entries, warnings } = found;
-    let answer = Answer::new(entries.len() * 8, move |json| {
+    let answer = ApiAnswer::new(entries.len() * 8, move |json| {
         json.array(&entries, |json, entry| write_metadata(json, entry, family.is_empty()));
     });
     Ok(answer.with_notices(warnings, Vec::new()))
 }
 
 /// Needs `scrapePool`, and `labels` as an object of texts.
-pub(crate) async fn relabel_steps(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn relabel_steps(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     for name in ["scrapePool", "labels"] {
         if params.get(name).is_empty() {
             return Err(ApiError::BadData(format!("no {name} parameter provided")));
@@ -103,7 +103,7 @@ pub(crate) async fn relabel_steps(served: Arc<QueryApi>, params: Params) -> Resu
         ErrorKind::NotFound => ApiError::BadData(format!("error retrieving scrape config: {error}")),
         _ => error.into(),
     })?;
-    Ok(Answer::new(steps.len() * 20, move |json| {
+    Ok(ApiAnswer::new(steps.len() * 20, move |json| {
         json.object(|json| json.member("steps").array(&steps, write_step));
     }))
 }

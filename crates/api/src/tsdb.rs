@@ -6,7 +6,7 @@ use model::SeriesCardinality;
 use model::cardinality::NameCount;
 
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query_api::QueryApi;
@@ -18,12 +18,12 @@ const LIMIT_DEFAULT: usize = 10;
 const LIMIT_MAX: usize = 10_000;
 
 /// Answers requests for `/api/v1/status/tsdb`; takes an optional `limit`.
-pub(crate) async fn tsdb(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn tsdb(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = limit(params.get("limit"))?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.cardinality(limit).await?);
     let found = served.queries.read(Completeness::Exact, run).await?;
     let weight = found.metrics.len() + found.labels.len() * 2 + found.pairs.len();
-    Ok(Answer::new(weight, move |json| write(json, &found, limit)))
+    Ok(ApiAnswer::new(weight, move |json| write(json, &found, limit)))
 }
 
 fn limit(text: &str) -> Result<usize, ApiError> {

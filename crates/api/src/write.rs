@@ -23,7 +23,7 @@ use axum::routing::post;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::intake::{Intake, Protocol, Pushed, answer};
-use decode::{Decoded, Message, WriteError, decode};
+use decode::{DecodedWrite, Message, WriteError, decode};
 
 /// The largest body, compressed and decompressed alike.
 pub(crate) const BODY_BYTES_MAX: usize = 32 << 20;
@@ -50,7 +50,7 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
         Message::V2 => Protocol::RemoteWrite2,
     };
     let pushed = match intake.in_time(protocol, read(message, request.into_body())).await {
-        Ok(Ok(Decoded { request, invalid })) => intake.push(protocol, request, invalid).await,
+        Ok(Ok(DecodedWrite { request, invalid })) => intake.push(protocol, request, invalid).await,
         Ok(Err(error)) => intake.refuse(protocol, error.to_string()),
         Err(late) => late,
     };
@@ -72,7 +72,7 @@ fn tell_written(pushed: &Pushed, headers: &mut HeaderMap) {
     }
 }
 
-async fn read(message: Message, body: Body) -> Result<Decoded, WriteError> {
+async fn read(message: Message, body: Body) -> Result<DecodedWrite, WriteError> {
     let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
     let body = body.map_err(|error| WriteError::Body { reason: error.to_string() })?;
     if body.len() <= INLINE_BYTES_MAX {

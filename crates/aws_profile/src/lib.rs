@@ -31,7 +31,7 @@ impl AwsProfile {
     /// default one has no keys.
     ///
     /// # Errors
-    /// A sentence when a profile is named that the files do not have, or that has no keys.
+    /// A message when a profile is named that the files do not have, or that has no keys.
     pub fn read(
         named: Option<&str>,
         variable: &dyn Fn(&str) -> Option<String>,

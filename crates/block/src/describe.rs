@@ -67,7 +67,7 @@ pub(crate) fn footer(tail: &Bytes, size_bytes: u64) -> Result<ParquetMetaData, P
 /// Rebuilds the catalogue's entry from the metadata of `series.parquet`.
 ///
 /// # Errors
-/// A sentence that names the key.
+/// A message that names the key.
 pub(crate) fn entry(
     entries: &[KeyValue],
     series_key: &str,

@@ -101,7 +101,7 @@ pub enum BlockError {
     Task {
         /// What was decoded.
         object: String,
-        /// How it ended.
+        /// Why the task ended.
         reason: String,
     },
     /// A block that is to be merged could not be read.

@@ -69,7 +69,7 @@ pub struct ColumnLayout {
 pub struct SectionLayout {
     /// The section's name in the format.
     pub name: &'static str,
-    /// Where it begins.
+    /// Offset of the section's first byte.
     pub offset: u64,
     /// Bytes in the file, its frame included.
     pub bytes: u64,

@@ -102,7 +102,7 @@ impl PairSet {
         Self(vec![0; (pairs as usize).div_ceil(64)])
     }
 
-    /// Adds a pair; tells whether it is new.
+    /// Adds a pair; returns whether it is new.
     fn insert(&mut self, pair: u32) -> bool {
         let word = &mut self.0[pair as usize / 64];
         let bit = 1 << (pair % 64);
@@ -149,7 +149,7 @@ fn first_pairs(index: &LabelIndex, rows: &RoaringBitmap) -> Vec<u32> {
 /// Returns which of one label's pairs any of the rows has, ascending.
 ///
 /// # Errors
-/// A sentence that names the value when postings are damaged.
+/// A message that names the value when postings are damaged.
 fn values_of(index: &LabelIndex, rows: &RoaringBitmap, wanted: Range<u32>) -> Result<Vec<u32>, String> {
     if rows.len() > u64::from(wanted.end - wanted.start) * ROWS_OF_A_VALUE {
         let mut found = Vec::new();

@@ -239,7 +239,7 @@ pub(crate) fn json(value: &impl Serialize) -> String {
 /// Looks up one entry of a file's metadata.
 ///
 /// # Errors
-/// A sentence that names the missing key.
+/// A message that names the missing key.
 pub(crate) fn lookup<'a>(entries: &'a [KeyValue], key: &str) -> Result<&'a str, String> {
     let entry = entries.iter().find(|entry| entry.key == key);
     entry.and_then(|entry| entry.value.as_deref()).ok_or_else(|| format!("no {key} in the metadata"))
@@ -248,7 +248,7 @@ pub(crate) fn lookup<'a>(entries: &'a [KeyValue], key: &str) -> Result<&'a str, 
 /// Reads one JSON entry of a file's metadata.
 ///
 /// # Errors
-/// A sentence that names the key.
+/// A message that names the key.
 pub(crate) fn lookup_json<T: serde::de::DeserializeOwned>(
     entries: &[KeyValue],
     key: &str,

@@ -28,7 +28,7 @@ use crate::slots;
 
 /// How many reads of one select run at the same time.
 const READS_IN_FLIGHT_MAX: usize = 32;
-/// Fewer rows than one in so many are looked at one by one.
+/// Fewer rows than one in this many are looked at one by one.
 const SPARSE_ROWS: u64 = 16;
 
 /// One selected series.
@@ -263,7 +263,7 @@ impl BlockReader {
         .await
     }
 
-    /// Returns the label sets of the selected series, ascending; with a limit the first so many. Those of which everything in
+    /// Returns the label sets of the selected series, ascending; with a limit the first this many. Those of which everything in
     /// the range is erased are left out, as far as their first and last sample tell.
     ///
     /// # Errors

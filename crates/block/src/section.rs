@@ -72,7 +72,7 @@ impl SectionPlace {
 /// Returns the framed bytes of a section.
 ///
 /// # Errors
-/// A sentence when it is larger than a reader would unpack, or zstd fails.
+/// A message when it is larger than a reader would unpack, or zstd fails.
 pub(crate) fn encode(kind: SectionKind, raw: &[u8]) -> Result<Vec<u8>, String> {
     if raw.len() > RAW_BYTES_MAX {
         return Err(format!(
@@ -99,7 +99,7 @@ pub(crate) fn place(kind: SectionKind, offset: usize, framed: &[u8]) -> SectionP
 /// Checks a section's frame and unpacks it.
 ///
 /// # Errors
-/// A sentence that says what is wrong with the bytes.
+/// A message that says what is wrong with the bytes.
 pub(crate) fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
     let (body, crc) = bytes.split_last_chunk::<CRC_BYTES>().ok_or("too short for a checksum")?;
     let stored = u32::from_le_bytes(*crc);

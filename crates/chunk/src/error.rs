@@ -31,7 +31,7 @@ pub enum ChunkError {
     Malformed {
         /// The offset of the bad byte.
         offset: usize,
-        /// What is wrong.
+        /// Description of the damage.
         what: &'static str,
     },
     /// The chunk does not hold what its description says.

@@ -249,7 +249,8 @@ fn unpack(packed: &[u8], width: u32, codes: &mut [u64]) {
     // Sixteen bytes of slack, so that the last code is read like the first.
     let mut padded = [0u8; BLOCK_LEN * 8 + 16];
     padded[..packed.len()].copy_from_slice(packed);
-    let (width, mask) = (width as usize, low_bits(width));
+    let mask = low_bits(width);
+    let width = width as usize;
     for (index, code) in codes.iter_mut().enumerate() {
         let bit = index * width;
         let byte = bit / 8;

@@ -79,7 +79,7 @@ fn counts(histogram: &FloatHistogram) -> impl Iterator<Item = f64> + '_ {
         .chain(histogram.negative_buckets.iter().copied())
 }
 
-/// Makes a histogram of a layout from counts in the order in which they are stored.
+/// Creates a histogram of a layout from counts in the order in which they are stored.
 fn histogram_of(
     layout: &FloatHistogram,
     mark: u8,

@@ -131,7 +131,8 @@ proptest! {
             let open = open.iter().map(OpenRun::to_encoded);
             chunks.extend(if is_open { open.collect() } else { sealed(&samples) });
         }
-        let (start_ms, end_ms) = (origin_ms + start_ms, origin_ms + start_ms + length_ms);
+        let start_ms = origin_ms + start_ms;
+        let end_ms = start_ms + length_ms;
         let mut out = Samples::default();
         out.push(TimestampMs::MIN, 1.0);
         read_merged(&chunks, start_ms, end_ms, &mut out)?;

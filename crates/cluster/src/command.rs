@@ -135,7 +135,7 @@ pub enum ControlCommand {
         /// Voters of its Raft group.
         replicas: Vec<NodeId>,
     },
-    /// Reports, as the leader of the parent, from when on a new shard owns its slots; the parent's log already has that
+    /// Reports, as the leader of the parent, from what time a new shard owns its slots; the parent's log already has that
     /// time.
     BeginShard {
         /// The new shard.

@@ -76,7 +76,7 @@ impl MatcherText {
     /// Returns the matcher.
     ///
     /// An explanation if the operator is unknown or the pattern does not compile.
-    /// A sentence when the operator is none or the pattern does not compile.
+    /// A message when the operator is none or the pattern does not compile.
     pub fn compile(&self) -> Result<Matcher, String> {
         let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let op = all.into_iter().find(|op| op.as_str() == self.op);

@@ -12,7 +12,7 @@ use crate::raw;
 use crate::relabel::{self, RelabelRule};
 use crate::scrape_config::{self, StaticConfig};
 
-/// How long a request may take when nobody says.
+/// How long a request may take by default.
 const TIMEOUT_MS: u64 = 10_000;
 /// The one version of the API that Alertmanagers have.
 const API_VERSION: &str = "v2";
@@ -35,7 +35,7 @@ pub struct AlertmanagersConfig {
     pub path_prefix: String,
     /// How long one request may take.
     pub timeout_ms: u64,
-    /// How they are asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
     /// Applied to the Alertmanagers themselves, as to targets.
     pub relabel: Vec<RelabelRule>,

@@ -143,7 +143,7 @@ fn with_slash(target: &str) -> String {
     if target.starts_with('/') { target.to_owned() } else { format!("/{target}") }
 }
 
-/// Tells whether a reference is a whole URL: its scheme stands before everything else.
+/// Returns whether a reference is a whole URL: its scheme stands before everything else.
 fn has_scheme(reference: &str) -> bool {
     let Some((scheme, _)) = reference.split_once(':') else { return false };
     scheme.starts_with(|c: char| c.is_ascii_alphabetic())

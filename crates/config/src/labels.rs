@@ -10,7 +10,7 @@ use crate::scrape_types::NameValidation;
 /// Labels as written.
 pub(crate) type RawLabels = BTreeMap<String, SpannedText>;
 
-/// Tells whether a text may name a label.
+/// Returns whether a text may name a label.
 pub(crate) fn is_label_name(name: &str, validation: NameValidation) -> bool {
     match validation {
         NameValidation::Utf8 => !name.is_empty(),

@@ -117,7 +117,7 @@ pub struct TsdbConfig {
     pub out_of_order_window_ms: Option<u64>,
     /// How long samples are kept.
     pub retention_ms: Option<u64>,
-    /// How many bytes all blocks take together at the most.
+    /// How many bytes all blocks take together at most.
     pub retention_size_bytes: Option<u64>,
     /// The same as a percentage of the disk, above 0 and up to 100.
     pub retention_percentage: Option<f64>,

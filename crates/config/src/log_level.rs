@@ -9,7 +9,7 @@ pub enum LogLevel {
     Debug,
     /// Changes of state, and all below.
     Info,
-    /// What is unexpected.
+    /// Unexpected events that the process survives.
     Warn,
     /// What somebody has to see to.
     Error,

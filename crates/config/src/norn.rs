@@ -144,7 +144,7 @@ pub struct StorageConfig {
     pub downsample_5m_after_ms: Option<u64>,
     /// How old samples of five minutes are when they are reduced to an hour, 0 for never.
     pub downsample_1h_after_ms: Option<u64>,
-    /// How many bytes all blocks take together at the most.
+    /// How many bytes all blocks take together at most.
     pub retention_size_bytes: Option<u64>,
     /// How much memory the heads of this node may take.
     pub heads_memory_bytes: Option<u64>,

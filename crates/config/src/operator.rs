@@ -95,7 +95,7 @@ pub enum LabelOperator {
 }
 
 impl LabelSelector {
-    /// Tells whether an object with these labels is selected.
+    /// Returns whether an object with these labels is selected.
     pub fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
         let mut equal = self.match_labels.iter().flatten();
         equal.all(|(name, value)| labels.get(name) == Some(value))

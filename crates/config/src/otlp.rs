@@ -24,12 +24,12 @@ pub enum NameTranslation {
 }
 
 impl NameTranslation {
-    /// Tells whether characters that classic names cannot have are replaced.
+    /// Returns whether characters that classic names cannot have are replaced.
     pub fn escapes(self) -> bool {
         matches!(self, Self::UnderscoreEscapingWithSuffixes | Self::UnderscoreEscapingWithoutSuffixes)
     }
 
-    /// Tells whether unit and type are added to names.
+    /// Returns whether unit and type are added to names.
     pub fn adds_suffixes(self) -> bool {
         matches!(self, Self::UnderscoreEscapingWithSuffixes | Self::NoUtf8EscapingWithSuffixes)
     }
@@ -59,7 +59,7 @@ pub enum PromotedAttributes {
 }
 
 impl PromotedAttributes {
-    /// Tells whether an attribute is promoted.
+    /// Returns whether an attribute is promoted.
     pub fn holds(&self, attribute: &str) -> bool {
         match self {
             Self::Only(names) => names.contains(attribute),

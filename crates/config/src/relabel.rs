@@ -74,7 +74,7 @@ impl RelabelAction {
 pub struct RelabelRule {
     /// The labels whose values are joined.
     pub source_labels: Vec<String>,
-    /// What stands between them.
+    /// Separator between the values of the source labels.
     pub separator: String,
     /// What the joined text, or the label's name, must match.
     pub regex: Regexp,
@@ -84,7 +84,7 @@ pub struct RelabelRule {
     pub target_label: String,
     /// The template of the new value, or of the new name for `labelmap`.
     pub replacement: String,
-    /// What is done.
+    /// Relabeling action to perform.
     pub action: RelabelAction,
     /// Which label names are valid.
     pub name_validation: NameValidation,
@@ -114,12 +114,12 @@ impl Default for RelabelRule {
 }
 
 impl RelabelRule {
-    /// Tells whether the pattern is the default, which matches everything.
+    /// Returns whether the pattern is the default, which matches everything.
     pub fn matches_all(&self) -> bool {
         self.regex == *MATCH_ALL
     }
 
-    /// Tells whether a name may be given to a label by this rule.
+    /// Returns whether a name may be given to a label by this rule.
     pub fn is_label_name(&self, name: &str) -> bool {
         is_label_name(name, self.name_validation)
     }
@@ -170,7 +170,7 @@ impl RelabelRule {
         }
     }
 
-    /// Tells whether a text names a label, once its references to groups are taken for letters.
+    /// Returns whether a text names a label, once its references to groups are taken for letters.
     fn is_name_or_template(&self, text: &str, template: bool) -> bool {
         if !template {
             return self.is_label_name(text);

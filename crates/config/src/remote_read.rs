@@ -10,9 +10,9 @@ use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::{headers, raw, remote_write};
 
-/// How long one answer may take when nobody says.
+/// How long one answer may take by default.
 const TIMEOUT_MS: u64 = 60_000;
-/// The longest message of an answer in chunks when nobody says.
+/// The longest message of an answer in chunks by default.
 const MESSAGE_BYTES_MAX: u64 = 50_000_000;
 
 /// A validated entry of `remote_read`.
@@ -20,7 +20,7 @@ const MESSAGE_BYTES_MAX: u64 = 50_000_000;
 pub struct RemoteRead {
     /// Unique; shown in warnings.
     pub name: String,
-    /// Where it is.
+    /// URL of the remote-read endpoint.
     pub url: HttpUrl,
     /// How long one answer may take.
     pub timeout_ms: u64,
@@ -34,7 +34,7 @@ pub struct RemoteRead {
     pub required_labels: BTreeMap<String, String>,
     /// Whether only series with the external labels of this cluster are asked for.
     pub filters_external_labels: bool,
-    /// How it is asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
 }
 

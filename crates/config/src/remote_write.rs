@@ -12,10 +12,10 @@ use crate::http_url::HttpUrl;
 use crate::relabel::{self, RelabelRule};
 use crate::{headers, raw};
 
-/// What a person is told who sets the header `Authorization` directly.
+/// Error for setting the header `Authorization` directly.
 pub(crate) const AUTHORIZATION_ELSEWHERE: &str =
     "authorization header must be changed via the basic_auth, authorization or oauth2 parameter";
-/// How often all metadata is sent again when nobody says.
+/// How often all metadata is sent again by default.
 const METADATA_INTERVAL_MS: u64 = 60_000;
 /// The most connections to one receiver.
 const SHARDS_MAX: u64 = 1_000;
@@ -37,9 +37,9 @@ pub enum RemoteWriteMessage {
 pub struct RemoteWrite {
     /// Unique; shown in metrics and logs.
     pub name: String,
-    /// Where it is.
+    /// URL of the remote-write endpoint.
     pub url: HttpUrl,
-    /// What it gets.
+    /// Protocol version to send.
     pub message: RemoteWriteMessage,
     /// How long one request may take.
     pub timeout_ms: u64,
@@ -55,20 +55,20 @@ pub struct RemoteWrite {
     pub sends_metadata: bool,
     /// How often all metadata is sent again.
     pub metadata_interval_ms: u64,
-    /// How it is asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
-    /// What waits, and how it is sent.
+    /// Settings of the send queue.
     pub queue: RemoteWriteQueue,
 }
 
 /// Size and timing of the send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteWriteQueue {
-    /// How many samples wait for one connection at the most.
+    /// How many samples wait for one connection at most.
     pub capacity: usize,
-    /// How many connections there are at the most.
+    /// How many connections there are at most.
     pub shards_max: usize,
-    /// How many samples one request has at the most.
+    /// How many samples one request has at most.
     pub samples_per_send_max: usize,
     /// How long samples wait for a request to be full.
     pub batch_deadline_ms: u64,

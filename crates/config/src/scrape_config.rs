@@ -72,7 +72,7 @@ pub struct ScrapeConfig {
     pub track_timestamps_staleness: bool,
     /// Whether compressed answers are asked for.
     pub enable_compression: bool,
-    /// How targets are asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
     /// Limits of one scrape.
     pub limits: ScrapeLimits,

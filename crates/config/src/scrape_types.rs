@@ -70,7 +70,7 @@ impl ScrapeProtocol {
         }
     }
 
-    /// Tells whether the format can carry names beyond the legacy character set.
+    /// Returns whether the format can carry names beyond the legacy character set.
     pub fn has_escaping(self) -> bool {
         matches!(self, Self::PrometheusText1_0_0 | Self::OpenMetricsText1_0_0 | Self::OpenMetricsText2_0_0)
     }

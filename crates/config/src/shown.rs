@@ -113,12 +113,12 @@ impl OpenCollection {
     }
 }
 
-/// Tells whether the innermost mapping is a scrape job.
+/// Returns whether the innermost mapping is a scrape job.
 fn is_job(around: &[OpenCollection]) -> bool {
     matches!(around, [file, OpenCollection::List, OpenCollection::Mapping(_)] if file.key() == Some("scrape_configs"))
 }
 
-/// Tells whether the value at hand is a secret, or a part of one.
+/// Returns whether the value at hand is a secret, or a part of one.
 fn is_secret(around: &[OpenCollection]) -> bool {
     let keys = || around.iter().filter_map(OpenCollection::key);
     // A header may have any name, that of such a place too.

@@ -8,7 +8,7 @@ use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::{headers, raw};
 
-/// How long one request may take when nobody says.
+/// How long one request may take by default.
 const TIMEOUT_MS: u64 = 10_000;
 /// Where collectors take spans over HTTP.
 const HTTP_PATH: &str = "/v1/traces";

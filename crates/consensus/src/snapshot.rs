@@ -223,7 +223,7 @@ impl SnapshotStore {
         Ok(SnapshotDraft { temporary, out: Arc::new(Mutex::new(out)) })
     }
 
-    /// Makes a snapshot with a complete stream durable and removes all others.
+    /// Creates a snapshot with a complete stream durable and removes all others.
     pub(crate) fn finish(
         &self,
         draft: &SnapshotDraft,

@@ -80,7 +80,7 @@ async fn look_up_one(
     Ok(Arc::new(TargetGroup { targets, ..TargetGroup::default() }))
 }
 
-/// Makes a target of a record; `None` for those that only lead to others.
+/// Creates a target of a record; `None` for those that only lead to others.
 fn target(name: &str, port: u16, record: &RData) -> Option<model::LabelSet> {
     let mut labels = LabelMap::from_iter([("__meta_dns_name", name)]);
     // Names are shown without the dot at their end in addresses, and with it in labels.

@@ -145,7 +145,7 @@ impl PeriodicFinder for Ec2Finder {
     }
 }
 
-/// Makes a target of an instance; `None` while it has no address.
+/// Creates a target of an instance; `None` while it has no address.
 fn target(
     instance: &Instance,
     reservation: &Reservation,

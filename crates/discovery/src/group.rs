@@ -71,7 +71,7 @@ pub(crate) fn join_host_port(host: &str, port: impl std::fmt::Display) -> String
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Tells whether two addresses are of one family.
+/// Returns whether two addresses are of one family.
 pub(crate) fn is_ipv6(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok_and(|address| address.is_ipv6())
 }
@@ -86,7 +86,7 @@ impl From<&StaticConfig> for TargetGroup {
     }
 }
 
-/// Makes a group of a list of addresses, with one more label.
+/// Creates a group of a list of addresses, with one more label.
 pub(crate) fn listed(mut list: StaticConfig, name: &str, value: &str) -> Arc<TargetGroup> {
     list.labels.insert(name.to_owned(), value.to_owned());
     Arc::new(TargetGroup::from(&list))

@@ -258,7 +258,7 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         }
     }
 
-    /// Tells whether resources can be translated: all were listed once, but for kinds that cannot be followed, like those that
+    /// Returns whether resources can be translated: all were listed once, but for kinds that cannot be followed, like those that
     /// the cluster has no definition of. The fault is why some cannot.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);

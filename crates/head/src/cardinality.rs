@@ -53,7 +53,7 @@ impl Head {
 }
 
 /// A pair, after the number of its series.
-pub(crate) type Counted = (u64, u32);
+pub(crate) type PairCount = (u64, u32);
 
 /// Counts all but chunks; labels come in no order.
 pub(crate) fn count(
@@ -67,7 +67,7 @@ pub(crate) fn count(
         ..SeriesCardinality::default()
     };
     let names: Vec<u32> = index.names().map(|(id, _)| id).collect();
-    let mut all: Vec<Counted> = Vec::new();
+    let mut all: Vec<PairCount> = Vec::new();
     for id in names {
         let (label, mut pairs) = count_name(view, id)?;
         keep_largest(&mut pairs, entries_max);
@@ -89,7 +89,7 @@ pub(crate) fn count(
 pub(crate) fn count_name(
     view: &mut impl SteppedView,
     id: u32,
-) -> Result<(LabelCount, Vec<Counted>), ViewInvalidated> {
+) -> Result<(LabelCount, Vec<PairCount>), ViewInvalidated> {
     let index = &view.state().index;
     let name = index.name_text(id).to_owned();
     let count = index.pairs_of_name(id).len();
@@ -111,7 +111,7 @@ pub(crate) fn count_name(
 }
 
 /// Leaves the pairs with the most series, in no order.
-pub(crate) fn keep_largest(pairs: &mut Vec<Counted>, entries_max: usize) {
+pub(crate) fn keep_largest(pairs: &mut Vec<PairCount>, entries_max: usize) {
     if pairs.len() > entries_max {
         pairs.select_nth_unstable_by_key(entries_max, |(series, _)| std::cmp::Reverse(*series));
         pairs.truncate(entries_max);
@@ -121,13 +121,13 @@ pub(crate) fn keep_largest(pairs: &mut Vec<Counted>, entries_max: usize) {
 /// Names pairs; those with the most series come first.
 pub(crate) fn named(
     view: &mut impl SteppedView,
-    pairs: &[Counted],
+    pairs: &[PairCount],
     text: impl Fn(&HeadIndex, u32) -> String,
 ) -> Result<Vec<NameCount>, ViewInvalidated> {
     let mut counts = Vec::with_capacity(pairs.len());
     for step in pairs.chunks(STEP_ITEMS) {
         let index = &view.state().index;
-        let count = |(series, pair): &Counted| NameCount { name: text(index, *pair), series: *series };
+        let count = |(series, pair): &PairCount| NameCount { name: text(index, *pair), series: *series };
         counts.extend(step.iter().map(count));
         view.pause()?;
     }

@@ -13,9 +13,9 @@ pub enum HeadError {
         "samples before {dropped_until_ms} ms are no longer in the head, but the request starts at {from_ms} ms"
     )]
     Stale {
-        /// From when on the caller wants samples from the head.
+        /// From what time the caller wants samples from the head.
         from_ms: TimestampMs,
-        /// From when on the head has them.
+        /// From what time the head has them.
         dropped_until_ms: TimestampMs,
     },
     /// More results than allowed.
@@ -41,7 +41,7 @@ pub enum HeadError {
     DamagedChunk {
         /// The series that the chunk belongs to.
         labels: LabelSet,
-        /// What is wrong.
+        /// Description of the damage.
         #[source]
         source: ChunkError,
     },
@@ -59,7 +59,7 @@ pub enum HeadError {
     DamagedSnapshot {
         /// Where the frame begins.
         offset: u64,
-        /// What is wrong.
+        /// Description of the damage.
         what: &'static str,
     },
     /// A file that the snapshot refers to is not there, or is damaged.

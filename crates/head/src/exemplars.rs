@@ -72,7 +72,7 @@ pub(crate) struct ExemplarStore {
 }
 
 impl ExemplarStore {
-    /// Makes a ring for at most `max` exemplars; 0 keeps none.
+    /// Creates a ring for at most `max` exemplars; 0 keeps none.
     pub(crate) fn new(max: u32) -> Self {
         let ring = ExemplarRing { places: SharedBlocks::new(), at: 0 };
         Self { max, ring, by_series: HashMap::new(), appended: 0, out_of_order: 0 }

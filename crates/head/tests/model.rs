@@ -192,7 +192,7 @@ impl HeadModel {
     }
 }
 
-/// Returns from when on a head that was never told of a delete takes a series to have samples: dropped ones count that share
+/// Returns from what time a head that was never told of a delete takes a series to have samples: dropped ones count that share
 /// a chunk with others.
 fn first_ms(undeleted: &Head, labels: &LabelSet) -> i64 {
     let all = undeleted.select(&[], TimeRange::ALL, undeleted.dropped_until_ms(), usize::MAX);

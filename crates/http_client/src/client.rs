@@ -23,12 +23,12 @@ pub struct HttpClientSettings {
 }
 
 impl HttpClientSettings {
-    /// Makes a client. Nothing is read or asked before it is needed.
+    /// Creates a client. Nothing is read or asked before it is needed.
     pub fn new(config: &HttpClient) -> Arc<Self> {
         Self::dialing(config, StreamDialer::default())
     }
 
-    /// Makes a client that opens its connections with a dialer.
+    /// Creates a client that opens its connections with a dialer.
     pub fn dialing(config: &HttpClient, dialer: StreamDialer) -> Arc<Self> {
         Arc::new(Self { config: config.clone(), dialer, ..Self::default() })
     }

@@ -25,7 +25,7 @@ const HEADERS_MAX: usize = 1000;
 /// An open HTTP connection.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
-    /// Whom it reaches.
+    /// Scheme of the server's URL.
     pub(crate) scheme: UrlScheme,
     pub(crate) address: String,
     /// Whether requests name the whole URL, as a proxy needs it that passes them on.
@@ -70,7 +70,7 @@ impl ClientConnection {
         })
     }
 
-    /// Tells whether it reaches the server of a URL, and still takes requests.
+    /// Returns whether it reaches the server of a URL, and still takes requests.
     pub(crate) fn serves(&self, url: &HttpUrl) -> bool {
         (self.scheme, &self.address) == (url.scheme, &url.address) && !self.sender.is_closed()
     }
@@ -132,9 +132,9 @@ async fn encrypt(
     Ok(Box::new(encrypted.map_err(|error| format!("tls: {}", chain(&error)))?))
 }
 
-type Spoken = (SendRequest<Full<Bytes>>, AbortOnDropHandle<()>);
+type OpenSender = (SendRequest<Full<Bytes>>, AbortOnDropHandle<()>);
 
-async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Spoken, String> {
+async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<OpenSender, String> {
     let (sender, connection) = http1::Builder::new()
         .max_headers(HEADERS_MAX)
         .allow_obsolete_multiline_headers_in_responses(true)

@@ -56,7 +56,7 @@ pub(crate) fn authorization<'a>(
 }
 
 /// Response of the token server, with any status.
-type Said = (StatusCode, Vec<u8>);
+type TokenReply = (StatusCode, Vec<u8>);
 
 async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
     let refused =
@@ -103,7 +103,7 @@ async fn exchange(
     from: &OauthConfig,
     parameters: &[(&str, &str)],
     authorization: Option<&str>,
-) -> Result<Said, HttpClientError> {
+) -> Result<TokenReply, HttpClientError> {
     let scopes = from.scopes.join(" ");
     let scope = (!scopes.is_empty()).then_some(("scope", scopes.as_str()));
     let is_replaced = |name: &str| from.endpoint_params.iter().any(|(given, _)| given == name);

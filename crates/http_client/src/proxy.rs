@@ -22,7 +22,7 @@ pub(crate) fn proxy_of<'a>(proxy: &'a ProxyConfig, url: &HttpUrl) -> Option<&'a 
     asked.as_ref().filter(|_| !is_exempt)
 }
 
-/// Tells whether rules exempt a host. Whatever they are, this machine is.
+/// Returns whether rules exempt a host. Whatever they are, this machine is.
 fn is_exempt(exempt: &[String], host: &str, port: u16) -> bool {
     let address: Option<IpAddr> = host.parse().ok();
     if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {

@@ -26,7 +26,7 @@ const REDIRECTS_MAX: usize = 10;
 /// A request without its body.
 #[derive(Clone, Debug)]
 pub struct HttpRequestHead<'a> {
-    /// What is done.
+    /// Method of the request.
     pub method: Method,
     /// URL of the server and resource.
     pub url: &'a HttpUrl,
@@ -175,7 +175,7 @@ impl HttpResponse {
     }
 }
 
-/// Tells whether a status asks to send the same request elsewhere. After 301, 302 and 303 a client goes on with GET, which is
+/// Returns whether a status asks to send the same request elsewhere. After 301, 302 and 303 a client goes on with GET, which is
 /// of no use to whoever has something to send.
 fn is_repeated(status: StatusCode, method: &Method) -> bool {
     match status.as_u16() {
@@ -185,7 +185,7 @@ fn is_repeated(status: StatusCode, method: &Method) -> bool {
     }
 }
 
-/// Tells whether a URL is on the same host as another, or on one below it, whatever port and scheme (Go's `net/http`,
+/// Returns whether a URL is on the same host as another, or on one below it, whatever port and scheme (Go's `net/http`,
 /// `shouldCopyHeaderOnRedirect`).
 fn is_within(url: &HttpUrl, first: &HttpUrl) -> bool {
     let host = |url: &HttpUrl| url.host_and_port().map(|(host, _)| host.to_ascii_lowercase());

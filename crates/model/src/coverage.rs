@@ -20,7 +20,7 @@ pub fn uncovered(range: TimeRange, series: &SortRange, others: &[(BlockRange, So
     pieces.filter(is_left).collect()
 }
 
-/// Tells whether ranges of the order of series together hold all of one.
+/// Returns whether ranges of the order of series together hold all of one.
 fn covers(mut ranges: Vec<&SortRange>, series: &SortRange) -> bool {
     ranges.sort_by(|a, b| a.start.cmp(&b.start));
     // `None` is the start of the order here, as it is the least of all starts.

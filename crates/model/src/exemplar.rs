@@ -5,7 +5,7 @@ use crate::{LabelSet, TimestampMs};
 /// How many characters the names and values of an exemplar's labels may have together, as OpenMetrics prescribes.
 pub const LABEL_CHARS_MAX: usize = 128;
 
-/// See the module.
+/// One measurement behind a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
     /// What identifies the measurement; may be empty.
@@ -26,7 +26,7 @@ pub struct SeriesExemplars {
 }
 
 impl Exemplar {
-    /// Tells whether its labels are no longer than [`LABEL_CHARS_MAX`].
+    /// Returns whether its labels are no longer than [`LABEL_CHARS_MAX`].
     pub fn has_short_labels(&self) -> bool {
         let chars = |(name, value): (&str, &str)| name.chars().count() + value.chars().count();
         self.labels.iter().map(chars).sum::<usize>() <= LABEL_CHARS_MAX

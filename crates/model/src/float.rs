@@ -27,7 +27,7 @@ pub fn format_general(value: f64) -> String {
     with_exponent(digits, exponent)
 }
 
-/// Prints like Go's `%.<digits>g`: so many significant digits, trailing zeros left out, with an exponent when there are more
+/// Prints like Go's `%.<digits>g`: this many significant digits, trailing zeros left out, with an exponent when there are more
 /// digits before the point than are shown.
 pub fn format_general_digits(value: f64, digits: usize) -> String {
     if value == 0.0 || !value.is_finite() {

@@ -93,12 +93,12 @@ pub struct FloatHistogram {
 }
 
 impl FloatHistogram {
-    /// Tells whether the buckets have bounds of their own instead of exponential ones.
+    /// Returns whether the buckets have bounds of their own instead of exponential ones.
     pub fn uses_custom_buckets(&self) -> bool {
         self.schema == CUSTOM_BUCKETS_SCHEMA
     }
 
-    /// Tells whether this is a staleness marker: its sum has the marker's bits.
+    /// Returns whether this is a staleness marker: its sum has the marker's bits.
     pub fn is_stale(&self) -> bool {
         is_stale(self.sum)
     }
@@ -140,7 +140,7 @@ impl FloatHistogram {
         SIZE_BYTES_FIXED + spans * size_of::<HistogramSpan>() + floats * size_of::<f64>()
     }
 
-    /// Tells whether two histograms are the same data: counts and sums bit for bit, so that equal NaNs are equal.
+    /// Returns whether two histograms are the same data: counts and sums bit for bit, so that equal NaNs are equal.
     ///
     /// The reset hint does not count, nor do runs of no buckets.
     pub fn equals(&self, other: &Self) -> bool {

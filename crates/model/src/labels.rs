@@ -157,7 +157,7 @@ impl LabelSet {
         self.get(METRIC_NAME)
     }
 
-    /// Tells whether there is no label at all.
+    /// Returns whether there is no label at all.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -377,14 +377,14 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// Tells whether a name matches `[a-zA-Z_][a-zA-Z0-9_]*`.
+/// Returns whether a name matches `[a-zA-Z_][a-zA-Z0-9_]*`.
 pub fn is_legacy_label_name(name: &str) -> bool {
     !name.is_empty()
         && !name.as_bytes()[0].is_ascii_digit()
         && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Tells whether a name matches `[a-zA-Z_:][a-zA-Z0-9_:]*`.
+/// Returns whether a name matches `[a-zA-Z_:][a-zA-Z0-9_:]*`.
 pub fn is_legacy_metric_name(name: &str) -> bool {
     !name.is_empty()
         && !name.as_bytes()[0].is_ascii_digit()

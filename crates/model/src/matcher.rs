@@ -49,7 +49,7 @@ pub struct Matcher {
 }
 
 impl Matcher {
-    /// Makes a matcher.
+    /// Creates a matcher.
     ///
     /// # Errors
     /// [`RegexpError`] when a pattern is not a regular expression or is too large.
@@ -99,7 +99,7 @@ impl Matcher {
         Self { name: name.into(), op: MatchOp::Equal, value: value.into(), pattern: None }
     }
 
-    /// Tells whether a label's value satisfies the condition; pass `""` for an absent label.
+    /// Returns whether a label's value satisfies the condition; pass `""` for an absent label.
     pub fn matches(&self, value: &str) -> bool {
         match (&self.pattern, self.op) {
             (None, op) => (*self.value == *value) == (op == MatchOp::Equal),
@@ -107,12 +107,12 @@ impl Matcher {
         }
     }
 
-    /// Tells whether a series without the label satisfies the condition.
+    /// Returns whether a series without the label satisfies the condition.
     pub fn matches_empty(&self) -> bool {
         self.matches("")
     }
 
-    /// Tells whether the operator is `!=` or `!~`.
+    /// Returns whether the operator is `!=` or `!~`.
     pub fn is_negative(&self) -> bool {
         matches!(self.op, MatchOp::NotEqual | MatchOp::NotRegex)
     }

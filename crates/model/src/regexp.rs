@@ -93,7 +93,7 @@ impl Regexp {
         &self.0.source
     }
 
-    /// Tells whether the whole text matches.
+    /// Returns whether the whole text matches.
     pub fn is_match(&self, text: &str) -> bool {
         let inner = &*self.0;
         let engine = || inner.program.as_ref().is_some_and(|program| program.is_match(text));

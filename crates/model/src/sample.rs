@@ -11,7 +11,7 @@ pub fn stale_nan() -> f64 {
     f64::from_bits(STALE_NAN_BITS)
 }
 
-/// Tells whether a float is the staleness marker, bit for bit; other NaNs are ordinary values.
+/// Returns whether a float is the staleness marker, bit for bit; other NaNs are ordinary values.
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN_BITS
 }

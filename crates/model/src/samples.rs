@@ -16,7 +16,7 @@ pub enum SampleValue {
 }
 
 impl SampleValue {
-    /// Tells whether it is a staleness marker.
+    /// Returns whether it is a staleness marker.
     pub fn is_stale(&self) -> bool {
         match self {
             Self::Float(value) => is_stale(*value),
@@ -24,7 +24,7 @@ impl SampleValue {
         }
     }
 
-    /// Tells whether writing the one over the other changes nothing: the same bits of a float, an equal histogram, or two
+    /// Returns whether writing the one over the other changes nothing: the same bits of a float, an equal histogram, or two
     /// staleness markers.
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
@@ -248,7 +248,7 @@ impl Samples {
         self.timestamps.len()
     }
 
-    /// Tells whether there is none.
+    /// Returns whether there is none.
     pub fn is_empty(&self) -> bool {
         self.timestamps.is_empty()
     }

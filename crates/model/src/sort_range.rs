@@ -39,12 +39,12 @@ impl SortRange {
     /// The range of all series.
     pub const ALL: Self = Self { start: None, end: None };
 
-    /// Tells whether the range leaves nothing out.
+    /// Returns whether the range leaves nothing out.
     pub fn is_all(&self) -> bool {
         *self == Self::ALL
     }
 
-    /// Tells whether a series lies within. `hash` is called only when the metric's name does not decide.
+    /// Returns whether a series lies within. `hash` is called only when the metric's name does not decide.
     pub fn contains(&self, metric: &str, hash: impl Fn() -> u64) -> bool {
         let is_before = |key: &SortKey| match metric.cmp(&*key.metric) {
             std::cmp::Ordering::Equal => key.hash > 0 && hash() < key.hash,
@@ -53,7 +53,7 @@ impl SortRange {
         !self.start.as_ref().is_some_and(is_before) && self.end.as_ref().is_none_or(is_before)
     }
 
-    /// Tells whether both ranges have a place in common. Neither is empty.
+    /// Returns whether both ranges have a place in common. Neither is empty.
     pub fn overlaps(&self, other: &Self) -> bool {
         let is_apart = |before: &Self, after: &Self| match (&before.end, &after.start) {
             (Some(end), Some(start)) => end <= start,
@@ -78,7 +78,7 @@ impl SortRange {
         Self { start, end }
     }
 
-    /// Tells whether a series within may satisfy all matchers, as far as the metric's name decides that.
+    /// Returns whether a series within may satisfy all matchers, as far as the metric's name decides that.
     pub fn may_match(&self, matchers: &[Matcher]) -> bool {
         self.is_all() || matchers.iter().filter(|m| *m.name == *METRIC_NAME).all(|m| self.may_match_name(m))
     }
@@ -100,7 +100,7 @@ impl SortRange {
         !ends_before && !starts_behind
     }
 
-    /// Tells whether any series of a metric may lie within.
+    /// Returns whether any series of a metric may lie within.
     fn may_hold(&self, metric: &str) -> bool {
         self.start.as_ref().is_none_or(|start| *start.metric <= *metric)
             && self.end.as_ref().is_none_or(|end| (metric, 0) < (&*end.metric, end.hash))

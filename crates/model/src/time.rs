@@ -27,7 +27,7 @@ impl TimeRange {
         Self { start: TimestampMs(start_ms), end: TimestampMs(end_ms) }
     }
 
-    /// Tells whether a time lies within.
+    /// Returns whether a time lies within.
     pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.start <= time_ms && time_ms <= self.end
     }
@@ -47,7 +47,7 @@ impl TimeRange {
         Self::new(start, self.end.saturating_add(1).align_down(slot_ms).saturating_sub(1))
     }
 
-    /// Tells whether nothing lies within.
+    /// Returns whether nothing lies within.
     pub fn is_empty(&self) -> bool {
         self.start > self.end
     }
@@ -83,12 +83,12 @@ impl BlockRange {
         Self::new(start, start.saturating_add(duration_ms))
     }
 
-    /// Tells whether a time lies within.
+    /// Returns whether a time lies within.
     pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.start <= time_ms && time_ms < self.end
     }
 
-    /// Tells whether a closed range shares a millisecond with this one.
+    /// Returns whether a closed range shares a millisecond with this one.
     pub fn overlaps(&self, range: &TimeRange) -> bool {
         self.start <= range.end && range.start < self.end && self.start < self.end && !range.is_empty()
     }
@@ -114,7 +114,7 @@ const UNITS: [(&str, u64); 7] = [
 /// Returns milliseconds.
 ///
 /// # Errors
-/// A sentence that says what was expected, for empty text, unknown units, wrong order or overflow.
+/// A message that says what was expected, for empty text, unknown units, wrong order or overflow.
 pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
     let fault = || format!("not a valid duration string: {text:?}");
     if text == "0" {

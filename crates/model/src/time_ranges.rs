@@ -30,23 +30,23 @@ impl TimeRanges {
         }
     }
 
-    /// Tells whether all times of a range are in the set; those of an empty range are.
+    /// Returns whether all times of a range are in the set; those of an empty range are.
     pub fn covers(&self, range: &TimeRange) -> bool {
         let holding = self.first_from(range.start);
         range.is_empty() || holding.is_some_and(|known| known.start <= range.start && range.end <= known.end)
     }
 
-    /// Tells whether any time of a range is in the set.
+    /// Returns whether any time of a range is in the set.
     pub fn touches(&self, range: &TimeRange) -> bool {
         !range.is_empty() && self.first_from(range.start).is_some_and(|known| known.start <= range.end)
     }
 
-    /// Tells whether a time is in the set.
+    /// Returns whether a time is in the set.
     pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.first_from(time_ms).is_some_and(|known| known.contains(time_ms))
     }
 
-    /// Tells whether there is no time in it.
+    /// Returns whether there is no time in it.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -73,7 +73,7 @@ impl TimestampMs {
         self.0.wrapping_sub(previous.0)
     }
 
-    /// Undoes [`Self::wrapping_delta`].
+    /// Applies a difference from [`Self::wrapping_delta`].
     #[inline]
     pub const fn wrapping_add(self, delta_ms: i64) -> Self {
         Self(self.0.wrapping_add(delta_ms))

@@ -23,19 +23,19 @@ impl CharTable {
     }
 }
 
-/// Tells whether a character is a letter of any script.
+/// Returns whether a character is a letter of any script.
 pub fn is_letter(c: char) -> bool {
     static TABLE: LazyLock<CharTable> = LazyLock::new(|| CharTable::new(r"\p{L}"));
     if c.is_ascii() { c.is_ascii_alphabetic() } else { TABLE.has(c) }
 }
 
-/// Tells whether a character is a letter or a decimal digit.
+/// Returns whether a character is a letter or a decimal digit.
 pub fn is_letter_or_digit(c: char) -> bool {
     static TABLE: LazyLock<CharTable> = LazyLock::new(|| CharTable::new(r"[\p{L}\p{Nd}]"));
     if c.is_ascii() { c.is_ascii_alphanumeric() } else { TABLE.has(c) }
 }
 
-/// Tells whether a character shows: letters, marks, numbers, punctuation, symbols and the ASCII space.
+/// Returns whether a character shows: letters, marks, numbers, punctuation, symbols and the ASCII space.
 pub fn is_printable(c: char) -> bool {
     static TABLE: LazyLock<CharTable> = LazyLock::new(|| CharTable::new(r"[\p{L}\p{M}\p{N}\p{P}\p{S}]"));
     if c.is_ascii() { (' '..='~').contains(&c) } else { TABLE.has(c) }

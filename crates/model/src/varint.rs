@@ -94,7 +94,7 @@ impl<'a> ByteCursor<'a> {
         self.bytes.len() - self.offset
     }
 
-    /// Tells whether all bytes are used.
+    /// Returns whether all bytes are used.
     #[inline]
     pub fn is_at_end(&self) -> bool {
         self.remaining() == 0

@@ -33,7 +33,7 @@ pub mod wire {
 /// Reads a request from its protobuf form.
 ///
 /// # Errors
-/// A sentence when the bytes are none, or would take too much memory.
+/// A message when the bytes are malformed, or would take too much memory.
 pub fn from_protobuf(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, String> {
     weight::check_protobuf(bytes)?;
     prost::Message::decode(bytes)
@@ -43,7 +43,7 @@ pub fn from_protobuf(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, 
 /// Reads a request from its JSON form.
 ///
 /// # Errors
-/// A sentence when the text is none, with line and column, or would take too much memory.
+/// A message when the text is none, with line and column, or would take too much memory.
 pub fn from_json(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, String> {
     weight::check_json(bytes)?;
     serde_json::from_slice(bytes)

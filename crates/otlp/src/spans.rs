@@ -102,7 +102,7 @@ enum WireValue {
 }
 
 impl TraceRequest {
-    /// Makes a request of spans and of what is true of the process.
+    /// Creates a request of spans and of what is true of the process.
     pub fn new(spans: Vec<EndedSpan>, process: &[(&str, &str)]) -> Self {
         let text = |(key, value): &(&str, &str)| key_value(key, AttributeValue::Text((*value).to_owned()));
         let resource = Some(WireResource { attributes: process.iter().map(text).collect() });

@@ -15,10 +15,10 @@ use crate::wire::{AggregationTemporality, ExportMetricsServiceRequest, KeyValue,
 
 /// How far samples of `target_info` are apart: half of the time that queries look back.
 const TARGET_INFO_STEP_MS: i64 = 150_000;
-/// How many samples of `target_info` one resource gets at the most; a request covers a few seconds or minutes.
+/// How many samples of `target_info` one resource gets at most; a request covers a few seconds or minutes.
 const TARGET_INFO_MAX: i64 = 100;
 
-/// How many bytes the labels of all series of a request take at the most: one long attribute of a resource would otherwise be
+/// How many bytes the labels of all series of a request take at most: one long attribute of a resource would otherwise be
 /// multiplied by its points.
 const LABEL_BYTES_MAX: usize = 64 << 20;
 
@@ -72,7 +72,7 @@ pub(crate) struct SeriesCollector<'a> {
 }
 
 impl SeriesCollector<'_> {
-    /// Tells whether there is room for another series.
+    /// Returns whether there is room for another series.
     ///
     /// # Errors
     /// That there is not.

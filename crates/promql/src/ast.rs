@@ -203,7 +203,7 @@ pub struct BinaryExpr {
 pub struct AggregateExpr {
     /// The aggregation, such as `sum`.
     pub op: AggregateOp,
-    /// What is aggregated.
+    /// Operand of the aggregation.
     pub expr: NodeId,
     /// The first argument of operators that take two.
     pub param: Option<NodeId>,
@@ -243,9 +243,9 @@ pub enum NodeKind {
 /// A node of the syntax tree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExprNode {
-    /// What it is.
+    /// Kind and operands of the node.
     pub kind: NodeKind,
-    /// Where it stands.
+    /// Position in the query text.
     pub span: PositionRange,
 }
 

@@ -41,7 +41,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Makes an engine.
+    /// Creates an engine.
     pub fn new(config: EngineConfig) -> Self {
         let memory = MemoryPool::new(config.memory_bytes_total_max);
         let results = Arc::new(ResultCache::new(config.result_cache_bytes_max));

@@ -18,7 +18,7 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    /// Makes an error for a byte offset of a query's text.
+    /// Creates an error for a byte offset of a query's text.
     pub(crate) fn at(query: &str, offset: u32, message: impl Into<String>) -> Self {
         let (line, column) = if query.is_empty() { (0, 0) } else { position(query, offset) };
         Self { message: message.into(), line, column }

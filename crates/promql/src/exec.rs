@@ -40,7 +40,7 @@ pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;
 pub(crate) use self::partial::{
     FrameError, PartialResult, PushedNode, RemoteResult, TablePiece, decode, decode_whole, encode,
-    encode_whole, execute_part, heeds_order,
+    encode_whole, execute_part, is_order_sensitive,
 };
 use crate::annotation::QueryAnnotations;
 use crate::ast::Expr;

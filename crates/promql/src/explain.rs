@@ -54,7 +54,7 @@ pub struct ExplainedNode {
     pub steps: usize,
     /// Whether its value is the same at all steps, and so evaluated once.
     pub is_step_invariant: bool,
-    /// Who evaluates it.
+    /// Process that evaluates the node.
     pub by: EvaluatedBy,
     /// For selectors and calls of `info`: which of the selects has what it reads.
     pub select: Option<usize>,

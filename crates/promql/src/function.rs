@@ -28,7 +28,7 @@ impl FunctionArity {
     }
 }
 
-/// Which function it is.
+/// Identity of a function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the names are those of PromQL")]
 pub enum FunctionKind {
@@ -130,7 +130,7 @@ pub enum FunctionKind {
 pub struct FunctionSpec {
     /// Its name; case matters.
     pub name: &'static str,
-    /// Which it is.
+    /// Identity of a function.
     pub kind: FunctionKind,
     /// The types of its arguments.
     pub args: &'static [ValueType],

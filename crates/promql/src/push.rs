@@ -41,7 +41,7 @@ use crate::engine::{Engine, on_pool};
 use crate::error::QueryError;
 use crate::exec::{
     FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode, decode_whole,
-    heeds_order,
+    is_order_sensitive,
 };
 use crate::plan::{NodePlan, NodeTask, QueryPlan};
 
@@ -120,7 +120,7 @@ impl QueryPushdown<'_> {
         }
         let answers = gather(nodes, answers);
         // Only all parts together know the order that such sums depend on.
-        let is_lost = answers.nodes.iter().any(|pushed| heeds_order(&pushed.pieces));
+        let is_lost = answers.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
         Ok((!is_lost).then_some(answers))
     }
 

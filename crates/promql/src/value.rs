@@ -19,7 +19,7 @@ pub struct QueryResult {
     pub warnings: Vec<String>,
     /// Hints for the author of the query, sorted.
     pub infos: Vec<String>,
-    /// What it took.
+    /// Cost of the evaluation.
     pub stats: QueryStats,
     /// The samples that selectors looked at, by step, if requested; without those of other processes.
     pub step_samples: Vec<u64>,

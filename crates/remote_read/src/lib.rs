@@ -40,13 +40,13 @@ impl RemoteReads {
         }
     }
 
-    /// Tells whether there are none.
+    /// Returns whether there are none.
     pub fn is_empty(&self) -> bool {
         self.servers.read().is_empty()
     }
 
     /// Returns a view of the own data together with what the servers have; the own one when there are none. `own_start_ms` is
-    /// from when on there are own samples, `None` when nobody knows.
+    /// from what time there are own samples, `None` when nobody knows.
     pub fn beside(
         &self,
         own: Arc<dyn Queryable>,

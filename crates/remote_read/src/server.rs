@@ -114,7 +114,7 @@ impl ReadServer {
         }
     }
 
-    /// Tells whether a selector has all `required_matchers`.
+    /// Returns whether a selector has all `required_matchers`.
     fn is_meant(&self, matchers: &[Matcher]) -> bool {
         self.config.required_labels.iter().all(|(name, value)| {
             let is_it = |m: &Matcher| m.op == MatchOp::Equal && *m.name == **name && *m.value == **value;

@@ -35,7 +35,7 @@ use receiver::RemoteReceiver;
 #[derive(Debug, thiserror::Error)]
 #[error("{url}: {reason}")]
 pub struct RemoteWriteError {
-    /// Where it is.
+    /// URL of the remote-write endpoint.
     url: String,
     /// What is wrong with its configuration.
     reason: String,
@@ -92,7 +92,7 @@ impl RemoteReceivers {
         Ok(())
     }
 
-    /// Tells whether there is no receiver.
+    /// Returns whether there is no receiver.
     pub fn is_empty(&self) -> bool {
         self.running.read().is_empty()
     }

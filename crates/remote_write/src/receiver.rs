@@ -68,7 +68,7 @@ impl RemoteReceiver {
         })
     }
 
-    /// Tells whether a receiver made of these would be the same.
+    /// Returns whether a receiver made of these would be the same.
     pub(super) fn is_for(&self, config: &RemoteWrite, external_labels: &BTreeMap<String, String>) -> bool {
         (&self.config, &self.external_labels) == (config, external_labels)
     }

@@ -13,7 +13,7 @@ use std::time::Instant;
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 
 const FAMILIES: usize = 400;
-/// Each figure is the best of so many.
+/// Each figure is the best of this many.
 const ROUNDS: usize = 40;
 
 /// Makes a page like an exporter's: gauges with labels, and a histogram now and then.

@@ -47,7 +47,7 @@ pub struct ExposedSample {
 }
 
 impl ExposedSample {
-    /// Makes a sample that has a float and says nothing of its start.
+    /// Creates a sample that has a float and says nothing of its start.
     pub(crate) fn float(value: f64, time_ms: Option<TimestampMs>) -> Self {
         Self { value: SampleValue::Float(value), time_ms, start_ms: TimestampMs::ZERO }
     }

@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message} ({place})")]
 pub struct ParseError {
-    /// Where it is.
+    /// Position of the error.
     pub place: ParsePosition,
     /// What was expected and what was found.
     pub message: String,

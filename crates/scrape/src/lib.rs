@@ -6,7 +6,7 @@
 //! - [`classic`] turns the series of a classic histogram into a native one with custom buckets.
 //! - [`mod@relabel`] applies relabeling rules.
 //! - [`mod@write`] writes the classic text format.
-//! - [`lint`] says what in an exposition is no good practice.
+//! - [`lint`] says what in an exposition is invalid practice.
 //!
 //! Not here: HTTP, targets, schedules (the scraper), configuration files (`config`).
 //! Any bytes give entries or an error that names the place, never a panic.

@@ -194,7 +194,7 @@ impl LintFamily {
     }
 }
 
-/// Tells whether a word stands in a name behind an underscore, as a whole.
+/// Returns whether a word stands in a name behind an underscore, as a whole.
 fn has_word(name: &str, word: &str) -> bool {
     name.contains(&format!("_{word}_")) || name.ends_with(&format!("_{word}"))
 }

@@ -124,7 +124,7 @@ impl<'a> ExpositionParser<'a> {
         }
     }
 
-    /// Tells whether the last sample is a part of a classic histogram that was read as a native one just before.
+    /// Returns whether the last sample is a part of a classic histogram that was read as a native one just before.
     pub fn is_beside_native(&self) -> bool {
         match &self.0 {
             FormatReader::Text(_) => false,

@@ -42,7 +42,7 @@ pub struct DeleteSet {
 }
 
 impl DeleteSet {
-    /// Makes a set of deletes.
+    /// Creates a set of deletes.
     pub fn new(external: Arc<ExternalLabels>, deletes: Vec<Arc<SeriesDelete>>) -> Self {
         Self { external, deletes }
     }

@@ -28,7 +28,7 @@ impl StorageError {
         Self::new(ErrorKind::TooManySeries, message)
     }
 
-    /// Makes an error that keeps what caused it.
+    /// Creates an error that keeps what caused it.
     pub fn with_source(
         kind: ErrorKind,
         message: impl Into<String>,

@@ -73,7 +73,7 @@ pub struct MemoryPool {
 }
 
 impl MemoryPool {
-    /// Makes a pool of this many bytes.
+    /// Creates a pool of this many bytes.
     pub fn new(bytes_max: u64) -> Arc<Self> {
         Arc::new(Self { bytes_max, used: AtomicU64::new(0) })
     }

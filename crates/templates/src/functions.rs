@@ -101,14 +101,14 @@ impl ArgumentKind {
     }
 }
 
-type Answer = Result<TemplateValue, FunctionFault>;
+type CallResult = Result<TemplateValue, FunctionFault>;
 
 /// What a function does.
 #[derive(Debug)]
 pub(crate) enum FunctionBody {
     /// Computes a value from the arguments alone.
-    Pure(fn(&FunctionArguments<'_>) -> Answer),
-    Within(fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> Answer),
+    Pure(fn(&FunctionArguments<'_>) -> CallResult),
+    Within(fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> CallResult),
     /// `and`: looks at its arguments one by one, and stops at the first that is false.
     And,
     /// `or`: stops at the first that is true.
@@ -131,7 +131,7 @@ impl TemplateFunction {
         name: &'static str,
         takes: &'static [ArgumentKind],
         rest: Option<ArgumentKind>,
-        run: fn(&FunctionArguments<'_>) -> Answer,
+        run: fn(&FunctionArguments<'_>) -> CallResult,
     ) -> Self {
         Self { name, takes, rest, run: FunctionBody::Pure(run) }
     }
@@ -139,7 +139,7 @@ impl TemplateFunction {
     const fn within(
         name: &'static str,
         takes: &'static [ArgumentKind],
-        run: fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> Answer,
+        run: fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> CallResult,
     ) -> Self {
         Self { name, takes, rest: None, run: FunctionBody::Within(run) }
     }
@@ -198,7 +198,7 @@ impl FunctionArguments<'_> {
 }
 
 /// Returns a value, unless it is nested too deeply.
-fn not_too_deep(value: TemplateValue) -> Answer {
+fn not_too_deep(value: TemplateValue) -> CallResult {
     if value.nested() > crate::value::NESTED_MAX {
         return Err(format!("more than {} values in one another", crate::value::NESTED_MAX).into());
     }

@@ -126,7 +126,7 @@ async fn send_by_http(
     Err(CollectorFault { reason, may_pass: matches!(status.as_u16(), 429 | 502 | 503 | 504) })
 }
 
-/// Tells whether a later request may succeed (OTLP specification, "Failures").
+/// Returns whether a later request may succeed (OTLP specification, "Failures").
 fn is_passing(code: Code) -> bool {
     matches!(
         code,

@@ -75,7 +75,7 @@ async fn run(mut collector: SpanCollector, stop: CancellationToken) -> Result<()
     Ok(())
 }
 
-/// Sends what waits; tells whether there was anything.
+/// Sends what waits; returns whether there was anything.
 async fn send(collector: &mut SpanCollector, attempts_max: u32) -> Result<bool, String> {
     let spans::EndedSpans { spans, lost } = spans::take();
     if lost > 0 {

@@ -24,7 +24,7 @@ pub enum TsdbError {
         path: PathBuf,
         /// From its first byte.
         offset: u64,
-        /// What is wrong.
+        /// Description of the damage.
         what: String,
     },
     /// Something this program does not read.
@@ -32,7 +32,7 @@ pub enum TsdbError {
     Unsupported {
         /// The file that has it.
         path: PathBuf,
-        /// What it is.
+        /// The unsupported feature.
         what: String,
     },
     /// What was to be written is more than the format holds.
@@ -40,7 +40,7 @@ pub enum TsdbError {
     TooLarge {
         /// The file that would be too large.
         path: PathBuf,
-        /// What is too large.
+        /// The part that exceeds a limit.
         what: &'static str,
     },
 }

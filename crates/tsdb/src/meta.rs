@@ -29,10 +29,10 @@ pub struct TsdbMeta {
     pub max_time: TimestampMs,
     /// Of the format of the directory.
     pub version: u32,
-    /// How much there is.
+    /// Counts of series, chunks and samples.
     #[serde(default)]
     pub stats: TsdbStats,
-    /// Where it came from.
+    /// Compaction history of the block.
     #[serde(default)]
     pub compaction: TsdbCompaction,
     /// What Thanos adds.

@@ -54,7 +54,7 @@ impl LogReplay {
     /// Returns the logs of all groups.
     ///
     /// # Errors
-    /// A sentence that names the group and the entry that is missing.
+    /// A message that names the group and the entry that is missing.
     pub(crate) fn finish(self) -> Result<BTreeMap<u32, GroupIndex>, String> {
         self.groups.into_iter().map(|(id, group)| Ok((id, group.finish(id)?))).collect()
     }

@@ -39,7 +39,7 @@ pub struct SavedVote {
 /// An entry of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Where it stands.
+    /// Term and index of the entry.
     pub id: LogId,
     /// What it says; opaque here.
     pub payload: Bytes,

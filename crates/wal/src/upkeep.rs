@@ -18,7 +18,7 @@ use crate::segment::LogSegment;
 use crate::types::LogId;
 use crate::writer::{IDLE_SYNC, LogWriter, PlacedEntry};
 
-/// Tells whether an error says that a disk has no space.
+/// Returns whether an error says that a disk has no space.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use session::{AlertStates, KnownAlerts};
 use tokio::sync::broadcast;
 
-/// How many commands wait for the slowest follower: 64 MiB at the most.
+/// How many commands wait for the slowest follower: 64 MiB at most.
 const WAITING_MAX: usize = 256;
 
-/// What followers are told.
+/// Update sent to followers of the feed.
 #[derive(Clone, Debug)]
 pub(crate) enum FeedUpdate {
     /// A command was applied at this place in the log.
@@ -25,7 +25,7 @@ pub(crate) enum FeedUpdate {
     Replaced,
 }
 
-/// See the module.
+/// This replica's alert state, and its followers.
 pub(crate) struct AlertFeed {
     known: Mutex<KnownAlerts>,
     news: broadcast::Sender<FeedUpdate>,

@@ -20,7 +20,7 @@ use super::alert_feed::AlertFeed;
 use super::feed::ControlFeed;
 use super::service::consensus_status;
 
-/// How many bytes of commands are under way at the most. A lease waits until all of them are on the disks of a majority, so a storm of
+/// How many bytes of commands are under way at most. A lease waits until all of them are on the disks of a majority, so a storm of
 /// alerts may not have more of them there than one command can take.
 const UNDER_WAY_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 /// How many commands are kept for watchers that lag; who lags further gets a snapshot.
 const RECENT_MAX: usize = 1024;
-/// How many events one read returns at the most.
+/// How many events one read returns at most.
 const EVENTS_MAX: usize = 256;
 
 /// Written by the control group's apply, read by services and workers.

@@ -23,7 +23,7 @@ pub enum BucketState {
     Nothing,
     /// The last manifest of a cluster.
     Lost {
-        /// What it says.
+        /// Control state from the manifest.
         state: Box<ControlState>,
         /// Whether a person approved that a new cluster takes it over.
         approved: bool,

@@ -12,7 +12,7 @@ use tracing::info;
 
 use super::leases::LeaseTable;
 
-/// See the module.
+/// Requires the cluster key once all members send it.
 pub(crate) struct KeyRule {
     /// Whether this process has a key.
     has_key: bool,

@@ -102,7 +102,7 @@ impl ControlLeader {
         }
     }
 
-    /// Raises the cluster's level and requires its key when it is time; tells whether it was.
+    /// Raises the cluster's level and requires its key when it is time; returns whether it was.
     async fn raise_rules(&self, is_new: bool) -> bool {
         if is_new {
             self.level.note_new_cluster();

@@ -69,7 +69,7 @@ impl LeaseTable {
         }
     }
 
-    /// Tells whether a member has sent the cluster key in its present membership, as far as this leader has heard.
+    /// Returns whether a member has sent the cluster key in its present membership, as far as this leader has heard.
     pub(crate) fn has_key(&self, member: &ClusterMember) -> bool {
         let heard = self.heard.lock();
         heard.get(&member.node).is_some_and(|heard| heard.epoch == member.epoch && heard.has_key)

@@ -113,7 +113,7 @@ impl LevelKeeper {
         Some(ControlCommand::RaiseLevel { level, release, newest_member })
     }
 
-    /// Tells whether the time for going back is over.
+    /// Returns whether the time for going back is over.
     fn waited(&self, now: Instant) -> bool {
         let mut memory = self.memory.lock();
         let since = *memory.readable_since.get_or_insert(now);

@@ -25,7 +25,7 @@ const EVENT_BYTES: usize = 1 << 20;
 /// How often a quiet stream says that it lives.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// gRPC service for notifiers.
 pub(crate) struct NotificationsService {
     pub(crate) proposer: Arc<AlertProposer>,
     pub(crate) alerts: Arc<AlertFeed>,

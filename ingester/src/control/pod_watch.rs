@@ -100,7 +100,7 @@ async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
     }
 }
 
-/// Tells whether a machine answers, be it with a refusal.
+/// Returns whether a machine answers, be it with a refusal.
 async fn answers(place: SocketAddr) -> bool {
     match tokio::time::timeout(PATIENCE, TcpStream::connect(place)).await {
         Ok(Ok(_)) => true,

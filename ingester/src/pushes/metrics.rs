@@ -1,6 +1,6 @@
 //! What an ingester counts of pushes, by protocol.
 
-use api::{Fate, Protocol, PushObserver, Pushed};
+use api::{Protocol, PushObserver, PushVerdict, Pushed};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -19,7 +19,7 @@ struct RequestLabel {
 }
 
 service::metrics! {
-    /// See the module.
+    /// Metrics of pushed samples, by protocol.
     pub(crate) struct PushMetrics in "norn_push" {
         /// Pushes answered, by what the sender was told
         requests: Family<RequestLabel, Counter> = "requests",
@@ -34,11 +34,11 @@ impl PushObserver for PushMetrics {
     fn pushed(&self, protocol: Protocol, pushed: &Pushed) {
         let protocol = protocol.as_str();
         let result = match pushed.fate {
-            Fate::Stored => "stored",
-            Fate::Refused(_) => "refused",
-            Fate::PassedOver(_) => "passed_over",
-            Fate::Later(_) => "later",
-            Fate::Failed(_) => "failed",
+            PushVerdict::Stored => "stored",
+            PushVerdict::Refused(_) => "refused",
+            PushVerdict::PassedOver(_) => "passed_over",
+            PushVerdict::Later(_) => "later",
+            PushVerdict::Failed(_) => "failed",
         };
         self.requests.get_or_create(&RequestLabel { protocol, result }).inc();
         let label = ProtocolLabel { protocol };

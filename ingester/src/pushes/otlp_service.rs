@@ -1,6 +1,6 @@
 //! OpenTelemetry's metrics by gRPC.
 
-use api::{Fate, OtlpReceiver};
+use api::{OtlpReceiver, PushVerdict};
 use otlp::wire::metrics_service_server::MetricsService;
 use otlp::wire::{ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use tonic::{Request, Response, Status};
@@ -16,10 +16,11 @@ impl MetricsService for OtlpService {
     ) -> Result<Response<ExportMetricsServiceResponse>, Status> {
         self.0.receive(request.into_inner()).await.map(Response::new).map_err(|pushed| match pushed.fate {
             // Exporters send again on this one.
-            Fate::Later(reason) => Status::unavailable(reason),
-            Fate::Stored | Fate::PassedOver(_) | Fate::Refused(_) | Fate::Failed(_) => {
-                Status::internal(format!("{:?}", pushed.fate))
-            }
+            PushVerdict::Later(reason) => Status::unavailable(reason),
+            PushVerdict::Stored
+            | PushVerdict::PassedOver(_)
+            | PushVerdict::Refused(_)
+            | PushVerdict::Failed(_) => Status::internal(format!("{:?}", pushed.fate)),
         })
     }
 }

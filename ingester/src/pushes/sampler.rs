@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Fate, Intake, Protocol};
+use api::{Intake, Protocol, PushVerdict};
 use consensus::RaftGroup;
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
@@ -56,7 +56,9 @@ impl PushedGroupSampler {
             request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
             stored = current;
             let pushed = self.intake.push(Protocol::Pushgateway, request, None).await;
-            if let Fate::Refused(reason) | Fate::Later(reason) | Fate::Failed(reason) = pushed.fate {
+            if let PushVerdict::Refused(reason) | PushVerdict::Later(reason) | PushVerdict::Failed(reason) =
+                pushed.fate
+            {
                 warn!(reason, "pushed metrics not stored this time");
             }
         }

@@ -151,7 +151,7 @@ impl IngesterRole {
     }
 }
 
-/// Tells whether a group goes on without a node. With two voters or one it never does, so there is nothing to wait for.
+/// Returns whether a group goes on without a node. With two voters or one it never does, so there is nothing to wait for.
 fn is_spared(
     node: NodeId,
     group: u32,

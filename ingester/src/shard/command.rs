@@ -58,7 +58,7 @@ pub(crate) enum ShardCommand {
     Drop {
         /// The published range's end, exclusive.
         end_ms: TimestampMs,
-        /// From when on samples stay, though blocks hold them. `end_ms` where none do.
+        /// From what time samples stay, though blocks hold them. `end_ms` where none do.
         keep_from_ms: TimestampMs,
     },
     /// Deletes samples that the head holds.
@@ -77,7 +77,7 @@ pub(crate) enum ShardCommand {
     HandOver {
         /// The first ms, where a window begins.
         from_ms: TimestampMs,
-        /// Who gets them.
+        /// Shard that receives the slots.
         to: ShardId,
     },
     /// Limits the series that are added from here on.
@@ -244,7 +244,7 @@ pub(crate) fn encode_outcomes(outcomes: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// Reads the answers to an append; `None` when the bytes are none.
+/// Reads the answers to an append; `None` when the bytes are malformed.
 pub(crate) fn decode_outcomes(mut bytes: Bytes) -> Option<Vec<Bytes>> {
     take_list(&mut bytes).filter(|_| bytes.is_empty())
 }

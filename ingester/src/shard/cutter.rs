@@ -28,7 +28,7 @@ use super::machine::SealedWindow;
 use super::replica::ShardReplica;
 use crate::metrics::CutterMetrics;
 
-/// How often the head is looked at, at the most.
+/// How often the head is looked at, at most.
 const ROUND_MAX: Duration = Duration::from_secs(5);
 /// How often the head is looked at, at the least.
 const ROUND_MIN: Duration = Duration::from_millis(200);
@@ -135,7 +135,7 @@ impl WindowCutter {
         Ok(())
     }
 
-    /// Returns from when on a published window stays in the head.
+    /// Returns from what time a published window stays in the head.
     fn keep_from_ms(&self, end_ms: TimestampMs) -> TimestampMs {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
         // Where nothing follows, or memory is short, nothing stays.

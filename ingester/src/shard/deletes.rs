@@ -120,7 +120,7 @@ fn encode_taken(taken: TakenDelete) -> Bytes {
     out.freeze()
 }
 
-/// Reads the answer to a delete: where it was taken, or why not; `None` when the bytes are none.
+/// Reads the answer to a delete: where it was taken, or why not; `None` when the bytes are malformed.
 pub(crate) fn decode_answer(bytes: &[u8]) -> Option<Result<TakenDelete, String>> {
     let (kind, mut rest) = bytes.split_first()?;
     match *kind {

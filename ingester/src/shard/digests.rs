@@ -28,7 +28,7 @@ struct IndexDigest {
     digest: Result<HeadDigest, String>,
 }
 
-/// See the module.
+/// The latest digests of one head, by log index.
 pub(crate) struct HeadDigests {
     directory: PathBuf,
     jobs: mpsc::Sender<DigestJob>,

@@ -1,4 +1,4 @@
-//! Slots that a shard gave to others: from when on its log refuses their samples.
+//! Slots that a shard gave to others: from what time its log refuses their samples.
 //!
 //! Which samples those are, their writers know, if they know the shard that got the slots. So a batch of one that does not, and
 //! that reaches behind the border, is refused as a whole; nothing is looked up for all others.
@@ -73,7 +73,7 @@ impl HandedOver {
     }
 }
 
-/// Reads the answer to an order: from when on it holds, `None` when it came too late.
+/// Reads the answer to an order: from what time it holds, `None` when it came too late.
 pub(crate) fn decode_taken(answer: &[u8]) -> Option<TimestampMs> {
     answer.try_into().ok().map(i64::from_le_bytes).map(TimestampMs)
 }

@@ -134,7 +134,7 @@ impl ShardHost {
         Ok(())
     }
 
-    /// Deletes the groups on this disk that are placed elsewhere; tells whether none is left.
+    /// Deletes the groups on this disk that are placed elsewhere; returns whether none is left.
     ///
     /// What this node knows may be old: it may have become a voter again since. So the control group's leader is asked first.
     async fn delete_foreign(&self, state: &ControlState) -> bool {

@@ -31,7 +31,7 @@ const LIMITS_BYTES_MAX: u32 = 16 << 20;
 /// A window that was frozen and waits to become a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SealedWindow {
-    /// What it covers.
+    /// Time range of the window.
     pub(crate) range: BlockRange,
     /// The log index of its cut: with the shard it names the block.
     pub(crate) cut_index: u64,
@@ -307,7 +307,7 @@ mod tests {
             self.0.apply(self.1, &command.encode()).expect("of this release")
         }
 
-        /// Appends a sample; tells whether it was accepted.
+        /// Appends a sample; returns whether it was accepted.
         fn append(&mut self, time_ms: i64) -> bool {
             let mut builder = BatchBuilder::new();
             let index = builder.declare(&LabelSet::from_pairs([("__name__", "up")]));

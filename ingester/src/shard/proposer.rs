@@ -20,7 +20,7 @@ use super::replica::{BatchSubmission, ShardReplica, failure};
 use crate::control::feed::ControlFeed;
 use peers::PeerAddresses;
 
-/// How many bytes of batches one entry gathers at the most (a single larger batch is an entry of its own).
+/// How many bytes of batches one entry gathers at most (a single larger batch is an entry of its own).
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// How many entries of a shard are under way at once.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;

@@ -67,7 +67,7 @@ impl ShardSplitter {
         }
     }
 
-    /// Asks the log to hand slots over; returns from when on it does.
+    /// Asks the log to hand slots over; returns from what time it does.
     async fn order(&self, child: ShardId) -> Result<Option<TimestampMs>, ConsensusError> {
         let group = &self.replica.group;
         let last_ms = self.replica.head().stats().max_ms.unwrap_or(TimestampMs::MIN);

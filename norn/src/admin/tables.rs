@@ -52,7 +52,7 @@ fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
     leaders.max_by_key(|(_, raft)| raft.term).map(|(replica, _)| replica)
 }
 
-/// Tells whether an ingester said anything of its replicas when it was asked.
+/// Returns whether an ingester said anything of its replicas when it was asked.
 fn answers(status: &ClusterStatus, node: u64) -> bool {
     groups(status)
         .flat_map(|(_, replicas)| replicas)
@@ -198,7 +198,7 @@ mod tests {
 
     use super::*;
 
-    /// Makes a replica of a group that node 1 leads.
+    /// Creates a replica of a group that node 1 leads.
     fn replica(node: u64, state: &str, term: u64, applied_index: u64) -> ReplicaStatus {
         let raft = RaftStatus {
             state: state.to_owned(),

@@ -17,7 +17,7 @@ use crate::tools::table::time;
 const PLACED_SHARDS_MAX: usize = 60;
 
 /// The samples of each shard at one moment.
-type Counted = (Instant, BTreeMap<u32, u64>);
+type SampleCounts = (Instant, BTreeMap<u32, u64>);
 
 /// Shows the cluster until the process is stopped; once where nobody looks.
 pub(super) async fn run(
@@ -30,7 +30,7 @@ pub(super) async fn run(
         return Ok(out.write_all(view(&first, None)?.as_bytes())?);
     }
     let mut screen = TerminalScreen::open(out)?;
-    let mut counted: Counted = (Instant::now(), samples(&first));
+    let mut counted: SampleCounts = (Instant::now(), samples(&first));
     let mut shown = view(&first, None)?;
     let mut since = TimestampMs::now();
     screen.draw(out, &shown)?;
@@ -53,7 +53,7 @@ pub(super) async fn run(
 }
 
 /// Returns how many samples came in a second between two looks.
-fn rate((then, before): &Counted, (now, samples): &Counted) -> f64 {
+fn rate((then, before): &SampleCounts, (now, samples): &SampleCounts) -> f64 {
     let grown = samples
         .iter()
         .map(|(shard, count)| count.saturating_sub(before.get(shard).copied().unwrap_or(*count)));

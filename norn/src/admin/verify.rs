@@ -61,7 +61,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-type Told = Result<GetDigestResponse, String>;
+type DigestAnswer = Result<GetDigestResponse, String>;
 
 /// Returns the entry at which the replicas of a shard were compared, and what each said.
 async fn digests(
@@ -69,7 +69,7 @@ async fn digests(
     connector: &Connector,
     shard: ShardId,
     placement: &GroupPlacement,
-) -> Result<(u64, Vec<(NodeId, Told)>), FatalError> {
+) -> Result<(u64, Vec<(NodeId, DigestAnswer)>), FatalError> {
     let mut last = "no replica is known".to_owned();
     for node in &placement.replicas {
         match take(state, connector, shard, *node).await {
@@ -107,7 +107,13 @@ async fn take(
     })
 }
 
-async fn get(state: &ControlState, connector: &Connector, shard: ShardId, node: NodeId, index: u64) -> Told {
+async fn get(
+    state: &ControlState,
+    connector: &Connector,
+    shard: ShardId,
+    node: NodeId,
+    index: u64,
+) -> DigestAnswer {
     let mut client = client(state, connector, node)?;
     let answer = client.get(GetDigestRequest { shard: shard.0, index });
     let answer = tokio::time::timeout(DIGEST_TIMEOUT, answer).await;
@@ -115,7 +121,7 @@ async fn get(state: &ControlState, connector: &Connector, shard: ShardId, node: 
     answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
-fn row(state: &ControlState, shard: ShardId, index: u64, node: NodeId, told: &Told) -> Vec<String> {
+fn row(state: &ControlState, shard: ShardId, index: u64, node: NodeId, told: &DigestAnswer) -> Vec<String> {
     let name = state.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone());
     let mut row = vec![shard.to_string(), index.to_string(), name];
     match told {

@@ -28,7 +28,7 @@ const LOOKBACK_MS: u64 = 300_000;
 struct CheckOutcome {
     /// Something cannot be read, or says something that cannot be.
     has_errors: bool,
-    /// Something can be read and is no good practice.
+    /// Something can be read and is invalid practice.
     has_problems: bool,
 }
 

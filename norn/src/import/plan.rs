@@ -47,7 +47,7 @@ fn external_labels(meta: &TsdbMeta) -> BTreeMap<String, String> {
     meta.thanos.as_ref().map(|thanos| thanos.labels.clone()).unwrap_or_default()
 }
 
-/// Tells whether Thanos gave a block all of these external labels.
+/// Returns whether Thanos gave a block all of these external labels.
 pub(super) fn is_of(meta: &TsdbMeta, labels: &[(String, String)]) -> bool {
     let external = external_labels(meta);
     labels.iter().all(|(name, value)| external.get(name) == Some(value))

@@ -3,9 +3,9 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// How often a bar is drawn, at the most.
+/// How often a bar is drawn, at most.
 const BAR_PAUSE: Duration = Duration::from_millis(100);
-/// How often a line is written, at the most.
+/// How often a line is written, at most.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// How many characters the bar has.
 const BAR_WIDTH: u64 = 30;

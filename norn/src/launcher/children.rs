@@ -80,12 +80,12 @@ impl ChildProcesses {
         Some(EndedChild { how: describe(status), name, pid, log })
     }
 
-    /// Tells whether a process runs.
+    /// Returns whether a process runs.
     pub(crate) fn is_running(&self, name: &str) -> bool {
         self.running.contains_key(name)
     }
 
-    /// Tells whether any of the named processes runs.
+    /// Returns whether any of the named processes runs.
     pub(crate) fn any_running(&self, names: &[String]) -> bool {
         names.iter().any(|name| self.is_running(name))
     }

@@ -56,12 +56,12 @@ impl RestartedProcesses {
     }
 }
 
-/// Tells whether a process runs; one that has ended and waits for its parent has no command line.
+/// Returns whether a process runs; one that has ended and waits for its parent has no command line.
 fn is_running(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
 
-/// Tells whether a process runs a node: by its role and by its own configuration file.
+/// Returns whether a process runs a node: by its role and by its own configuration file.
 fn runs(pid: u32, node: &PlannedProcess) -> bool {
     let process = PathBuf::from(format!("/proc/{pid}"));
     let Ok(line) = fs::read(process.join("cmdline")) else { return false };

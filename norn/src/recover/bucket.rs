@@ -41,7 +41,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-/// Says what is there, and from when on samples are lost.
+/// Says what is there, and from what time samples are lost.
 fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let name = state.settings.as_ref().map_or("", |settings| settings.name.as_str());
     let catalogue = &state.catalogue;

@@ -45,7 +45,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     })
 }
 
-/// Tells whether two directories lie on one file system, where a cache of one in the other would only be a second copy.
+/// Returns whether two directories lie on one file system, where a cache of one in the other would only be a second copy.
 /// One that does not exist is looked for above.
 fn are_on_one_disk(one: &Path, other: &Path) -> bool {
     let disk = |path: &Path| {

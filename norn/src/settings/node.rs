@@ -11,12 +11,12 @@ use crate::settings::STANDALONE;
 
 /// Where HTTP is served when nobody says; Prometheus's port.
 const HTTP_ADDRESS: &str = "0.0.0.0:9090";
-/// Where gRPC is served when nobody says.
+/// Where gRPC is served by default.
 const GRPC_ADDRESS: &str = "0.0.0.0:9095";
 
 /// Where OpenTelemetry's exporters send to when nobody says otherwise.
 const OTLP_PORT: u16 = 4317;
-/// The name of a querier without a cluster of its own when nobody says.
+/// The name of a querier without a cluster of its own by default.
 const GLOBAL: &str = "global";
 
 /// An address to listen on, with the flag that changes it.
@@ -75,7 +75,7 @@ impl NodeSettings {
         }
     }
 
-    /// Makes a process of one role.
+    /// Creates a process of one role.
     ///
     /// # Errors
     /// The key that is missing, and what to say there.

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::ms;
 use crate::cli::{DownsamplingFlags, RetentionFlags};
 
-/// How long samples are kept when nobody says.
+/// How long samples are kept by default.
 pub(super) const RETENTION_MS: u64 = 15 * 86_400_000;
 /// When samples are reduced to five minutes and to an hour: forty hours and ten days, as in Thanos.
 const DOWNSAMPLE_5M_AFTER_MS: u64 = 40 * 3_600_000;
@@ -22,7 +22,7 @@ pub(crate) struct RetentionSettings {
     pub(crate) five_minutes_ms: Option<u64>,
     /// Reduced to an hour; `None` for ever.
     pub(crate) hour_ms: Option<u64>,
-    /// How many bytes all blocks take together at the most.
+    /// How many bytes all blocks take together at most.
     pub(crate) size_bytes: Option<u64>,
 }
 

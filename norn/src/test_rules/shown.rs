@@ -26,7 +26,7 @@ pub(super) struct ShownSample {
 }
 
 impl ShownSample {
-    /// Tells whether two samples are equal; numbers of a fuzzy comparison may differ in their last bit.
+    /// Returns whether two samples are equal; numbers of a fuzzy comparison may differ in their last bit.
     pub(super) fn equals(&self, other: &Self, is_fuzzy: bool) -> bool {
         let a = self.value;
         let b = other.value;

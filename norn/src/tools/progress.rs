@@ -18,7 +18,7 @@ impl ByteProgress {
         Self { total, done: AtomicU64::new(0), is_shown: std::io::stderr().is_terminal() }
     }
 
-    /// Counts so many bytes more.
+    /// Counts this many bytes more.
     pub(super) fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if self.is_shown {

@@ -19,7 +19,7 @@ const SIZE_USUAL: (usize, usize) = (80, 24);
 /// The marks with their colours.
 const MARKS: [(char, &str); 3] = [('●', "\x1b[32m"), ('▲', "\x1b[33m"), ('◆', "\x1b[31m")];
 
-/// See the module.
+/// A terminal view that is redrawn in place.
 pub(crate) struct TerminalScreen {
     signals: StopSignals,
 }

@@ -40,7 +40,7 @@ fn block(number: u128) -> BuiltBlock {
     block::build(&spec, inputs).expect("valid input")
 }
 
-/// Makes a bucket of two blocks.
+/// Creates a bucket of two blocks.
 async fn bucket(dir: &Path) -> [BuiltBlock; 2] {
     let store = block::open_store(&ObjectStoreConfig::Local { dir: dir.to_owned() }).expect("a directory");
     let blocks = [1, 2].map(block);

@@ -166,7 +166,7 @@ impl PostedBody {
         Ok(self)
     }
 
-    /// Makes an alert of it, with the times that the sender left out.
+    /// Creates an alert of it, with the times that the sender left out.
     fn into_alert(self, now: TimestampMs, resolve_timeout_ms: i64) -> Result<PostedAlert, String> {
         let labels = self.labels.unwrap_or_default();
         if labels.contains_key("") {
@@ -191,7 +191,7 @@ impl PostedBody {
     }
 }
 
-/// Tells whether a text is empty, a path, or begins with a scheme.
+/// Returns whether a text is empty, a path, or begins with a scheme.
 fn is_uri(text: &str) -> bool {
     let scheme = text.split_once(':').map_or("", |(scheme, _)| scheme);
     let has_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())

@@ -14,7 +14,7 @@ use super::fault::ApiFault;
 
 /// The most objects of one body: an alert has three.
 const OBJECTS_MAX: usize = 300_000;
-/// What is missing.
+/// Error code for a missing field.
 const REQUIRED: u16 = 602;
 /// What has the right type and a wrong form.
 pub(crate) const WRONG_FORM: u16 = 601;

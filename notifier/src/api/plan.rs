@@ -59,7 +59,7 @@ fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {
 
 fn fate(fate: &AlertStatus) -> Value {
     match fate {
-        AlertStatus::Told => json!({ "state": "told" }),
+        AlertStatus::Notified => json!({ "state": "told" }),
         AlertStatus::Silenced(silences) => {
             let ids: Vec<String> = silences.iter().map(ToString::to_string).collect();
             json!({ "state": "silenced", "by": ids })

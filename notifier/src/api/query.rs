@@ -35,7 +35,7 @@ pub(crate) fn matchers(parameters: &QueryParameters, name: &str) -> Result<Vec<A
     Ok(matchers)
 }
 
-/// Tells whether labels satisfy a filter. A filter for an empty value looks whether the label is there.
+/// Returns whether labels satisfy a filter. A filter for an empty value looks whether the label is there.
 pub(crate) fn holds<'l>(filter: &[AlertMatcher], label: impl Fn(&str) -> Option<&'l str>) -> bool {
     filter.iter().all(|matcher| {
         let value = label(&matcher.name);
@@ -64,7 +64,7 @@ impl ReceiverFilter {
         Ok(Self { name, labels })
     }
 
-    /// Tells whether one of an alert's receivers has the name, and one the labels.
+    /// Returns whether one of an alert's receivers has the name, and one the labels.
     pub(crate) fn takes(&self, config: &AlertmanagerConfig, names: &[&str]) -> bool {
         let has_name = |pattern: &Regexp| names.iter().any(|name| pattern.is_match(name));
         let mut receivers =
@@ -73,7 +73,7 @@ impl ReceiverFilter {
             && (self.labels.is_empty() || receivers.any(|receiver| self.takes_labels(receiver)))
     }
 
-    /// Tells whether a receiver has the labels.
+    /// Returns whether a receiver has the labels.
     pub(crate) fn takes_labels(&self, receiver: &ReceiverConfig) -> bool {
         let labels: &BTreeMap<String, String> = &receiver.labels;
         holds(&self.labels, |name| labels.get(name).map(String::as_str))

@@ -171,7 +171,7 @@ impl PostedMatcher<'_> {
     }
 }
 
-/// Tells whether one of a silence's sets has all matchers of a filter, written the same.
+/// Returns whether one of a silence's sets has all matchers of a filter, written the same.
 fn has_matchers(draft: &SilenceDraft, filter: &[AlertMatcher]) -> bool {
     let is_same = |wanted: &AlertMatcher, matcher: &SilenceMatcher| {
         (&wanted.name, wanted.op, &wanted.value) == (&matcher.name, matcher.op, &matcher.value)

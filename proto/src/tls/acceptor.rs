@@ -12,7 +12,7 @@ use service::tls::{ClientCertificates, ServerTls, TlsError, alternative_names};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::{PROTOCOL, Reader, in_file};
+use super::{PROTOCOL, PemReader, in_file};
 use crate::link::PeerConnection;
 use crate::rights::ROLES;
 
@@ -51,13 +51,13 @@ impl Acceptor {
     /// Reads the files, and follows them from then on.
     ///
     /// # Errors
-    /// A sentence that names the file.
+    /// A message that names the file.
     pub fn open(files: ListenerFiles) -> Result<FollowedValue<Self>, String> {
         FollowedValue::new("certificate for other clusters", move |followed| Self::read(&files, followed))
     }
 
     fn read(files: &ListenerFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
-        let mut reader = Reader(followed);
+        let mut reader = PemReader(followed);
         let identity = reader.identity(&files.certificate, &files.key)?;
         let mut clients = None;
         if let Some(file) = &files.client_authorities {

@@ -13,7 +13,7 @@ use service::tls::system_authorities;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::{PROTOCOL, Reader, in_file};
+use super::{PROTOCOL, PemReader, in_file};
 use crate::link::PeerConnection;
 
 /// What is needed to call a server of others, all in PEM.
@@ -46,13 +46,13 @@ impl Dialer {
     /// Reads the files, and follows them from then on.
     ///
     /// # Errors
-    /// A sentence that names the file.
+    /// A message that names the file.
     pub fn open(files: ServerFiles) -> Result<FollowedValue<Self>, String> {
         FollowedValue::new("certificates of another cluster", move |followed| Self::read(&files, followed))
     }
 
     fn read(files: &ServerFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
-        let mut reader = Reader(followed);
+        let mut reader = PemReader(followed);
         let mut roots = RootCertStore::empty();
         match &files.authorities {
             Some(file) => {
@@ -110,7 +110,7 @@ fn name_of(address: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host).map_err(io::Error::other)
 }
 
-/// Tells whether a handshake failed because the server has no certificates: it ends the connection, or answers in HTTP/2.
+/// Returns whether a handshake failed because the server has no certificates: it ends the connection, or answers in HTTP/2.
 fn speaks_no_tls(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     cause.is_none_or(|cause| matches!(cause, rustls::Error::InvalidMessage(_)))

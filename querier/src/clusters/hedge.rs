@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// Nobody is asked again before this time.
 const SILENCE_MIN: Duration = Duration::from_millis(200);
-/// Of so many calls one may be made twice.
+/// Of this many calls one may be made twice.
 const CALLS_PER_HEDGE: u64 = 20;
 /// How many calls are remembered.
 const RECENT_MAX: usize = 100;
@@ -57,7 +57,7 @@ impl CallPace {
         }
     }
 
-    /// Tells whether one more call may be made twice, and counts it.
+    /// Returns whether one more call may be made twice, and counts it.
     fn may_repeat(&self) -> bool {
         let mut calls = self.0.lock();
         let may_repeat = (calls.made_twice + 1) * CALLS_PER_HEDGE <= calls.made;

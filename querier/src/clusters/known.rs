@@ -26,14 +26,14 @@ pub(crate) struct KnownCluster {
     pub(crate) start_ms: Option<TimestampMs>,
     /// The queriers that pass on its answers, the nearest first.
     pub(crate) path: Vec<String>,
-    /// From when on its samples count, ms, where another cluster with the same external labels has older ones.
+    /// From what time its samples count, ms, where another cluster with the same external labels has older ones.
     pub(crate) since_ms: Option<TimestampMs>,
     /// Before when its samples count, ms, where another one has newer ones.
     pub(crate) until_ms: Option<TimestampMs>,
 }
 
 impl KnownCluster {
-    /// Tells whether there may be samples of a time that a selector selects.
+    /// Returns whether there may be samples of a time that a selector selects.
     pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
             && !self.times().intersect(&range).is_empty()
@@ -68,7 +68,7 @@ impl KnownCluster {
         })
     }
 
-    /// Tells whether there may be samples of a time that one of some selectors selects, or any when there are none.
+    /// Returns whether there may be samples of a time that one of some selectors selects, or any when there are none.
     pub(crate) fn may_have_any(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> bool {
         let has = |matchers: &Vec<Matcher>| self.may_have(matchers, range);
         if selectors.is_empty() { self.may_have(&[], range) } else { selectors.iter().any(has) }
@@ -247,7 +247,7 @@ mod tests {
                 ways.iter().map(|way| way.iter().map(|known| known.uuid.as_str()).collect()).collect();
             assert_eq!(uuids, expected);
         };
-        // A diamond: the shorter way, then the first entry; the own cluster is nobody else's.
+        // A diamond: the shorter way, then the first entry; the local cluster is nobody else's.
         let far = || vec![known("1", &["t", "x"]), known("2", &["t", "y"]), known("own", &["t", "z"])];
         check(&[entry(false, far()), entry(false, vec![known("1", &["x"])])], &[&["2"], &["1"]]);
         check(&[entry(false, far()), entry(true, vec![known("1", &["x"])])], &[&["1", "2"], &[]]);

@@ -27,7 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The values that series have of their own for an external label; `None` for too many.
 type OwnValues = Option<BTreeSet<String>>;
 
-/// The own cluster.
+/// The local cluster.
 pub(crate) struct OwnCluster {
     pub(crate) views: ClusterViews,
     now_ms: fn() -> TimestampMs,
@@ -35,7 +35,7 @@ pub(crate) struct OwnCluster {
     own_values: RwLock<BTreeMap<String, OwnValues>>,
 }
 
-/// Returns from when on there are samples in blocks; `None` while there is no block that says so.
+/// Returns from what time there are samples in blocks; `None` while there is no block that says so.
 pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
     state.catalogue.active().map(|meta| meta.range.start).min()
 }

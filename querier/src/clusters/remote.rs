@@ -48,7 +48,7 @@ pub(super) type RemoteClient = ClustersClient<Channel>;
 /// A list on its way.
 pub(super) type PendingList = BoxFuture<'static, Result<Response<ListResponse>, Status>>;
 
-/// See the module.
+/// A configured cluster, as one query reads it.
 pub(crate) struct RemoteQuerier {
     entry: Arc<FollowedEntry>,
     status: EntryStatus,
@@ -95,7 +95,7 @@ impl RemoteQuerier {
         Self::new(entry, status, clusters, self.completeness, self.patience)
     }
 
-    /// Returns from when on the entry's samples count, where stores of Thanos have older ones.
+    /// Returns from what time the entry's samples count, where stores of Thanos have older ones.
     pub(crate) fn since_ms(&self) -> Option<TimestampMs> {
         self.entry.config.since_ms
     }

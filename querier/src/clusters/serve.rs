@@ -41,10 +41,10 @@ use crate::view::PartSet;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a sign of life is given.
 const LIFE_INTERVAL: Duration = Duration::from_secs(2);
-/// A part is sent as soon as it holds so many bytes; a single series is never divided.
+/// A part is sent as soon as it holds this many bytes; a single series is never divided.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// See the module.
+/// gRPC service for the queriers of other clusters.
 pub(crate) struct ClustersService {
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) queries: Arc<Queries>,

@@ -34,19 +34,19 @@ use crate::merge::{merge_values, truncate};
 use crate::select::labels_from_wire;
 use crate::view::{ClusterView, PartSet};
 
-/// See the module.
+/// One view of the data of several clusters.
 #[derive(Clone)]
 pub(crate) struct GlobalView {
-    /// The own cluster, and what is known of it once it was founded.
+    /// The local cluster, and what is known of it once it was founded.
     pub(super) own: Option<(ClusterView, Option<KnownCluster>)>,
     pub(super) remotes: Vec<Arc<RemoteQuerier>>,
     /// A name that was asked for and that no cluster has.
     pub(super) unknown: Option<String>,
-    /// Evaluates for the own cluster what others evaluate for theirs.
+    /// Evaluates for the local cluster what others evaluate for theirs.
     pub(super) engine: Engine,
 }
 
-/// Evaluates over the own cluster.
+/// Evaluates over the local cluster.
 struct OwnQuerier {
     engine: Engine,
     view: ClusterView,
@@ -174,7 +174,7 @@ impl GlobalView {
         Ok((targets.concat(), warnings.concat()))
     }
 
-    /// Returns the own cluster if it may have something.
+    /// Returns the local cluster if it may have something.
     fn own(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Option<&ClusterView> {
         let (view, known) = self.own.as_ref()?;
         known.as_ref().is_none_or(may_have).then_some(view)

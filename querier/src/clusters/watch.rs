@@ -88,7 +88,7 @@ impl FollowedEntry {
     /// Begins to follow an entry.
     ///
     /// # Errors
-    /// A sentence that names the entry and the certificate that is no good.
+    /// A message that names the entry and the certificate that is invalid.
     pub(crate) fn follow(context: &ServiceContext, config: RemoteCluster) -> Result<Arc<Self>, String> {
         let over = context.shutdown().child_token();
         let called = CalledEntry {
@@ -216,7 +216,7 @@ impl EntryFollower {
         }
     }
 
-    /// Listens to one querier until it falls silent; tells whether it ever said anything, and why that ended.
+    /// Listens to one querier until it falls silent; returns whether it ever said anything, and why that ended.
     async fn listen(&self, address: &str) -> (bool, String) {
         let mut client = match self.connector.channel(address) {
             Ok(channel) => client(channel),

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::{ThanosServices, wire_label};
 use crate::clusters::KnownCluster;
 
-/// How many label sets are announced of a cluster at the most.
+/// How many label sets are announced of a cluster at most.
 const LABEL_SETS_MAX: usize = 100;
 
 #[tonic::async_trait]

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::{MessageStream, ThanosServices, messages, refuse};
 
-/// How many series a message has at the most, whatever is asked.
+/// How many series a message has at most, whatever is asked.
 const BATCH_SERIES_MAX: usize = 1_000;
 
 /// What a request says besides its query and its steps.

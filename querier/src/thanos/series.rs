@@ -22,7 +22,7 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{MESSAGES_MAX, MessageStream, ThanosServices, completeness, matchers, refuse, wire_labels};
 
-/// How many samples a chunk has: limits of Thanos count a chunk as so many.
+/// How many samples a chunk has: limits of Thanos count a chunk as this many.
 const CHUNK_SAMPLES: usize = 120;
 /// A message with as many bytes of chunks is sent.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -126,7 +126,7 @@ fn wanted_slots(request: &SeriesRequest) -> (SlotAggregate, ResolutionRange) {
     (aggregate, ResolutionRange { wish_ms, ..ResolutionRange::default() })
 }
 
-/// Tells whether a series is in the asked part. The hash is Thanos's: series that are aggregated together have to be in one part,
+/// Returns whether a series is in the asked part. The hash is Thanos's: series that are aggregated together have to be in one part,
 /// whichever store they come from.
 fn is_in_shard(labels: &LabelSet, shard: &ShardInfo, listed: &BTreeSet<&str>) -> bool {
     let mut bytes = Vec::new();
@@ -188,7 +188,7 @@ fn send(selected: &SentSeries, range: TimeRange, sender: &mut SeriesSender) -> R
 /// Puts series into messages: each into one of its own, or many together where the caller takes that.
 struct SeriesSender {
     messages: mpsc::Sender<Result<SeriesResponse, Status>>,
-    /// How many series a message has at the most; with less than 2 there are no batches.
+    /// How many series a message has at most; with less than 2 there are no batches.
     batch_series: usize,
     batch: Vec<Series>,
     /// The chunks of the batch.

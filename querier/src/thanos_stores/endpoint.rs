@@ -43,7 +43,7 @@ impl StoreEndpoint {
         Self { address, told: None, fault: None }
     }
 
-    /// Tells whether it may have samples of a time that a selector selects, in series with a label set that counts.
+    /// Returns whether it may have samples of a time that a selector selects, in series with a label set that counts.
     pub(super) fn may_have(
         &self,
         matchers: &[Matcher],

@@ -28,7 +28,7 @@ pub(super) struct FoundSeries {
 }
 
 /// The chunks of each replica of a series by its labels.
-type Replicas = BTreeMap<LabelSet, Vec<AggrChunk>>;
+type ReplicaChunks = BTreeMap<LabelSet, Vec<AggrChunk>>;
 
 /// What stores sent of a series.
 struct SentSeries {
@@ -36,7 +36,7 @@ struct SentSeries {
     labels: LabelSet,
     /// When the samples count.
     times: TimeRange,
-    replicas: Replicas,
+    replicas: ReplicaChunks,
 }
 
 pub(super) fn matchers(matchers: &[Matcher]) -> Vec<wire::LabelMatcher> {
@@ -122,7 +122,7 @@ impl FollowedSource {
         };
         let ask = |address: String| self.receive(address, wire.clone(), memory);
         let (parts, mut warnings) = self.ask_all(completeness, may_have, ask).await?;
-        let mut found: BTreeMap<LabelSet, Replicas> = BTreeMap::new();
+        let mut found: BTreeMap<LabelSet, ReplicaChunks> = BTreeMap::new();
         let mut held = memory.empty();
         for part in parts {
             held.absorb(part.memory);
@@ -202,7 +202,7 @@ struct ReceivedSeries {
     memory: MemoryReservation,
 }
 
-/// Makes a warning of an error where parts may be missing.
+/// Creates a warning of an error where parts may be missing.
 fn allow<T>(completeness: Completeness, error: StorageError) -> Result<(Vec<T>, Vec<String>), StorageError> {
     let is_missing = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled);
     match completeness {

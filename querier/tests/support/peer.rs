@@ -44,7 +44,7 @@ pub(crate) struct PeerPart {
 }
 
 impl PeerPart {
-    /// Makes a part of series written as `(pairs, samples)`.
+    /// Creates a part of series written as `(pairs, samples)`.
     pub(crate) fn of(series: &[(LabelPairs<'_>, &[(i64, f64)])]) -> Self {
         let series = series
             .iter()

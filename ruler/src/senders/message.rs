@@ -19,7 +19,7 @@ pub(crate) struct TellRight {
 }
 
 impl TellRight {
-    /// Tells whether it still is.
+    /// Returns whether it still is.
     fn stands(&self, session: &ClusterSession) -> bool {
         session.membership() == Some(self.membership) && session.state().check(&self.lease).is_ok()
     }
@@ -54,7 +54,7 @@ impl AlertMessage {
         Self { labels, annotations, starts_at_ms, ends_at_ms, generator_url, right, is_over }
     }
 
-    /// Tells whether it may still be sent: by whoever evaluates the group, and before it would be taken for a resolution.
+    /// Returns whether it may still be sent: by whoever evaluates the group, and before it would be taken for a resolution.
     pub(super) fn is_due(&self, session: &ClusterSession, now_ms: TimestampMs) -> bool {
         (self.is_over || self.ends_at_ms > now_ms)
             && self.right.as_ref().is_none_or(|right| right.stands(session))

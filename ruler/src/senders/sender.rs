@@ -52,7 +52,7 @@ enum SendVerdict {
 }
 
 impl AlertSender {
-    /// Makes a sender that ends with `over`.
+    /// Creates a sender that ends with `over`.
     pub(super) fn new(
         url: HttpUrl,
         capacity: usize,

@@ -8,7 +8,7 @@ use super::answer::{AnswerVerdict, QueryAnswer, QueryCase};
 pub(super) struct AllowedDifference {
     /// What is different, and why that is no fault.
     pub(super) reason: &'static str,
-    /// Tells whether it explains all that is different: our answer first.
+    /// Returns whether it explains all that is different: our answer first.
     pub(super) covers: fn(&QueryCase, &QueryAnswer, &QueryAnswer) -> bool,
 }
 

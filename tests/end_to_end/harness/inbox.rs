@@ -93,7 +93,7 @@ impl WebhookInbox {
         self.got.lock().expect("nobody panics with it").clone()
     }
 
-    /// Waits until so many requests have come, and returns the last of them.
+    /// Waits until this many requests have come, and returns the last of them.
     pub(crate) async fn nth(&self, count: usize) -> ReceivedRequest {
         until("a message", async || {
             let got = self.got();

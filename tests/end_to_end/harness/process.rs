@@ -147,7 +147,7 @@ impl NornProcess {
         .await
     }
 
-    /// Tells whether it has not ended.
+    /// Returns whether it has not ended.
     pub(crate) fn runs(&mut self) -> bool {
         self.child.try_wait().expect("the child can be asked").is_none()
     }

@@ -22,7 +22,7 @@ pub(crate) enum LinkQuality {
     Cut,
 }
 
-/// See the module; gone when dropped.
+/// A TCP relay that delays, stalls or cuts; gone when dropped.
 pub(crate) struct NetworkRelay {
     pub(crate) address: String,
     way: watch::Sender<LinkQuality>,

@@ -10,7 +10,7 @@ pub(crate) struct WrittenSeries {
     pub(crate) samples: Vec<(i64, f64)>,
 }
 
-/// Makes a series; labels are given sorted, the metric's name first.
+/// Creates a series; labels are given sorted, the metric's name first.
 pub(crate) fn series(name: &str, labels: &[(&str, &str)], samples: Vec<(i64, f64)>) -> WrittenSeries {
     let pairs = [("__name__", name)].into_iter().chain(labels.iter().copied());
     WrittenSeries {

@@ -178,7 +178,7 @@ fn check(present: Option<&StoredObject>, conditions: &WriteConditions) -> S3Resu
     }
 }
 
-/// Tells whether a condition's tag is the object's, or any.
+/// Returns whether a condition's tag is the object's, or any.
 pub(super) fn names(condition: &ETagCondition, object: &StoredObject) -> bool {
     condition.is_any() || condition.as_etag().is_some_and(|tag| tag.value() == object.tag)
 }

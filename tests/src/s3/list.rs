@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use super::bucket::StoredObject;
 
-/// How many entries a page has at the most, whatever was asked for.
+/// How many entries a page has at most, whatever was asked for.
 pub(super) const PAGE_ENTRIES_MAX: usize = 1000;
 
 /// What is asked for.

@@ -104,7 +104,7 @@ pub(crate) fn check_long_functions(found: &[FoundFunction], allowed: &[LongFunct
     unlisted.chain(stale).chain(silent).collect()
 }
 
-/// Tells whether a file, named from the root of the tree, holds tests alone.
+/// Returns whether a file, named from the root of the tree, holds tests alone.
 pub(crate) fn is_test_file(name: &str) -> bool {
     // The first `tests` may be the package of that name, whose library is production code.
     let folders: Vec<_> = Path::new(name).components().map(|part| part.as_os_str().to_owned()).collect();
@@ -132,7 +132,7 @@ impl FunctionFinder<'_> {
     }
 }
 
-/// Tells whether something is there for tests alone.
+/// Returns whether something is there for tests alone.
 pub(crate) fn is_test(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         attribute.path().is_ident("test")

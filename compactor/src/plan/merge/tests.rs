@@ -160,7 +160,7 @@ fn overlapping_blocks_are_merged_first_and_alone() {
     check(&state, RULES, &[(2, &imported), (1, &[1000, 1001, 1002, 1003])]);
 }
 
-/// Publishes windows of so many series each.
+/// Publishes windows of this many series each.
 fn wide(windows: i64, series: u64) -> ControlState {
     let mut state = empty_state();
     for window in 0..windows {
@@ -271,7 +271,7 @@ fn parts_of_a_split_are_merged_with_those_that_share_series() {
     check(&state, RULES, &[(2, &high), (2, &low)]);
 }
 
-/// Imports blocks of ranges, of so many series each.
+/// Imports blocks of ranges, of this many series each.
 fn imported(ranges: impl ExactSizeIterator<Item = (i64, i64)>, series: u64) -> ControlState {
     let mut state = empty_state();
     let map = cluster::ShardMap::even(vec![vec![model::NodeId(1)]]);

@@ -94,13 +94,13 @@ impl<'a> GroupDraft<'a> {
         if self.logged.is_empty() {
             AlertStatus::NobodyToTell
         } else if self.logged.iter().all(|(_, entry)| knows(entry)) {
-            AlertStatus::Told
+            AlertStatus::Notified
         } else {
             AlertStatus::Waiting
         }
     }
 
-    /// Tells whether an alert was over at the last step.
+    /// Returns whether an alert was over at the last step.
     pub(super) fn is_resolved(&self, alert: &PostedAlert) -> bool {
         self.group.flushed_at.is_some_and(|at| alert.known_end() <= at)
     }
@@ -122,7 +122,7 @@ impl<'a> GroupDraft<'a> {
         })
     }
 
-    /// Tells whether somebody was told that an alert fires, and not that it is over.
+    /// Returns whether somebody was told that an alert fires, and not that it is over.
     fn is_known_to_fire(&self, alert: &PostedAlert) -> bool {
         let fingerprint = AlertFingerprint::of(&alert.labels);
         let mut entries = self.logged.iter().filter_map(|(_, entry)| *entry);

@@ -18,7 +18,7 @@ impl LastSteps {
             done.filter_map(|group| Some(((group.route, group.labels.clone()), group.flushed_at?))).collect();
     }
 
-    /// Tells whether a group is done with its last step.
+    /// Returns whether a group is done with its last step.
     pub(super) fn has(&self, group: &AlertGroup) -> bool {
         group.flushed_at.is_some()
             && self.0.get(&(group.route, group.labels.clone())).copied() == group.flushed_at

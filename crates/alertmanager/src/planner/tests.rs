@@ -38,7 +38,7 @@ receivers:
 }
 
 /// What somebody was told: when, which alerts fire, and which are over.
-type Told = (i64, Vec<String>, Vec<String>);
+type Notified = (i64, Vec<String>, Vec<String>);
 
 struct PlannerWorld {
     config: AlertmanagerConfig,
@@ -120,14 +120,14 @@ impl PlannerWorld {
     }
 
     /// Does what is due, and returns what was told.
-    fn look(&mut self, now: i64) -> Vec<Told> {
+    fn look(&mut self, now: i64) -> Vec<Notified> {
         let told = self.act(now);
         // Only then it is known that nobody has to be told of an end any more.
         assert_eq!(self.act(now), [], "what was done is not due");
         told
     }
 
-    fn act(&mut self, now: i64) -> Vec<Told> {
+    fn act(&mut self, now: i64) -> Vec<Notified> {
         let (plan, known) = self.plan(now);
         self.steps.note(&plan);
         let name = |place: &usize| known[*place].labels.get("alertname").to_owned();
@@ -164,7 +164,7 @@ impl GroupModel {
         }
     }
 
-    fn step(&mut self, now: i64) -> Option<Told> {
+    fn step(&mut self, now: i64) -> Option<Notified> {
         if self.next != Some(now) {
             return None;
         }
@@ -241,7 +241,7 @@ proptest! {
                     }
                 }
             }
-            let expected: Vec<Told> = model.step(now).into_iter().collect();
+            let expected: Vec<Notified> = model.step(now).into_iter().collect();
             prop_assert_eq!(world.look(now), expected, "at {}", now);
         }
     }
@@ -302,7 +302,7 @@ time_intervals:
     assert_eq!(before["target"], AlertStatus::Inhibited(source));
     assert_eq!(world.look(GROUP_WAIT), [(GROUP_WAIT, vec!["source".to_owned(), "other".to_owned()], vec![])]);
     let after = fates(&world, GROUP_WAIT + 1);
-    assert_eq!((&after["source"], &after["other"]), (&AlertStatus::Told, &AlertStatus::Told));
+    assert_eq!((&after["source"], &after["other"]), (&AlertStatus::Notified, &AlertStatus::Notified));
     assert_eq!((&after["muted"], &after["idle"]), (&AlertStatus::Muted, &AlertStatus::Muted));
     assert_eq!(after["none"], AlertStatus::NobodyToTell);
     assert!(matches!(&after["silent"], AlertStatus::Silenced(silences) if silences.len() == 1));

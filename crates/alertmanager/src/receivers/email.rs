@@ -15,9 +15,9 @@ const THREAD_CHARACTERS: usize = 16;
 /// A mail, ready to be handed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmailMessage {
-    /// Who sends it.
+    /// Address of the sender.
     pub from: String,
-    /// Who gets it.
+    /// Addresses of the recipients.
     pub to: Vec<String>,
     /// Headers and body; lines end with CR and LF.
     pub message: Vec<u8>,

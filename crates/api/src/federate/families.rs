@@ -39,7 +39,7 @@ impl FamilyKind {
 }
 
 /// Samples of one name and kind.
-pub(super) struct Family<'a> {
+pub(super) struct FederatedFamily<'a> {
     pub(super) name: &'a str,
     pub(super) kind: FamilyKind,
     pub(super) samples: &'a [Newest],
@@ -57,7 +57,7 @@ pub(super) fn in_order(mut newest: Vec<Newest>) -> Vec<Newest> {
 }
 
 /// Splits sorted samples into families.
-pub(super) fn group(newest: &[Newest]) -> Vec<Family<'_>> {
+pub(super) fn group(newest: &[Newest]) -> Vec<FederatedFamily<'_>> {
     let is_together = |a: &Newest, b: &Newest| {
         a.labels.metric_name() == b.labels.metric_name()
             && FamilyKind::of(&a.value) == FamilyKind::of(&b.value)
@@ -65,7 +65,7 @@ pub(super) fn group(newest: &[Newest]) -> Vec<Family<'_>> {
     let mut families = Vec::new();
     for samples in newest.chunk_by(is_together) {
         let kind = FamilyKind::of(&samples[0].value);
-        families.push(Family { name: samples[0].labels.metric_name(), kind, samples });
+        families.push(FederatedFamily { name: samples[0].labels.metric_name(), kind, samples });
     }
     families
 }

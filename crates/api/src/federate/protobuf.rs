@@ -7,7 +7,7 @@ use model::histogram::HistogramSpan;
 use model::{FloatHistogram, SampleValue};
 use prost::Message;
 
-use super::families::{Family, FamilyKind, Newest, cumulative, labels};
+use super::families::{FamilyKind, FederatedFamily, Newest, cumulative, labels};
 use crate::escape::escape;
 
 #[derive(Clone, PartialEq, Message)]
@@ -86,7 +86,7 @@ pub(super) struct BucketSpan {
     pub(super) length: u32,
 }
 
-pub(super) fn write(families: &[Family<'_>], escaping: EscapingScheme) -> Vec<u8> {
+pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme) -> Vec<u8> {
     let mut bytes = Vec::new();
     for family in families {
         message(family, escaping).encode_length_delimited(&mut bytes).expect("a vector takes everything");
@@ -95,7 +95,7 @@ pub(super) fn write(families: &[Family<'_>], escaping: EscapingScheme) -> Vec<u8
 }
 
 /// Makes the message of one family.
-pub(super) fn message(family: &Family<'_>, escaping: EscapingScheme) -> MetricFamily {
+pub(super) fn message(family: &FederatedFamily<'_>, escaping: EscapingScheme) -> MetricFamily {
     let metric_type = match family.kind {
         FamilyKind::Float => 3,
         FamilyKind::Classic | FamilyKind::Histogram => 4,

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use config::EscapingScheme;
 
-use super::families::Family;
+use super::families::FederatedFamily;
 use super::protobuf::{BucketSpan, Histogram, Metric, message};
 
 /// Names of the types of metrics, by their numbers.
@@ -25,7 +25,7 @@ struct TextWriter {
     depth: usize,
 }
 
-pub(super) fn write(families: &[Family<'_>], escaping: EscapingScheme, layout: Layout) -> Vec<u8> {
+pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme, layout: Layout) -> Vec<u8> {
     let mut out = TextWriter { text: String::new(), layout, depth: 0 };
     for family in families {
         let family = message(family, escaping);

@@ -4,10 +4,10 @@ use config::EscapingScheme;
 use model::labels::METRIC_NAME;
 use model::{MetricType, SampleValue};
 
-use super::families::{Family, FamilyKind, cumulative, labels};
+use super::families::{FamilyKind, FederatedFamily, cumulative, labels};
 use crate::escape::escape;
 
-pub(super) fn write(families: &[Family<'_>], escaping: EscapingScheme) -> String {
+pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme) -> String {
     let mut text = String::new();
     for family in families {
         let metric_type = match family.kind {

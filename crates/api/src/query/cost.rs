@@ -8,7 +8,7 @@ use storage::Queryable;
 
 use super::{options, reach, steps};
 use crate::ApiError;
-use crate::endpoint::Answer;
+use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query_api::QueryApi;
@@ -22,18 +22,18 @@ pub(super) enum When {
 }
 
 /// `/api/v1/query_cost`: the parameters of `query`.
-pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let time_ms = params.time_or("time", served.queries.now_ms())?;
     answer(&served, &params, When::At(time_ms)).await
 }
 
 /// `/api/v1/query_range_cost`: the parameters of `query_range`.
-pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<Answer, ApiError> {
+pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let steps = steps(&params, served.queries.limits().points_max)?;
     answer(&served, &params, When::Steps(steps)).await
 }
 
-async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<Answer, ApiError> {
+async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<ApiAnswer, ApiError> {
     let options = options(params, served.queries.engine())?;
     let estimate = estimate(served, params, when, &options).await?;
     let warnings = estimate.warnings.clone();
@@ -45,7 +45,7 @@ async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<Answer
             });
         });
     };
-    Ok(Answer::new(1, write).with_notices(warnings, Vec::new()))
+    Ok(ApiAnswer::new(1, write).with_notices(warnings, Vec::new()))
 }
 
 /// Estimates what a query costs if the request has `cost=true`.

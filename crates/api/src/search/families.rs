@@ -33,7 +33,7 @@ impl Families {
     }
 }
 
-/// Tells whether series of a type have names that end so.
+/// Returns whether series of a type have names that end so.
 fn appends(metric_type: MetricType, suffix: &str) -> bool {
     use MetricType::{Counter, GaugeHistogram, Histogram, Info, Summary};
     match suffix {

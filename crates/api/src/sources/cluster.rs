@@ -14,7 +14,7 @@ pub struct MemberStatus {
     pub node: u64,
     /// Unique within its role.
     pub name: String,
-    /// What it does.
+    /// Role of the member.
     pub role: String,
     /// Where it runs; empty when nobody said.
     pub zone: String,
@@ -90,7 +90,7 @@ pub struct ShardStatus {
 pub struct JobStatus {
     /// Id of the job.
     pub id: String,
-    /// Who does it.
+    /// Member that claimed the job.
     pub holder: String,
     /// How many blocks it reads.
     pub inputs: u64,
@@ -120,7 +120,7 @@ pub struct OtherCluster {
 /// A cluster that is read by way of an [`OtherCluster`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadCluster {
-    /// What it calls itself.
+    /// Name that the cluster announces.
     pub name: String,
     /// Its external labels.
     pub labels: BTreeMap<String, String>,
@@ -156,7 +156,7 @@ pub struct ClusterStatus {
 /// A block of the catalogue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockStatus {
-    /// What it is.
+    /// Catalogue entry of the block.
     pub meta: BlockMeta,
     /// Why no new query reads it, when none does.
     pub tombstoned: Option<String>,

@@ -83,7 +83,7 @@ pub struct Steps {
     pub step_ms: i64,
 }
 
-/// What is asked.
+/// Text and steps of a query.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// In PromQL, as it was sent.
@@ -98,7 +98,7 @@ impl<'a> From<&'a str> for Asked<'a> {
     }
 }
 
-/// How one query went.
+/// Report on a finished query.
 #[derive(Clone, Debug, Default)]
 pub struct QueryReport {
     /// In PromQL, as it was sent.

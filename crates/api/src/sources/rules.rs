@@ -32,7 +32,7 @@ pub enum RuleKind {
 pub struct ActiveAlert {
     /// Labels of the alert.
     pub labels: LabelSet,
-    /// For whoever is told.
+    /// Expanded annotations of the rule.
     pub annotations: BTreeMap<String, String>,
     /// `pending` or `firing`.
     pub state: &'static str,
@@ -67,7 +67,7 @@ pub struct Alertmanagers {
 /// Rule with the result of its last evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rule {
-    /// What it makes.
+    /// Recording or alerting.
     pub kind: RuleKind,
     /// The series it records, or the alert.
     pub name: String,
@@ -81,7 +81,7 @@ pub struct Rule {
     pub last_error: String,
     /// When it was last evaluated, ms; 0 before the first time.
     pub last_evaluation_ms: TimestampMs,
-    /// How long that took.
+    /// Duration of the last evaluation.
     pub evaluation_seconds: f64,
 }
 
@@ -100,7 +100,7 @@ pub struct RuleGroup {
     pub rules: Vec<Rule>,
     /// When it was last evaluated, ms; 0 before the first time.
     pub last_evaluation_ms: TimestampMs,
-    /// How long that took.
+    /// Duration of the last evaluation.
     pub evaluation_seconds: f64,
 }
 

@@ -25,7 +25,7 @@ pub struct ProcessStatus {
     pub flags: BTreeMap<String, String>,
     /// Its configuration, which it may read again.
     pub config: Arc<RwLock<ShownConfig>>,
-    /// How clients see it.
+    /// Address under which clients reach the process.
     pub external: External,
     /// How long samples are kept, for people.
     pub storage_retention: String,

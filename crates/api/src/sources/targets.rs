@@ -15,7 +15,7 @@ pub struct ActiveTarget {
     pub discovered_labels: BTreeMap<String, String>,
     /// After relabeling, as its series carry them.
     pub labels: BTreeMap<String, String>,
-    /// What is asked.
+    /// URL that is scraped.
     pub scrape_url: String,
     /// The same, as reachable from elsewhere.
     pub global_url: String,
@@ -23,7 +23,7 @@ pub struct ActiveTarget {
     pub last_error: String,
     /// When the last scrape began, ms; `None` before the first.
     pub last_scrape_ms: Option<TimestampMs>,
-    /// How long it took.
+    /// Duration of the last scrape.
     pub last_scrape_duration_seconds: f64,
     /// `up`, `down` or `unknown`.
     pub health: String,
@@ -60,7 +60,7 @@ pub struct Targets {
 pub struct TargetMetadata {
     /// The target's labels.
     pub labels: BTreeMap<String, String>,
-    /// What it says.
+    /// Type, help and unit of the family.
     pub metadata: MetricMetadata,
 }
 
@@ -89,7 +89,7 @@ pub struct RelabelStep {
 pub struct RelabelRule {
     /// The labels whose values are joined.
     pub source_labels: Vec<String>,
-    /// What stands between them.
+    /// Separator between the values of the source labels.
     pub separator: String,
     /// What the joined text, or a label's name, must match.
     pub regex: String,
@@ -99,7 +99,7 @@ pub struct RelabelRule {
     pub target_label: String,
     /// The template of what is set.
     pub replacement: String,
-    /// What is done.
+    /// Relabeling action to perform.
     pub action: String,
 }
 

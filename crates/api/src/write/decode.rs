@@ -37,7 +37,7 @@ pub(super) enum WriteError {
 
 /// What a body holds.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Decoded {
+pub(super) struct DecodedWrite {
     /// What can be stored.
     pub(super) request: WriteRequest,
     /// What cannot, with its counts and the first reason.
@@ -75,7 +75,7 @@ impl Invalid {
 }
 
 /// Decompresses and decodes a body.
-pub(super) fn decode(message: Message, body: &[u8]) -> Result<Decoded, WriteError> {
+pub(super) fn decode(message: Message, body: &[u8]) -> Result<DecodedWrite, WriteError> {
     let fault = |error: snap::Error| WriteError::Snappy { reason: error.to_string() };
     let bytes = snap::raw::decompress_len(body).map_err(fault)?;
     if bytes > BODY_BYTES_MAX {

@@ -21,7 +21,7 @@ pub(super) struct Points {
 }
 
 impl Points {
-    /// Tells whether there is nothing to store.
+    /// Returns whether there is nothing to store.
     pub(super) fn is_empty(&self) -> bool {
         self.samples.is_empty() && self.histograms.is_empty() && self.exemplars.is_empty()
     }

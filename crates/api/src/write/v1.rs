@@ -6,12 +6,12 @@ use model::varint::push_bytes;
 use model::{MetricMetadata, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
-use super::decode::{Decoded, Invalid, WriteError};
+use super::decode::{DecodedWrite, Invalid, WriteError};
 use super::labels::{LABELS, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
-pub(super) fn decode_request(bytes: &Bytes) -> Result<Decoded, WriteError> {
+pub(super) fn decode_request(bytes: &Bytes) -> Result<DecodedWrite, WriteError> {
     let mut fields = MessageFields::new("the request", bytes);
     let mut request = WriteRequest::default();
     let mut invalid = Invalid::default();
@@ -25,7 +25,7 @@ pub(super) fn decode_request(bytes: &Bytes) -> Result<Decoded, WriteError> {
             _ => {}
         }
     }
-    Ok(Decoded { request, invalid: invalid.describe() })
+    Ok(DecodedWrite { request, invalid: invalid.describe() })
 }
 
 /// Decodes one series, `message`, which lies in `body`; `None` when it has no samples.
@@ -142,12 +142,12 @@ mod tests {
         nested(1, &parts.concat())
     }
 
-    fn decode_bytes(bytes: &[u8]) -> Result<Decoded, WriteError> {
+    fn decode_bytes(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
         decode_request(&Bytes::copy_from_slice(bytes))
     }
 
     /// Decodes the labels of every series.
-    fn resolved(mut decoded: Decoded) -> Decoded {
+    fn resolved(mut decoded: DecodedWrite) -> DecodedWrite {
         for series in &mut decoded.request.series {
             series.labels = series.labels.decode().unwrap().into();
         }
@@ -206,7 +206,7 @@ mod tests {
                 unit: "s".into(),
             }],
         };
-        assert_eq!(decoded, Decoded { request: expected, invalid: None });
+        assert_eq!(decoded, DecodedWrite { request: expected, invalid: None });
     }
 
     #[test]

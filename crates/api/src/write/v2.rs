@@ -19,13 +19,13 @@ use model::{MetricMetadata, MetricType, TimestampMs};
 use storage::WriteRequest;
 
 use super::BODY_BYTES_MAX;
-use super::decode::{Decoded, Invalid, WriteError};
+use super::decode::{DecodedWrite, Invalid, WriteError};
 use super::labels::{LABELS, Pair, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
-pub(super) fn decode_request(bytes: &[u8]) -> Result<Decoded, WriteError> {
-    let mut reader = Reader { symbols: read_symbols(bytes)?, ..Reader::default() };
+pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
+    let mut reader = SeriesReader { symbols: read_symbols(bytes)?, ..SeriesReader::default() };
     let mut fields = MessageFields::new("the request", bytes);
     let mut series = Vec::new();
     while let Some(field) = fields.next()? {
@@ -35,12 +35,12 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<Decoded, WriteError> {
             _ => {}
         }
     }
-    let Reader { labels, families, invalid, .. } = reader;
+    let SeriesReader { labels, families, invalid, .. } = reader;
     let labels = Bytes::from(labels);
     let series =
         series.into_iter().map(|(run, points)| points.into_series(sent(labels.slice(run)))).collect();
     let metadata = families.into_iter().map(|(family, told)| told.metadata(family)).collect();
-    Ok(Decoded { request: WriteRequest { series, metadata }, invalid: invalid.describe() })
+    Ok(DecodedWrite { request: WriteRequest { series, metadata }, invalid: invalid.describe() })
 }
 
 /// Reads the table of texts, which may stand anywhere.
@@ -59,13 +59,13 @@ fn read_symbols(bytes: &[u8]) -> Result<Vec<&[u8]>, FieldError> {
 
 /// What a series says of its family.
 #[derive(Clone, Copy, Default)]
-struct Told<'a> {
+struct SentMetadata<'a> {
     metric_type: MetricType,
     help: &'a [u8],
     unit: &'a [u8],
 }
 
-impl Told<'_> {
+impl SentMetadata<'_> {
     fn is_nothing(&self) -> bool {
         self.metric_type == MetricType::Unknown && self.help.is_empty() && self.unit.is_empty()
     }
@@ -83,24 +83,24 @@ impl Told<'_> {
 
 /// Reads series one after the other.
 #[derive(Default)]
-struct Reader<'a> {
+struct SeriesReader<'a> {
     symbols: Vec<&'a [u8]>,
     /// Label fields of all series.
     labels: Vec<u8>,
-    families: BTreeMap<&'a [u8], Told<'a>>,
+    families: BTreeMap<&'a [u8], SentMetadata<'a>>,
     /// How long the texts of `families` are together; many may refer to one long text.
     families_bytes: usize,
     invalid: Invalid,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SeriesReader<'a> {
     /// Reads one series; `None` when it has no samples or cannot be stored. The range is that of its label fields.
     fn series(&mut self, message: &[u8]) -> Result<Option<(Range<usize>, Points)>, WriteError> {
         let mut fields = MessageFields::new("a series", message);
         let mut references = Vec::new();
         let mut points = Points::default();
         let mut created_ms = TimestampMs::ZERO;
-        let mut told = Told::default();
+        let mut told = SentMetadata::default();
         while let Some(field) = fields.next()? {
             match field {
                 (1, value) => push_references(&fields, value, &mut references)?,
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Notes what a family is, unless that is known, or nothing, or all texts together become too long.
-    fn note_family(&mut self, family: &'a [u8], told: Told<'a>) {
+    fn note_family(&mut self, family: &'a [u8], told: SentMetadata<'a>) {
         let bytes = family.len() + told.help.len() + told.unit.len();
         if told.is_nothing() || self.families_bytes + bytes > BODY_BYTES_MAX {
             return;
@@ -204,9 +204,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads what a series says of its family. What is not in the table is nothing.
-    fn metadata(&self, bytes: &[u8]) -> Result<Told<'a>, FieldError> {
+    fn metadata(&self, bytes: &[u8]) -> Result<SentMetadata<'a>, FieldError> {
         let mut fields = MessageFields::new("metadata", bytes);
-        let mut told = Told::default();
+        let mut told = SentMetadata::default();
         while let Some(field) = fields.next()? {
             match field {
                 (1, FieldValue::Varint(kind)) => told.metric_type = metric_type(kind),
@@ -290,7 +290,7 @@ mod tests {
         bytes(2, &[double(1, value), varint(2, time_ms)].concat())
     }
 
-    fn resolved(mut decoded: Decoded) -> Decoded {
+    fn resolved(mut decoded: DecodedWrite) -> DecodedWrite {
         for series in &mut decoded.request.series {
             series.labels = series.labels.decode().unwrap().into();
         }
@@ -346,7 +346,7 @@ mod tests {
                 unit: "seconds".into(),
             }],
         };
-        assert_eq!(decoded, Decoded { request: expected, invalid: None });
+        assert_eq!(decoded, DecodedWrite { request: expected, invalid: None });
     }
 
     #[test]

@@ -25,7 +25,7 @@ async fn post(routes: &Router, path: &str) -> (u16, Value) {
     ask(routes, Request::post(format!("/api/v1/{path}")).body(Body::empty()).expect("a sound request")).await
 }
 
-/// Returns routes over data that never answers, with so many places to run and to wait.
+/// Returns routes over data that never answers, with this many places to run and to wait.
 fn hanging(concurrency_max: usize, queued_max: usize) -> (Router, Arc<Counts>) {
     let mut memory = Memory::new();
     memory.hangs = true;

@@ -146,7 +146,7 @@ pub(crate) struct FleetPod {
 }
 
 impl FleetPod {
-    /// Makes a pod that has run for a while.
+    /// Creates a pod that has run for a while.
     pub(crate) fn new(number: usize) -> Self {
         let template = template();
         let hash = |salt: u64| mix(mix(number as u64) ^ salt);

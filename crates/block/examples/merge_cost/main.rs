@@ -5,7 +5,7 @@
 //! cargo run --release -p block --example merge_cost -- merge DIR [LEVEL] [INPUTS]
 //! cargo run --release -p block --example merge_cost -- downsample DIR [SECONDS] [INPUTS]
 //! ```
-//! `make` fills a directory with blocks of two hours at 15 s, one process; `merge` merges them, so many at a time, and leaves the
+//! `make` fills a directory with blocks of two hours at 15 s, one process; `merge` merges them, this many at a time, and leaves the
 //! results in their place: another process, so that its memory is that of the merge alone. A day of 100,000 series is
 //! `make DIR 100000 12`, then `merge DIR 1 4` and `merge DIR 2 3`, or `merge DIR 2 12` at once.
 

@@ -33,7 +33,7 @@ pub(crate) fn seal_chunks(samples: &Samples) -> Vec<EncodedChunk> {
     chunks
 }
 
-/// Makes a value of chunks, which come in time order and do not overlap.
+/// Creates a value of chunks, which come in time order and do not overlap.
 pub(crate) fn join_value(window_start_ms: TimestampMs, chunks: &[EncodedChunk]) -> Bytes {
     let mut bytes = Vec::new();
     for chunk in chunks {
@@ -50,7 +50,7 @@ pub(crate) fn join_value(window_start_ms: TimestampMs, chunks: &[EncodedChunk]) 
 /// Checks a value and returns the chunks that share a millisecond with `range`, in time order.
 ///
 /// # Errors
-/// A sentence that says what is wrong.
+/// A message that says what is wrong.
 pub(crate) fn decode_value(
     window_start_ms: TimestampMs,
     value: &[u8],

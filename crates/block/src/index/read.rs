@@ -39,7 +39,7 @@ impl LabelIndex {
     /// Reads an index. Linear in the number of labels of all rows.
     ///
     /// # Errors
-    /// A sentence that says where the bytes are wrong; also when they are of another number of rows.
+    /// A message that says where the bytes are wrong; also when they are of another number of rows.
     pub(crate) fn decode(bytes: &[u8], rows: u32) -> Result<Self, String> {
         let mut cursor = ByteCursor::new(bytes);
         let malformed = |e: ReadError| format!("index {e}");
@@ -191,7 +191,7 @@ impl LabelIndex {
     /// Returns the labels of a row.
     ///
     /// # Errors
-    /// A sentence when a row has two values of one label.
+    /// A message when a row has two values of one label.
     pub(crate) fn labels(&self, row: u32) -> Result<LabelSet, String> {
         let pairs = self.pairs_of_row(row).iter().map(|pair| (self.name_of(*pair), self.value(*pair)));
         LabelSet::from_sorted(pairs).map_err(|e| format!("row {row}: {e}"))

@@ -23,7 +23,7 @@ impl LabelIndex {
     /// value it accepts; so absent labels need no list of their own. Matchers that keep come first, to leave little to do.
     ///
     /// # Errors
-    /// A sentence that names the label when postings are damaged.
+    /// A message that names the label when postings are damaged.
     pub(crate) fn select(&self, matchers: &[Matcher]) -> Result<RoaringBitmap, String> {
         let (remove, keep): (Vec<&Matcher>, Vec<&Matcher>) = matchers.iter().partition(|m| m.matches_empty());
         let mut rows: Option<RoaringBitmap> = None;

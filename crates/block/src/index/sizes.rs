@@ -19,7 +19,7 @@ pub struct LabelLayout {
 /// Reads the sizes of all labels out of an index.
 ///
 /// # Errors
-/// A sentence that says where the bytes are wrong.
+/// A message that says where the bytes are wrong.
 pub(crate) fn sizes(index: &[u8]) -> Result<Vec<LabelLayout>, String> {
     let mut cursor = ByteCursor::new(index);
     let mut read = || -> Result<Vec<LabelLayout>, ReadError> {

@@ -8,7 +8,7 @@ use crate::order::LabelTable;
 /// Returns the index of series whose position `rows[i]` in the table stands in row `i`.
 ///
 /// # Errors
-/// A sentence when an FST cannot be built.
+/// A message when an FST cannot be built.
 pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> Result<Vec<u8>, String> {
     let mut postings: Vec<Vec<PostingsWriter>> =
         table.values.iter().map(|values| vec![PostingsWriter::default(); values.len()]).collect();

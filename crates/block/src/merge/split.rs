@@ -218,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// Series of metrics `a`, `b` and so on, so many each, whose hashes are 10, 20 and so on.
+    /// Series of metrics `a`, `b` and so on, this many each, whose hashes are 10, 20 and so on.
     fn series(counts: &[usize]) -> SortedSeries {
         let names = (0..counts.len()).map(|at| char::from(b'a' + at as u8).to_string()).collect();
         let rows = counts.iter().enumerate().flat_map(|(metric, count)| {

@@ -80,7 +80,7 @@ impl LabelColumns {
 /// Returns the file's bytes and how many of them at its end are page index and footer.
 ///
 /// # Errors
-/// A sentence when the library refuses.
+/// A message when the library refuses.
 pub(crate) fn write(
     identity: &BlockIdentity<'_>,
     table: &LabelTable,

@@ -25,7 +25,7 @@ fn histogram(count: u32) -> SampleValue {
     }))
 }
 
-/// Makes a series of steps: how much later each sample is, and what it is.
+/// Creates a series of steps: how much later each sample is, and what it is.
 fn series(steps: &[(i64, u32)], value: impl Fn(u32) -> SampleValue, stale: SampleValue) -> Samples {
     let mut samples = Samples::default();
     let mut time_ms = -200;

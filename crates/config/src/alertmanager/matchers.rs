@@ -36,7 +36,7 @@ pub struct ParsedMatchers {
 }
 
 impl AlertMatcher {
-    /// Makes a matcher.
+    /// Creates a matcher.
     ///
     /// # Errors
     /// When the value is not a pattern and the operator needs one.
@@ -58,7 +58,7 @@ impl AlertMatcher {
         self.pattern.as_ref().map_or(0, Regexp::size_bytes)
     }
 
-    /// Tells whether a value satisfies the condition.
+    /// Returns whether a value satisfies the condition.
     pub fn matches(&self, value: &str) -> bool {
         match (&self.pattern, self.op) {
             (None, op) => (self.value == value) == (op == MatchOp::Equal),
@@ -66,7 +66,7 @@ impl AlertMatcher {
         }
     }
 
-    /// Tells whether all of some matchers hold for an alert.
+    /// Returns whether all of some matchers hold for an alert.
     pub fn all_match(matchers: &[Self], labels: &LabelSet) -> bool {
         matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
     }
@@ -81,7 +81,7 @@ impl AlertMatcher {
 /// Reads any number of matchers, with or without braces: `{a="b", c=~"d.*"}`.
 ///
 /// # Errors
-/// A sentence that names the part which neither grammar reads.
+/// A message that names the part which neither grammar reads.
 pub fn parse_matchers(text: &str) -> Result<ParsedMatchers, String> {
     choose(text, strict::parse(text), classic::parse_all(text))
 }
@@ -123,7 +123,7 @@ fn choose(
     }
 }
 
-/// Tells whether a character ends an unquoted text in the strict grammar.
+/// Returns whether a character ends an unquoted text in the strict grammar.
 fn is_reserved(c: char) -> bool {
     c.is_whitespace() || "{}!=~,\\\"'`".contains(c)
 }

@@ -16,7 +16,7 @@ const ALL_LABELS: &str = "...";
 /// A node of the tree, as written: `None` is inherited from the parent route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlertRoute {
-    /// Who is told.
+    /// Name of the receiver.
     pub receiver: Option<String>,
     /// Which alerts are told together.
     pub group_by: Option<GroupBy>,

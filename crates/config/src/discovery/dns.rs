@@ -26,7 +26,7 @@ pub enum DnsRecordType {
 /// Domain names whose records are targets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DnsDiscovery {
-    /// What is looked up.
+    /// DNS names to resolve.
     pub names: Vec<String>,
     /// Type of the records.
     pub record_type: DnsRecordType,

@@ -8,7 +8,7 @@ use crate::raw;
 
 /// How often instances are listed.
 const REFRESH_MS: u64 = 60_000;
-/// The port of targets when nobody says.
+/// The port of targets by default.
 const PORT: u16 = 80;
 
 /// Instances of Amazon's EC2.
@@ -46,7 +46,7 @@ pub struct Ec2Role {
 /// A condition on instances, as `DescribeInstances` has them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ec2Filter {
-    /// What it looks at.
+    /// Attribute to filter by.
     pub name: String,
     /// The values of which one must be there.
     pub values: Vec<String>,

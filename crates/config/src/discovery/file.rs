@@ -42,7 +42,7 @@ pub(super) fn build(
     FileDiscovery { files, refresh_interval_ms }
 }
 
-/// Tells whether a path ends as it must, and has stars only in its last part.
+/// Returns whether a path ends as it must, and has stars only in its last part.
 fn is_pattern(path: &str) -> bool {
     let Some((stem, extension)) = path.rsplit_once('.') else { return false };
     let known =

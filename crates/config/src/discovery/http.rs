@@ -13,7 +13,7 @@ const REFRESH_MS: u64 = 60_000;
 /// A server that lists targets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HttpDiscovery {
-    /// What is asked.
+    /// URL that lists the targets.
     pub url: HttpUrl,
     /// The URL as it was written, but for its password; the label `__meta_url`.
     pub url_text: String,

@@ -88,9 +88,9 @@ pub enum KubernetesServer {
     Kubeconfig(PathBuf),
     /// An API server with this URL.
     Url {
-        /// Where it is.
+        /// URL of the API server.
         url: HttpUrl,
-        /// How it is asked.
+        /// Settings of the HTTP client.
         http: HttpClient,
     },
 }

@@ -85,7 +85,7 @@ pub enum ListKind {
     },
     /// The control plane of a Kuma mesh.
     Kuma {
-        /// How this process names itself; by its host when nobody says.
+        /// How this process names itself; by its host by default.
         client_id: Option<String>,
         /// How long the control plane may wait for news before it answers.
         fetch_timeout_ms: u64,
@@ -109,7 +109,7 @@ pub enum ListKind {
     OpenStack {
         /// What targets are made of.
         role: OpenStackRole,
-        /// Whose endpoints are asked.
+        /// Region whose endpoints are used.
         region: String,
         /// Which of the endpoints are asked: `public`, `internal` or `admin`.
         availability: String,
@@ -123,7 +123,7 @@ pub enum ListKind {
 /// A condition in the server's own syntax.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ListFilter {
-    /// What it looks at.
+    /// Attribute to filter by.
     pub name: String,
     /// The values of which one must be there.
     pub values: Vec<String>,

@@ -9,7 +9,7 @@ use crate::raw;
 /// How to get a token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OauthConfig {
-    /// Who asks for it.
+    /// OAuth 2.0 client id.
     pub client_id: String,
     /// Its password; not sent where the client signs.
     pub client_secret: SecretSource,
@@ -17,7 +17,7 @@ pub struct OauthConfig {
     pub assertion: Option<SignedAssertion>,
     /// What the token shall allow.
     pub scopes: Vec<String>,
-    /// Who gives it.
+    /// Endpoint that issues tokens.
     pub token_url: HttpUrl,
     /// Further parameters of the request.
     pub endpoint_params: Vec<(String, String)>,
@@ -32,7 +32,7 @@ pub struct SignedAssertion {
     pub signing_key: SecretSource,
     /// By what the server finds the other half of the key; empty for nothing.
     pub key_id: String,
-    /// How it is signed.
+    /// Algorithm of the signature.
     pub algorithm: SignatureAlgorithm,
     /// Issuer of the assertion.
     pub issuer: String,

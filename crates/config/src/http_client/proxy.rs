@@ -9,12 +9,12 @@ use crate::raw;
 /// Proxies by scheme, and exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ProxyConfig {
-    /// For servers that are spoken to over TLS.
+    /// Proxy for HTTPS.
     pub https: Option<HttpUrl>,
-    /// For the others.
+    /// Proxy for plain HTTP.
     pub http: Option<HttpUrl>,
-    /// Whom no proxy is asked for: `*`, addresses, networks as `10.0.0.0/8`, and domains, some with a port; and this machine.
-    /// `None` when a proxy is asked for everybody, this machine included.
+    /// Hosts that bypass the proxy: `*`, addresses, networks as `10.0.0.0/8`, and domains, some with a port; and this machine.
+    /// `None` when all hosts go through the proxy, this machine included.
     pub exempt: Option<Vec<String>>,
     /// Headers for the proxy when it is asked for a tunnel.
     pub connect_headers: Vec<(String, Vec<Secret>)>,

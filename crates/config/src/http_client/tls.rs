@@ -75,7 +75,7 @@ pub(crate) fn build(
     }
 }
 
-/// Tells whether a version is too old to be spoken. As the oldest that is allowed it changes nothing for servers that know a newer one.
+/// Returns whether a version is too old to be spoken. As the oldest that is allowed it changes nothing for servers that know a newer one.
 fn is_outdated(version: &str, place: &KeyPath, faults: &mut ConfigFaults) -> bool {
     let is_outdated = matches!(version, "TLS10" | "TLS11");
     if is_outdated {

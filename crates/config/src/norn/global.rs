@@ -26,7 +26,7 @@ pub struct GlobalConfig {
     pub cluster_files: Vec<PathBuf>,
     /// Stores of Thanos that are read beside them, names unique.
     pub thanos: Vec<ThanosSource>,
-    /// From when on the own cluster's samples count, and before which those that stores of Thanos have of it do, ms.
+    /// From what time the local cluster's samples count, and before which those that stores of Thanos have of it do, ms.
     pub since_ms: Option<TimestampMs>,
 }
 

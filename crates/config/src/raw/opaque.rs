@@ -18,7 +18,7 @@ impl Default for OpaqueValue {
 }
 
 impl OpaqueValue {
-    /// Tells whether the value is empty or `false`, so that leaving it out means the same.
+    /// Returns whether the value is empty or `false`, so that leaving it out means the same.
     pub(crate) fn is_harmless(self) -> bool {
         self.harmless
     }

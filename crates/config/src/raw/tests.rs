@@ -218,7 +218,7 @@ fn outcome(text: &str) -> Result<Config, ConfigError> {
     crate::parse(text, ValueSources { base_dir: Path::new("/"), variable: &variable })
 }
 
-/// Tells whether a key made a difference: to the configuration, or as a warning or a refusal that names it.
+/// Returns whether a key made a difference: to the configuration, or as a warning or a refusal that names it.
 fn matters(key: &str, given: &Result<Config, ConfigError>, without: &Config) -> bool {
     match given {
         Ok(config) => {
@@ -265,7 +265,7 @@ fn every_key_that_is_accepted_matters() {
     assert!(forgotten.is_empty(), "accepted, and read by nobody:\n{}", forgotten.join("\n"));
 }
 
-/// Tells whether a key opens a section that `sections` looks into.
+/// Returns whether a key opens a section that `sections` looks into.
 fn is_section(place: &str, key: &str) -> bool {
     // Alertmanagers are found as targets are.
     let place = place.replace("alerting: {alertmanagers: [{", "scrape_configs: [{job_name: a, ");

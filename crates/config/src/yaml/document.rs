@@ -47,7 +47,7 @@ impl<'a> YamlDocument<'a> {
     }
 }
 
-/// Tells whether a line separates documents: no other text may begin so, not even within quotes (YAML 1.2, 9.1.2).
+/// Returns whether a line separates documents: no other text may begin so, not even within quotes (YAML 1.2, 9.1.2).
 fn is_marker(line: &str) -> bool {
     let rest = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n']))

@@ -33,9 +33,9 @@ fn add_maps(labels: &mut LabelMap, kind: &str, metadata: &Metadata) {
     }
 }
 
-/// Who made an object that makes others.
+/// The owner of an object that itself owns others.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct MakerFacts {
+pub(crate) struct OwnerFacts {
     /// Kind and name.
     pub(crate) controller: Option<(String, String)>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct MakerFacts {
 macro_rules! maker {
     ($kind:ident, $name:literal, $api:literal, $plural:literal) => {
         impl ObjectKind for $kind {
-            type Facts = MakerFacts;
+            type Facts = OwnerFacts;
             const NAME: &'static str = $name;
             const API: &'static str = $api;
             const PLURAL: &'static str = $plural;
@@ -52,9 +52,9 @@ macro_rules! maker {
                 &self.metadata
             }
 
-            fn into_facts(self) -> MakerFacts {
+            fn into_facts(self) -> OwnerFacts {
                 let controller = self.metadata.controller();
-                MakerFacts { controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone())) }
+                OwnerFacts { controller: controller.map(|owner| (owner.kind.clone(), owner.name.clone())) }
             }
         }
     };

@@ -10,7 +10,7 @@ use futures::future::select_all;
 use tokio::sync::watch;
 
 use super::cluster::{KubernetesCluster, KubernetesClusters};
-use super::facts::{LabelFacts, MakerFacts, PodFacts, ServiceEndpoints};
+use super::facts::{LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::objects::{
     EndpointSlice, Endpoints, Ingress, Job, Namespace, Node, ObjectKind, Pod, ReplicaSet, Service,
 };
@@ -73,8 +73,8 @@ struct NamespaceWatches {
     main: RoleWatch,
     services: Option<Arc<ObjectWatch<LabelFacts>>>,
     pods: Option<Arc<ObjectWatch<PodFacts>>>,
-    replica_sets: Option<Arc<ObjectWatch<MakerFacts>>>,
-    jobs: Option<Arc<ObjectWatch<MakerFacts>>>,
+    replica_sets: Option<Arc<ObjectWatch<OwnerFacts>>>,
+    jobs: Option<Arc<ObjectWatch<OwnerFacts>>>,
 }
 
 /// A target group with the objects from which it was made.
@@ -116,7 +116,7 @@ impl DiscoveryView {
         Self { places, nodes, namespaces, changes, made: HashMap::new(), discovery }
     }
 
-    /// Tells whether targets can be made: everything was listed once, but for places that cannot be looked into. The fault is
+    /// Returns whether targets can be made: everything was listed once, but for places that cannot be looked into. The fault is
     /// why some of the objects cannot be followed now.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);
@@ -233,8 +233,8 @@ impl WatchStarter<'_> {
 struct ReferencedObjects {
     services: Option<WatchedObjects<LabelFacts>>,
     pods: Option<WatchedObjects<PodFacts>>,
-    replica_sets: Option<WatchedObjects<MakerFacts>>,
-    jobs: Option<WatchedObjects<MakerFacts>>,
+    replica_sets: Option<WatchedObjects<OwnerFacts>>,
+    jobs: Option<WatchedObjects<OwnerFacts>>,
     nodes: Option<WatchedObjects<LabelFacts>>,
     namespaces: Option<WatchedObjects<LabelFacts>>,
 }
@@ -249,7 +249,7 @@ impl ReferencedObjects {
         RelatedObjects { nodes: vec![find(&self.nodes, "", &pod.node)], makers, ..self.of(key) }
     }
 
-    fn maker(&self, namespace: &str, pod: &PodFacts) -> Option<Arc<MakerFacts>> {
+    fn maker(&self, namespace: &str, pod: &PodFacts) -> Option<Arc<OwnerFacts>> {
         let (kind, name) = pod.controller.as_ref()?;
         match kind.as_str() {
             "ReplicaSet" => find(&self.replica_sets, namespace, name),

@@ -1,4 +1,4 @@
-//! Makes a Secret that does not exist yet.
+//! Creates a Secret that does not exist yet.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::client::{connect, in_time, reason};
 /// What an API server answers when there is such an object.
 const CONFLICT: u16 = 409;
 
-/// Makes a Secret with one entry in the namespace of this process; returns whether there was none of that name.
+/// Creates a Secret with one entry in the namespace of this process; returns whether there was none of that name.
 ///
 /// # Errors
 /// When the API server refuses, or this process does not run in Kubernetes.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::facts::{LabelFacts, MakerFacts, PodFacts};
+use super::facts::{LabelFacts, OwnerFacts, PodFacts};
 
 /// The other objects whose labels an object's targets have.
 #[derive(Clone, Default)]
@@ -14,11 +14,11 @@ pub(crate) struct RelatedObjects {
     /// One for each endpoint.
     pub(crate) pods: Vec<Option<Arc<PodFacts>>>,
     /// The replica set or the job that made each of the pods, or a pod that has targets of its own.
-    pub(crate) makers: Vec<Option<Arc<MakerFacts>>>,
+    pub(crate) makers: Vec<Option<Arc<OwnerFacts>>>,
 }
 
 impl RelatedObjects {
-    /// Tells whether these are the same objects, unchanged.
+    /// Returns whether these are the same objects, unchanged.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         same(self.namespace.as_ref(), other.namespace.as_ref())
             && same(self.service.as_ref(), other.service.as_ref())

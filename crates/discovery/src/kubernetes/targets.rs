@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use config::discovery::AttachMetadata;
 use model::LabelSet;
 
-use super::facts::{ContainerFacts, LabelFacts, MakerFacts, PodFacts, ServiceEndpoints};
+use super::facts::{ContainerFacts, LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::related::RelatedObjects;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, is_ipv6, join_host_port};
 
@@ -47,7 +47,7 @@ pub(crate) fn of_pod(pod: &PodFacts, related: &RelatedObjects, attach: AttachMet
 }
 
 /// Adds the names of what made a pod.
-fn add_makers(labels: &mut LabelMap, pod: &PodFacts, maker: Option<&MakerFacts>, attach: AttachMetadata) {
+fn add_makers(labels: &mut LabelMap, pod: &PodFacts, maker: Option<&OwnerFacts>, attach: AttachMetadata) {
     let Some((kind, name)) = &pod.controller else { return };
     if attach.job && kind == "Job" {
         labels.set("__meta_kubernetes_pod_job_name", name);

@@ -116,7 +116,7 @@ async fn all(asker: &mut ListClient, path_and_query: &str) -> Result<Vec<Value>,
     Ok(found)
 }
 
-/// Makes a target of a machine; `None` for one that is switched off or has no address.
+/// Creates a target of a machine; `None` for one that is switched off or has no address.
 async fn target(
     asker: &mut ListClient,
     machine: &Value,

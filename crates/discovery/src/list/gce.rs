@@ -127,7 +127,7 @@ async fn token(asker: &mut ListClient) -> Result<String, String> {
     Ok(text(&answer["access_token"]).to_owned())
 }
 
-/// Makes a target of an instance; `None` without a network.
+/// Creates a target of an instance; `None` without a network.
 fn target(instance: &Value, place: &GceQuery<'_>, port: u16) -> Option<ListedTarget> {
     let interface = items(&instance["networkInterfaces"]).next()?;
     let mut labels = found(

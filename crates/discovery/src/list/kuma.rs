@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{ListClient, ListedTarget, add_map, items, text};
 use crate::group::{ADDRESS, LabelMap};
 
-/// What is asked for.
+/// Type URL of the requested resources.
 const RESOURCE: &str = "type.googleapis.com/kuma.observability.v1.MonitoringAssignment";
 /// How much longer than it may wait for news the control plane may take for its answer.
 pub(super) const SPARE: Duration = Duration::from_secs(15);

@@ -204,7 +204,7 @@ fn instance_targets(server: &Value, floating: &FloatingAddresses<'_>, port: u16)
     targets
 }
 
-/// Makes a target of a load balancer; `None` for one that does not offer metrics.
+/// Creates a target of a load balancer; `None` for one that does not offer metrics.
 fn balancer_target(balancer: &Value, listeners: &[Value], floating: &[Value]) -> Option<ListedTarget> {
     let is_own = |listener: &&Value| items(&listener["loadbalancers"]).any(|one| one["id"] == balancer["id"]);
     let listener = listeners.iter().filter(is_own).find(|listener| listener["protocol"] == "PROMETHEUS")?;

@@ -60,7 +60,7 @@ pub(super) fn convert(value: &Value, namespace: &str, secrets: &ReadSecrets) -> 
     }
 }
 
-/// Tells whether a value says the same as leaving it out. Go's clients write out what they leave empty: `null`, `{}`, references
+/// Returns whether a value says the same as leaving it out. Go's clients write out what they leave empty: `null`, `{}`, references
 /// to secrets without a name.
 pub(super) fn is_blank(value: &Value) -> bool {
     const KEYS: [&str; 5] = ["name", "key", "optional", "secret", "configMap"];

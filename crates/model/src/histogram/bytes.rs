@@ -45,7 +45,7 @@ impl FloatHistogram {
         Self { sum: f64::from_bits(STALE_NAN_BITS), ..Self::default() }
     }
 
-    /// Tells whether it is [`FloatHistogram::stale`] but for the hint.
+    /// Returns whether it is [`FloatHistogram::stale`] but for the hint.
     pub fn is_plain_stale(&self) -> bool {
         self.is_stale()
             && self.has_same_layout(&Self::default())
@@ -53,7 +53,7 @@ impl FloatHistogram {
             && self.buckets_len() == 0
     }
 
-    /// Tells whether every field but hint, counts and sum is the same, bit for bit.
+    /// Returns whether every field but hint, counts and sum is the same, bit for bit.
     pub fn has_same_layout(&self, other: &Self) -> bool {
         self.schema == other.schema
             && self.zero_threshold.to_bits() == other.zero_threshold.to_bits()
@@ -68,7 +68,7 @@ impl FloatHistogram {
         self.positive_buckets.len() + self.negative_buckets.len()
     }
 
-    /// Tells whether it can be stored: its spans are those of its buckets, and these are not too many.
+    /// Returns whether it can be stored: its spans are those of its buckets, and these are not too many.
     pub fn is_storable(&self) -> bool {
         let fits = |spans: &[HistogramSpan], buckets: usize| {
             spans.iter().map(|span| u64::from(span.length)).sum::<u64>() == buckets as u64

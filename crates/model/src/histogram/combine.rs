@@ -169,7 +169,7 @@ struct ExponentialSum {
 }
 
 impl ExponentialSum {
-    /// Tells whether a bucket of a term has been counted already.
+    /// Returns whether a bucket of a term has been counted already.
     ///
     /// Prometheus looks at buckets after it has brought them to the schema of the sum, and counts some twice: those that a
     /// threshold between two bounds of that schema leaves in a bucket which it cuts.
@@ -177,7 +177,7 @@ impl ExponentialSum {
         self.widened && exponential(index - 1, self.term_schema) < self.threshold
     }
 
-    /// Tells whether a bucket of the sum lies in the zero bucket, where nothing is kept.
+    /// Returns whether a bucket of the sum lies in the zero bucket, where nothing is kept.
     fn is_inside(self, index: i64) -> bool {
         exponential(index, self.schema) <= self.threshold
     }

@@ -5,7 +5,7 @@ use super::reconcile::shared_bounds;
 use super::{CounterResetHint, FloatHistogram, HistogramSpan};
 
 impl FloatHistogram {
-    /// Tells whether a counter reset lies between `previous` and this histogram.
+    /// Returns whether a counter reset lies between `previous` and this histogram.
     ///
     /// The hint decides when it says something. Else it is a reset when a count has fallen: that of all observations, of the
     /// zero bucket or of a bucket; when the resolution has grown; when the zero threshold has fallen or cuts a bucket that was
@@ -70,7 +70,7 @@ impl FloatHistogram {
         has_fallen(now_buckets.skip_while(inside), before_buckets.skip_while(inside))
     }
 
-    /// Tells whether the count between two bounds that both histograms have has fallen.
+    /// Returns whether the count between two bounds that both histograms have has fallen.
     fn has_fallen_by_shared_bounds(&self, previous: &Self) -> bool {
         let mut now = self.positive().peekable();
         let mut before = previous.positive().peekable();
@@ -90,7 +90,7 @@ impl FloatHistogram {
     }
 }
 
-/// Tells whether a bucket has a smaller count than before, or is gone though it was populated.
+/// Returns whether a bucket has a smaller count than before, or is gone though it was populated.
 fn has_fallen(now: impl Iterator<Item = (i64, f64)>, mut before: impl Iterator<Item = (i64, f64)>) -> bool {
     let mut now = now.peekable();
     before.any(|(index, old)| {

@@ -20,7 +20,7 @@ pub struct SentSide {
 /// A histogram as sent. Either the integer or the float counts have a meaning.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SentHistogram {
-    /// Which counts are meant.
+    /// Whether the counts are floats.
     pub is_float: bool,
     /// All observations, as an integer.
     pub count: u64,

@@ -56,7 +56,7 @@ pub(super) fn accumulate(number: &mut f64, lost: Option<&mut f64>, term: f64) {
 }
 
 impl BucketSide<'_> {
-    /// Tells whether buckets lie just where those of this side lie.
+    /// Returns whether buckets lie just where those of this side lie.
     pub(super) fn has_layout(&self, spans: &[HistogramSpan], counts: &[f64]) -> bool {
         *self.spans == spans && self.counts.len() == counts.len()
     }
@@ -84,7 +84,7 @@ impl BucketSide<'_> {
         }
     }
 
-    /// Tells whether there is a bucket for each of the terms.
+    /// Returns whether there is a bucket for each of the terms.
     fn covers(&self, mut terms: impl Iterator<Item = (i64, f64)>) -> bool {
         let mut own = BucketPositions::new(self.spans, self.counts.len());
         terms.all(|(wanted, _)| {

@@ -31,7 +31,7 @@ impl PatternSize {
     /// A single character, class or anchor.
     pub(super) const ATOM: Self = Self { level: PartKind::Other, height: 1, instructions: 1, repeats: 1 };
 
-    /// Measures a run of so many characters.
+    /// Measures a run of this many characters.
     pub(super) fn literal(chars: usize) -> Self {
         Self { instructions: chars as u64, ..Self::ATOM }
     }

@@ -187,7 +187,7 @@ impl<'p> PatternParser<'p> {
         self.push(hir, PatternSize::ATOM)
     }
 
-    /// Pushes a condition on a place, written in so many bytes.
+    /// Pushes a condition on a place, written in this many bytes.
     pub(super) fn place(&mut self, look: Look, length: usize) -> Result<(), RegexpError> {
         self.rest = &self.rest[length..];
         self.push(Hir::look(look), PatternSize::ATOM)

@@ -25,7 +25,7 @@ impl SearchPattern {
         Ok(Self { program, names: parsed.names })
     }
 
-    /// Tells whether a part of the text matches.
+    /// Returns whether a part of the text matches.
     pub fn is_match(&self, text: &str) -> bool {
         self.program.is_match(text)
     }

@@ -55,12 +55,12 @@ impl PatternShape {
         any_case(&parts).map_or(Self::Other, Self::AnyCase)
     }
 
-    /// Tells whether [`PatternShape::matches`] always has an answer.
+    /// Returns whether [`PatternShape::matches`] always has an answer.
     pub(super) fn is_complete(&self) -> bool {
         matches!(self, Self::Set(_) | Self::Gaps(_))
     }
 
-    /// Tells whether a text matches, when the shape knows.
+    /// Returns whether a text matches, when the shape knows.
     pub(super) fn matches(&self, text: &str) -> Option<bool> {
         match self {
             Self::Set(set) => Some(set.binary_search_by(|known| known.as_str().cmp(text)).is_ok()),

@@ -100,7 +100,7 @@ impl DurationExpr {
         }
     }
 
-    /// Makes a constant of an expression that is a number with signs; an expression otherwise.
+    /// Creates a constant of an expression that is a number with signs; an expression otherwise.
     pub(crate) fn into_spec(self) -> Result<DurationSpec, DurationError> {
         let mut value = match self.ops.first() {
             Some(DurationOp::Number(seconds) | DurationOp::Duration(seconds)) => *seconds,

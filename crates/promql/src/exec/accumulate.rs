@@ -1,6 +1,6 @@
 //! Sums and means of native histograms, with compensation: over the series of a group, or over time.
 //!
-//! They can be merged. The result is that of all histograms in any order, unless [`BucketLayout::heeds_order`] says otherwise.
+//! They can be merged. The result is that of all histograms in any order, unless [`BucketLayout::is_order_sensitive`] says otherwise.
 
 mod wire;
 
@@ -55,7 +55,7 @@ impl BucketLayout {
 
     /// Returns whether the sum, or the notes about it, depend on the order of the histograms: exponential and custom
     /// buckets met, or a zero bucket is widened and buckets are made coarser, and either may come first.
-    pub(super) fn heeds_order(self) -> bool {
+    pub(super) fn is_order_sensitive(self) -> bool {
         self.mixed || self.schemas && self.zeros
     }
 }
@@ -317,7 +317,7 @@ mod tests {
             let [mut all, second, third] = parts;
             all.join(second);
             all.join(third);
-            assert_eq!(all.heeds_order(), expected, "{parts:?}");
+            assert_eq!(all.is_order_sensitive(), expected, "{parts:?}");
         }
     }
 

@@ -23,7 +23,7 @@ pub struct NodeStats {
     pub memory_bytes: u64,
     /// Bytes of the result.
     pub result_bytes: u64,
-    /// How long it took.
+    /// Elapsed wall-clock time.
     pub wall: Duration,
     /// The time that all workers together spent on it.
     pub busy: Duration,

@@ -30,7 +30,7 @@ pub(super) struct MeterReading {
     /// What the result takes; its peak is that of the evaluation.
     pub(super) memory: MemoryReservation,
     pub(super) annotations: QueryAnnotations,
-    /// See [`Meter::note_unmergeable`].
+    /// Set by [`Meter::note_unmergeable`].
     pub(super) is_unmergeable: bool,
 }
 

@@ -18,7 +18,7 @@ use storage::{MemoryReservation, SeriesSet};
 
 pub(crate) use self::frame::{FrameError, decode, encode};
 pub(super) use self::sums::SumRow;
-pub(crate) use self::sums::heeds_order;
+pub(crate) use self::sums::is_order_sensitive;
 pub(crate) use self::whole::{RemoteResult, decode_whole, encode_whole};
 use super::QueryBudget;
 use super::aggregate::AggregateOutput;

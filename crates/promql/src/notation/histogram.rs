@@ -12,7 +12,7 @@ use super::repeated;
 /// A histogram as a test writes it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistogramLiteral {
-    /// What it says.
+    /// The parsed histogram.
     pub histogram: FloatHistogram,
     /// Whether a reset hint is named: an expected one is compared then.
     pub names_hint: bool,

@@ -118,7 +118,7 @@ impl QueryParser<'_> {
         Ok(())
     }
 
-    /// Parses `fill`, `fill_left`, `fill_right`; tells whether there was any.
+    /// Parses `fill`, `fill_left`, `fill_right`; returns whether there was any.
     pub(super) fn fill(&mut self, matching: &mut VectorMatching) -> Result<bool, ParseError> {
         let mut found = false;
         loop {

@@ -242,7 +242,7 @@ impl<'a> QueryLexer<'a> {
         self.fail(start, format!("bad number or duration syntax: {text}"))
     }
 
-    /// Reads digits, underscores, one dot and one exponent, in the orders that Prometheus takes; tells whether they are a
+    /// Reads digits, underscores, one dot and one exponent, in the orders that Prometheus takes; returns whether they are a
     /// number as a whole.
     fn numeral(&mut self) -> bool {
         let hex = self.accept(b'0') && (self.accept(b'x') || self.accept(b'X'));
@@ -293,7 +293,7 @@ impl<'a> QueryLexer<'a> {
         !wrong
     }
 
-    /// Reads the rest of a duration, from its first unit on; tells whether it is one.
+    /// Reads the rest of a duration, from its first unit on; returns whether it is one.
     fn units(&mut self) -> bool {
         let mut first = true;
         loop {

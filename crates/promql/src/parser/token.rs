@@ -6,7 +6,7 @@ use crate::ast::{AggregateOp, BinaryOp, PositionRange};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenKind {
     End,
-    /// What is no token.
+    /// Text that is not a valid token.
     Unreadable,
     /// A word without `:`.
     Identifier,

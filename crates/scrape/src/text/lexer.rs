@@ -202,7 +202,7 @@ impl<'a> LexerCursor<'a> {
         ))
     }
 
-    /// Makes an error that shows what was read of the entry.
+    /// Creates an error that shows what was read of the entry.
     pub(super) fn while_parsing(&self, message: impl std::fmt::Display) -> ParseError {
         self.error(format!("{message} while parsing: {}", self.printed(self.entry, self.at)))
     }

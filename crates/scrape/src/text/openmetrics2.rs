@@ -158,7 +158,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         }
     }
 
-    /// Tells whether the last sample is a part of a classic histogram that was read as a native one just before.
+    /// Returns whether the last sample is a part of a classic histogram that was read as a native one just before.
     pub(crate) fn is_beside_native(&self) -> bool {
         self.part > 0 && self.parts[0].name.is_native()
     }

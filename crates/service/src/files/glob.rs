@@ -54,7 +54,7 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     entries.filter_map(name).collect()
 }
 
-/// Tells whether a whole name matches; `None` when the pattern is malformed.
+/// Returns whether a whole name matches; `None` when the pattern is malformed.
 fn matches(pattern: &str, name: &str) -> Option<bool> {
     let pattern = parse(pattern)?;
     let name: Vec<char> = name.chars().collect();

@@ -63,7 +63,7 @@ impl<T> RewrittenRequests<T> {
         self.framing = BodyFraming::Unknown;
     }
 
-    /// Copies from `ready`; tells whether there was anything.
+    /// Copies from `ready`; returns whether there was anything.
     fn copy_ready(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         let left = &self.ready[self.read..];
         let count = left.len().min(buffer.remaining());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::text::{self, OtherLetters};
 use super::{
-    Answer, ArgumentKind, FunctionArguments, FunctionContext, FunctionFault, FunctionLibrary,
+    ArgumentKind, CallResult, FunctionArguments, FunctionContext, FunctionFault, FunctionLibrary,
     TemplateFunction, escape, hosts, humanize,
 };
 use crate::alert::QuerySample;
@@ -98,7 +98,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
 ];
 
 /// Returns the answer to a query, or asks for it.
-fn query(surroundings: &FunctionContext<'_>, args: &FunctionArguments<'_>) -> Answer {
+fn query(surroundings: &FunctionContext<'_>, args: &FunctionArguments<'_>) -> CallResult {
     let query = args.text(0);
     match surroundings.answers.get(query) {
         Some(Ok(samples)) => Ok(TemplateValue::list_of(&SAMPLES, samples.iter().map(sample_value).collect())),
@@ -130,7 +130,7 @@ fn label<'v>(series: &'v TemplateValue, name: &str) -> Result<&'v str, &'static 
     Ok(labels.get(name).and_then(TemplateValue::as_text).unwrap_or_default())
 }
 
-fn sort_by_label(args: &FunctionArguments<'_>) -> Answer {
+fn sort_by_label(args: &FunctionArguments<'_>) -> CallResult {
     let mut series = args.items(1).to_vec();
     series.sort_by(|one, other| label(one, args.text(0)).cmp(&label(other, args.text(0))));
     Ok(TemplateValue::list_of(&SAMPLES, series))

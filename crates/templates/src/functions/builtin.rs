@@ -34,7 +34,7 @@ pub(super) static FUNCTIONS: &[TemplateFunction] = &[
 ];
 
 /// Refuses to call a value: none is a function.
-fn call(args: &FunctionArguments<'_>) -> super::Answer {
+fn call(args: &FunctionArguments<'_>) -> super::CallResult {
     match args.value(0) {
         crate::value::TemplateValue::Nil => Err("call of nil".into()),
         value => {

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Answer, FunctionArguments, FunctionFault};
+use super::{CallResult, FunctionArguments, FunctionFault};
 use crate::value::TemplateValue;
 
 /// What a value counts as when it is compared.
@@ -31,7 +31,7 @@ fn incompatible(one: &TemplateValue, other: &TemplateValue) -> FunctionFault {
 }
 
 /// Returns whether the first argument equals any of the others.
-pub(super) fn equal(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn equal(args: &FunctionArguments<'_>) -> CallResult {
     if args.0.len() < 2 {
         return Err("missing argument for comparison".into());
     }
@@ -43,7 +43,7 @@ pub(super) fn equal(args: &FunctionArguments<'_>) -> Answer {
     Ok(false.into())
 }
 
-pub(super) fn not_equal(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn not_equal(args: &FunctionArguments<'_>) -> CallResult {
     Ok((!are_equal(args.value(0), args.value(1))?).into())
 }
 

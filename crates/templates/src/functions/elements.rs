@@ -1,9 +1,9 @@
 //! `len`, `index` and `slice`. Strings count in bytes, as in Go.
 
-use super::{Answer, FunctionArguments, FunctionFault};
+use super::{CallResult, FunctionArguments, FunctionFault};
 use crate::value::TemplateValue;
 
-pub(super) fn length(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn length(args: &FunctionArguments<'_>) -> CallResult {
     let length = match args.value(0) {
         TemplateValue::String(text) | TemplateValue::Safe(_, text) => text.len(),
         TemplateValue::List(list) => list.len(),
@@ -27,7 +27,7 @@ fn position(index: &TemplateValue, most: usize) -> Result<usize, FunctionFault> 
 }
 
 /// Returns `x[1][2][3]` for `index x 1 2 3`.
-pub(super) fn index(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn index(args: &FunctionArguments<'_>) -> CallResult {
     let mut item = args.value(0).clone();
     if matches!(item, TemplateValue::Nil) {
         return Err("index of untyped nil".into());
@@ -58,7 +58,7 @@ pub(super) fn index(args: &FunctionArguments<'_>) -> Answer {
 }
 
 /// Returns `x[1:2]` for `slice x 1 2`.
-pub(super) fn slice(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn slice(args: &FunctionArguments<'_>) -> CallResult {
     let indexes = &args.0[1..];
     if indexes.len() > 3 {
         return Err(format!("too many slice indexes: {}", indexes.len()).into());

@@ -2,7 +2,7 @@
 
 use model::float::format_general_digits;
 
-use super::{Answer, FunctionArguments};
+use super::{CallResult, FunctionArguments};
 use crate::time::ZonedTime;
 use crate::value::TemplateValue;
 
@@ -50,7 +50,7 @@ fn small(mut number: f64) -> String {
     format!("{}{power}", digits(number))
 }
 
-pub(super) fn humanize(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn humanize(args: &FunctionArguments<'_>) -> CallResult {
     let number = number(args.value(0))?;
     Ok(if number == 0.0 || !number.is_finite() {
         digits(number)
@@ -62,7 +62,7 @@ pub(super) fn humanize(args: &FunctionArguments<'_>) -> Answer {
     .into())
 }
 
-pub(super) fn humanize1024(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn humanize1024(args: &FunctionArguments<'_>) -> CallResult {
     let number = number(args.value(0))?;
     Ok(if number.abs() <= 1.0 || !number.is_finite() {
         digits(number)
@@ -72,11 +72,11 @@ pub(super) fn humanize1024(args: &FunctionArguments<'_>) -> Answer {
     .into())
 }
 
-pub(super) fn humanize_percentage(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn humanize_percentage(args: &FunctionArguments<'_>) -> CallResult {
     Ok(format!("{}%", digits(number(args.value(0))? * 100.0)).into())
 }
 
-pub(super) fn humanize_duration(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn humanize_duration(args: &FunctionArguments<'_>) -> CallResult {
     let number = number(args.value(0))?;
     if !number.is_finite() {
         return Ok(digits(number).into());
@@ -115,12 +115,12 @@ fn time_of(seconds: f64) -> Result<ZonedTime, String> {
     Ok(ZonedTime::from_unix_ms(nanos as i64 / 1_000_000))
 }
 
-pub(super) fn humanize_timestamp(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn humanize_timestamp(args: &FunctionArguments<'_>) -> CallResult {
     let number = number(args.value(0))?;
     Ok(if number.is_finite() { time_of(number)?.to_string() } else { digits(number) }.into())
 }
 
-pub(super) fn to_time(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn to_time(args: &FunctionArguments<'_>) -> CallResult {
     let number = number(args.value(0))?;
     if !number.is_finite() {
         return Err("value is NaN or Inf".into());

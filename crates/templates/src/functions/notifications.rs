@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::text::{self, OtherLetters};
 use super::{
-    Answer, ArgumentKind, FunctionArguments, FunctionLibrary, TemplateFunction, escape, humanize, json,
+    ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, escape, humanize, json,
     not_too_deep,
 };
 use crate::format::TEXT_BYTES_MAX;
@@ -90,7 +90,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
 ];
 
 /// Joins strings, unless the result would be too long.
-pub(crate) fn join(separator: &str, items: &[TemplateValue]) -> Answer {
+pub(crate) fn join(separator: &str, items: &[TemplateValue]) -> CallResult {
     let texts: Vec<_> = items.iter().filter_map(TemplateValue::as_text).collect();
     let length = texts.iter().map(|text| text.len() + separator.len()).sum::<usize>();
     if length > TEXT_BYTES_MAX + separator.len() {
@@ -99,7 +99,7 @@ pub(crate) fn join(separator: &str, items: &[TemplateValue]) -> Answer {
     Ok(texts.join(separator).into())
 }
 
-fn dict(args: &FunctionArguments<'_>) -> Answer {
+fn dict(args: &FunctionArguments<'_>) -> CallResult {
     if !args.0.len().is_multiple_of(2) {
         return Err("dict requires an even number of arguments".into());
     }

@@ -2,7 +2,7 @@
 
 use model::regexp::SearchPattern;
 
-use super::{Answer, FunctionArguments};
+use super::{CallResult, FunctionArguments};
 use crate::format::TEXT_BYTES_MAX;
 
 /// What joins two letters to one word, unless two of them meet.
@@ -47,24 +47,24 @@ pub(super) fn title(text: &str, others: OtherLetters) -> String {
 }
 
 /// Returns a text in capitals; a letter whose capital is more than one letter stays.
-pub(super) fn upper(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn upper(args: &FunctionArguments<'_>) -> CallResult {
     let upper = |c: char| Some(c.to_uppercase()).filter(|upper| upper.len() == 1).and_then(|mut c| c.next());
     Ok(args.text(0).chars().map(|c| upper(c).unwrap_or(c)).collect::<String>().into())
 }
 
-pub(super) fn lower(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn lower(args: &FunctionArguments<'_>) -> CallResult {
     let lower = |c: char| Some(c.to_lowercase()).filter(|lower| lower.len() == 1).and_then(|mut c| c.next());
     Ok(args.text(0).chars().map(|c| lower(c).unwrap_or(c)).collect::<String>().into())
 }
 
 /// `match PATTERN TEXT`
-pub(super) fn matches(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn matches(args: &FunctionArguments<'_>) -> CallResult {
     let search = SearchPattern::new(args.text(0)).map_err(|error| error.to_string())?;
     Ok(search.is_match(args.text(1)).into())
 }
 
 /// `reReplaceAll PATTERN REPLACEMENT TEXT`
-pub(super) fn replace_all(args: &FunctionArguments<'_>) -> Answer {
+pub(super) fn replace_all(args: &FunctionArguments<'_>) -> CallResult {
     let quoted = || crate::format::backquote(args.text(0));
     let search = SearchPattern::new(args.text(0))
         .map_err(|error| format!("regexp: Compile({}): {error}", quoted()))?;

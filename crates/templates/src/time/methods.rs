@@ -5,16 +5,16 @@ use super::{GoDuration, ZERO_SECONDS, ZonedTime};
 use crate::functions::{ArgumentKind, FunctionArguments, TemplateFunction};
 use crate::value::TemplateValue;
 
-type Answer = Result<TemplateValue, crate::functions::FunctionFault>;
+type CallResult = Result<TemplateValue, crate::functions::FunctionFault>;
 
-const fn ask(name: &'static str, ask: fn(&FunctionArguments<'_>) -> Answer) -> TemplateFunction {
+const fn ask(name: &'static str, ask: fn(&FunctionArguments<'_>) -> CallResult) -> TemplateFunction {
     TemplateFunction::pure(name, &[], None, ask)
 }
 
 const fn with(
     name: &'static str,
     takes: &'static [ArgumentKind],
-    ask: fn(&FunctionArguments<'_>) -> Answer,
+    ask: fn(&FunctionArguments<'_>) -> CallResult,
 ) -> TemplateFunction {
     TemplateFunction::pure(name, takes, None, ask)
 }
@@ -105,7 +105,7 @@ fn past_multiple(time: &ZonedTime, unit: i64) -> i128 {
 }
 
 /// Adds years, months and days on the calendar of the time's zone.
-fn add_date(args: &FunctionArguments<'_>) -> Answer {
+fn add_date(args: &FunctionArguments<'_>) -> CallResult {
     const MOST: i64 = 1_000_000;
     let time = args.time(0);
     let [years, months, days] = [1, 2, 3].map(|number| args.int(number).clamp(-MOST, MOST));

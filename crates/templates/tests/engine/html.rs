@@ -15,12 +15,10 @@ fn check_refused(text: &str, cause: &str) {
 
 #[test]
 fn actions_at_unsafe_places_are_refused() {
-    let (script, code, bare, tag) = (
-        "in a script or style sheet",
-        "in an attribute that holds a script, a style or a page",
-        "in an attribute without quotes",
-        "in a tag, outside of attributes' values",
-    );
+    let script = "in a script or style sheet";
+    let code = "in an attribute that holds a script, a style or a page";
+    let bare = "in an attribute without quotes";
+    let tag = "in a tag, outside of attributes' values";
     for (text, cause) in [
         ("<script>{{ 1 }}</script>", script),
         ("<style>{{ 1 }}</style>", script),

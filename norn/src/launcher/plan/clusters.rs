@@ -15,7 +15,7 @@ use crate::features::FeatureFlags;
 const NAMES: [&str; 3] = ["eu", "us", "asia"];
 
 impl ClusterPlan {
-    /// Plans so many clusters under `data_dir`, an absolute path.
+    /// Plans this many clusters under `data_dir`, an absolute path.
     ///
     /// # Errors
     /// When flags are given that are for one cluster.

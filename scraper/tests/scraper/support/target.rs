@@ -73,7 +73,7 @@ impl HttpTarget {
         *self.shared.page.lock() = page;
     }
 
-    /// Waits until the target was asked so many times in all.
+    /// Waits until the target was asked this many times in all.
     pub(crate) async fn asked(&self, times: usize) {
         let mut requests = self.shared.requests.subscribe();
         requests.wait_for(|count| *count >= times).await.expect("the target lives");

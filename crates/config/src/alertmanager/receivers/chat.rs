@@ -65,9 +65,9 @@ pub struct SlackField {
 pub struct SlackAction {
     /// Type of the element, usually `button`.
     pub kind: String,
-    /// What stands on it.
+    /// Label of the button.
     pub text: String,
-    /// Where it leads to.
+    /// Target of the link.
     pub url: String,
     /// Its colour, by name.
     pub style: String,
@@ -75,7 +75,7 @@ pub struct SlackAction {
     pub name: String,
     /// Value that the button sends.
     pub value: String,
-    /// What is asked before.
+    /// Dialog shown before the action runs.
     pub confirmation: Option<SlackConfirmation>,
 }
 
@@ -108,7 +108,7 @@ pub struct TeamsConfig {
 /// A chat in Telegram.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TelegramConfig {
-    /// Where its API is.
+    /// URL of the Telegram API.
     pub api_url: String,
     /// Token of the bot.
     pub token: SecretSource,

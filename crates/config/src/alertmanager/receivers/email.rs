@@ -37,7 +37,7 @@ pub struct EmailConfig {
     pub requires_tls: bool,
     /// Whether TLS begins with the connection.
     pub has_implicit_tls: bool,
-    /// Who is trusted.
+    /// TLS settings for the mail server.
     pub tls: TlsClient,
     /// Whether mails of a group are shown together.
     pub thread: EmailThread,

@@ -36,9 +36,9 @@ pub struct PagerdutyConfig {
     pub images: Vec<PagerdutyImage>,
     /// Links in the incident.
     pub links: Vec<PagerdutyLink>,
-    /// What is broken.
+    /// The affected system.
     pub source: String,
-    /// How bad it is.
+    /// Severity of the incident.
     pub severity: String,
     /// What sort of event it is.
     pub class: String,
@@ -60,20 +60,20 @@ pub enum PagerdutyKey {
 /// An image in an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PagerdutyImage {
-    /// Where it is.
+    /// URL of the image.
     pub src: String,
     /// What stands in its place.
     pub alt: String,
-    /// Where it leads to.
+    /// Target of the link.
     pub href: String,
 }
 
 /// A link in an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PagerdutyLink {
-    /// Where it leads to.
+    /// Target of the link.
     pub href: String,
-    /// What stands on it.
+    /// Text of the link.
     pub text: String,
 }
 
@@ -88,11 +88,11 @@ pub struct OpsgenieConfig {
     pub message: String,
     /// More of it.
     pub description: String,
-    /// Where it comes from.
+    /// Source of the alert.
     pub source: String,
     /// Further pairs, beside the labels that all alerts have.
     pub details: BTreeMap<String, String>,
-    /// What is broken.
+    /// The affected system.
     pub entity: String,
     /// Who shall care.
     pub responders: Vec<OpsgenieResponder>,

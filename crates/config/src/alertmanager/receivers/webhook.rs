@@ -10,7 +10,7 @@ use crate::{SecretSource, raw};
 pub struct WebhookConfig {
     /// Where it is; a template, also in a file.
     pub url: SecretSource,
-    /// How many alerts one message has at the most; 0 for all.
+    /// How many alerts one message has at most; 0 for all.
     pub alerts_max: u64,
     /// What is sent in place of the usual message; its texts are templates.
     pub payload: Option<YamlTree>,

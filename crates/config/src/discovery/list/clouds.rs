@@ -10,11 +10,11 @@ use crate::discovery::refresh_interval_ms;
 use crate::http_client::{self, HttpClient, SecretSource};
 use crate::raw;
 
-/// How often instances are listed when nobody says.
+/// How often instances are listed by default.
 const REFRESH_MS: u64 = 60_000;
 /// The same for Azure, whose API counts requests.
 const AZURE_REFRESH_MS: u64 = 300_000;
-/// The port of targets when nobody says.
+/// The port of targets by default.
 const PORT: u16 = 80;
 
 /// Credentials for Azure, and the subscription.

@@ -12,9 +12,9 @@ use crate::raw;
 
 /// How long to wait between two looks when nobody says; Eureka and Marathon have 30 seconds, Kuma 15.
 const REFRESH_MS: u64 = 60_000;
-/// The port of targets when nobody says.
+/// The port of targets by default.
 const PORT: u16 = 80;
-/// How long Kuma may wait for news when nobody says.
+/// How long Kuma may wait for news by default.
 const KUMA_FETCH_TIMEOUT_MS: u64 = 120_000;
 
 /// Returns a text, or a default where the key is not given; a blank one is empty.

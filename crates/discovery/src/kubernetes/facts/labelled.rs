@@ -127,7 +127,7 @@ fn ingress(ingress: &Ingress) -> (LabelMap, Vec<LabelSet>) {
     (labels, targets)
 }
 
-/// Tells whether a certificate's host, which may begin with `*.`, covers the host of a rule.
+/// Returns whether a certificate's host, which may begin with `*.`, covers the host of a rule.
 fn is_covered(host: &str, certificate: &str) -> bool {
     match (certificate.strip_prefix("*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain == rest || host == certificate,

@@ -54,7 +54,7 @@ pub(super) struct CachedResult {
     pub(super) infos: Vec<String>,
 }
 
-/// See the module. Shared by all queries of an engine.
+/// Cache of range query results. Shared by all queries of an engine.
 #[derive(Debug)]
 pub(crate) struct ResultCache {
     bytes_max: u64,
@@ -78,7 +78,7 @@ struct KeptResult {
 }
 
 impl ResultCache {
-    /// Makes a cache of this many bytes; 0 keeps nothing.
+    /// Creates a cache of this many bytes; 0 keeps nothing.
     pub(crate) fn new(bytes_max: u64) -> Self {
         Self { bytes_max, kept: Mutex::default() }
     }

@@ -121,7 +121,7 @@ pub(super) fn read(
 }
 
 /// Returns whether the sums of pieces depend on the order of all histograms of a group, which no piece knows.
-pub(crate) fn heeds_order(pieces: &[TablePiece]) -> bool {
+pub(crate) fn is_order_sensitive(pieces: &[TablePiece]) -> bool {
     let mut known: HashMap<(&LabelSet, usize), BucketLayout> = HashMap::new();
     for TablePiece { first, table } in pieces {
         for row in &table.sums {
@@ -130,7 +130,7 @@ pub(crate) fn heeds_order(pieces: &[TablePiece]) -> bool {
                 let mut layout = sum.layout();
                 if let Some(before) = known.get(&(&row.series.labels, first + step)) {
                     layout.join(*before);
-                    if layout.heeds_order() {
+                    if layout.is_order_sensitive() {
                         return true;
                     }
                 }
