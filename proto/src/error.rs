@@ -33,11 +33,12 @@ const fn row(
 }
 
 /// Every kind, once.
-pub const ERROR_TABLE: [ErrorRow; 11] = [
+pub const ERROR_TABLE: [ErrorRow; 12] = [
     row(ErrorKind::Invalid, "invalid", Code::InvalidArgument, 400, "bad_data", false),
     row(ErrorKind::NotFound, "not_found", Code::NotFound, 404, "not_found", false),
     row(ErrorKind::LimitExceeded, "limit_exceeded", Code::ResourceExhausted, 422, "execution", false),
     row(ErrorKind::TooManySeries, "too_many_series", Code::ResourceExhausted, 422, "execution", false),
+    row(ErrorKind::Evaluation, "evaluation", Code::ResourceExhausted, 422, "execution", false),
     row(ErrorKind::Conflict, "conflict", Code::Aborted, 503, "unavailable", true),
     row(ErrorKind::NotLeader, "not_leader", Code::FailedPrecondition, 503, "unavailable", true),
     row(ErrorKind::Unavailable, "unavailable", Code::Unavailable, 503, "unavailable", true),

@@ -340,7 +340,7 @@ async fn evaluate(
 /// A query's own fault or limit is said in the words of whoever found it.
 fn own_fault(status: Status) -> CallError {
     match kind_of_status(&status) {
-        kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries) => {
+        kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {
             CallError::Local(StorageError::new(kind, status.message()))
         }
         _ => CallError::Status(status),

@@ -13,6 +13,8 @@ pub enum ErrorKind {
     LimitExceeded,
     /// A selector matches more series than allowed: select less, or raise the limit.
     TooManySeries,
+    /// A query cannot be evaluated over this data, as with duplicate matches in a join: the caller must change it.
+    Evaluation,
     /// Somebody else was first, or the caller's view is out of date: refresh, then decide again.
     Conflict,
     /// This node does not lead the group: go to the leader.

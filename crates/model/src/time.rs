@@ -109,19 +109,39 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
+/// Why a text is not a duration, in Prometheus's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseDurationError {
+    /// The text is empty.
+    #[error("empty duration string")]
+    Empty,
+    /// A number is missing, or a unit is unknown or out of order.
+    #[error("not a valid duration string: {0:?}")]
+    Malformed(String),
+    /// Its nanoseconds do not fit into 63 bits.
+    #[error("duration out of range")]
+    OutOfRange,
+}
+
+impl From<ParseDurationError> for String {
+    fn from(error: ParseDurationError) -> Self {
+        error.to_string()
+    }
+}
+
 /// Parses a Prometheus duration (`1h30m`, `500ms`, `0`): each unit at most once, largest first, integers only.
 ///
 /// Returns milliseconds.
 ///
 /// # Errors
-/// A message that says what was expected, for empty text, unknown units, wrong order or overflow.
-pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
-    let fault = || format!("not a valid duration string: {text:?}");
+/// For empty text, unknown units, wrong order or overflow.
+pub fn parse_duration_ms(text: &str) -> Result<u64, ParseDurationError> {
+    let fault = || ParseDurationError::Malformed(text.to_owned());
     if text == "0" {
         return Ok(0);
     }
     if text.is_empty() {
-        return Err("empty duration string".to_owned());
+        return Err(ParseDurationError::Empty);
     }
     let mut rest = text;
     let mut next_unit = 0;
@@ -133,11 +153,11 @@ pub fn parse_duration_ms(text: &str) -> Result<u64, String> {
         let unit = &rest[digits..digits + unit_len];
         let position =
             UNITS[next_unit..].iter().position(|(name, _)| *name == unit).ok_or_else(fault)? + next_unit;
-        let part = count.checked_mul(UNITS[position].1).ok_or("duration out of range")?;
+        let part = count.checked_mul(UNITS[position].1).ok_or(ParseDurationError::OutOfRange)?;
         total = total
             .checked_add(part)
             .filter(|t| *t <= i64::MAX as u64 / 1_000_000)
-            .ok_or("duration out of range")?;
+            .ok_or(ParseDurationError::OutOfRange)?;
         next_unit = position + 1;
         rest = &rest[digits + unit_len..];
     }

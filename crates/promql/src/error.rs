@@ -92,10 +92,10 @@ impl QueryError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Parse(_) | Self::Invalid(_) => ErrorKind::Invalid,
-            Self::Execution(_)
-            | Self::TooManySamples { .. }
-            | Self::TooManySeries
-            | Self::TooManySamplesRead => ErrorKind::LimitExceeded,
+            Self::Execution(_) => ErrorKind::Evaluation,
+            Self::TooManySamples { .. } | Self::TooManySeries | Self::TooManySamplesRead => {
+                ErrorKind::LimitExceeded
+            }
             Self::Memory(error) => error.kind(),
             Self::Timeout { .. } => ErrorKind::Timeout,
             Self::Cancelled => ErrorKind::Cancelled,

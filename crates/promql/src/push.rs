@@ -273,6 +273,7 @@ fn is_final(error: &StorageError) -> bool {
             error.kind,
             ErrorKind::LimitExceeded
                 | ErrorKind::TooManySeries
+                | ErrorKind::Evaluation
                 | ErrorKind::Conflict
                 | ErrorKind::Cancelled
                 | ErrorKind::Corrupt

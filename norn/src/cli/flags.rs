@@ -491,7 +491,7 @@ fn size_bytes(text: &str) -> Result<u64, String> {
 }
 
 fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    parse_duration_ms(text).map(Duration::from_millis)
+    Ok(Duration::from_millis(parse_duration_ms(text)?))
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {

@@ -418,11 +418,8 @@ impl RemoteQuerier {
 
 /// What is wrong with the query itself is said as it would be here; a limit over there is named with its cluster.
 fn own_fault(status: Status) -> CallError {
-    let is_limit_there = status.message().contains("--query.");
     match kind_of_status(&status) {
-        ErrorKind::LimitExceeded if !is_limit_there => {
-            CallError::Local(StorageError::new(ErrorKind::LimitExceeded, status.message()))
-        }
+        ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),
         _ => CallError::Status(status),
     }
 }

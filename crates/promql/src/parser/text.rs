@@ -183,9 +183,9 @@ pub(super) fn parse_duration(text: &str) -> Result<f64, String> {
         }
         rest = &rest[digits + letters..];
     }
-    let ms = model::time::parse_duration_ms(text).map_err(|message| {
-        if message.contains("out of range") {
-            "duration out of range".to_owned()
+    let ms = model::time::parse_duration_ms(text).map_err(|error| {
+        if error == model::time::ParseDurationError::OutOfRange {
+            error.to_string()
         } else {
             format!("not a valid duration string: {}", model::labels::quote(text))
         }

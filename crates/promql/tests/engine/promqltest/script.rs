@@ -122,7 +122,7 @@ pub(crate) fn time(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = digits.parse::<f64>() {
         return Ok(sign * (seconds * 1000.0) as i64);
     }
-    model::time::parse_duration_ms(digits).map(|ms| sign * ms as i64)
+    Ok(sign * model::time::parse_duration_ms(digits)? as i64)
 }
 
 fn eval(head: &str, word: &str, body: &[&str], line: usize) -> Result<EvalCase, String> {
