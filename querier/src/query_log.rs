@@ -50,7 +50,7 @@ impl QueryLog {
             return;
         }
         if state.lines.len() < LINES_MAX {
-            state.lines.push(line(report, Timestamp::now(), spans::current_ids()));
+            state.lines.push(line(report, TimestampMs::now(), spans::current_ids()));
         } else {
             state.left_out += 1;
         }
@@ -97,13 +97,13 @@ async fn append(path: &Path, lines: &str) -> io::Result<()> {
 }
 
 /// Writes a query down; `ids` are those of its trace and its span.
-fn line(report: &QueryReport, now: Timestamp, ids: Option<(String, String)>) -> String {
+fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -> String {
     let queued = report.queued.as_secs_f64();
     let evaluated = report.evaluated.as_secs_f64();
     // Prometheus writes these ids when nothing is traced.
     let (trace, span) = ids.unwrap_or_else(|| ("0".repeat(32), "0".repeat(16)));
     let mut line = json!({
-        "time": date(TimestampMs(now.as_millisecond())),
+        "time": date(now),
         "level": "INFO",
         "source": module_path!(),
         "msg": "promql query logged",
@@ -140,8 +140,7 @@ fn line(report: &QueryReport, now: Timestamp, ids: Option<(String, String)>) -> 
 
 fn date(time_ms: TimestampMs) -> String {
     // Times that no calendar has are written as the nearest that it has.
-    let nearest = if time_ms < TimestampMs::ZERO { Timestamp::MIN } else { Timestamp::MAX };
-    let time = Timestamp::from_millisecond(time_ms.0).unwrap_or(nearest);
+    let time = Timestamp::from(time_ms);
     time.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
 }
 

@@ -87,7 +87,7 @@ impl QuerierRole {
             staleness_max: config.staleness_max,
         };
         let is_member = config.global.standing == ClusterStanding::Member;
-        let own = is_member.then(|| Arc::new(OwnCluster::new(views.clone(), wall_clock_ms)));
+        let own = is_member.then(|| Arc::new(OwnCluster::new(views.clone(), TimestampMs::now)));
         let remote_reads = Arc::clone(&config.remote_reads);
         let thanos = ThanosStores::new(context, &config.global.config).map_err(QuerierError::Clusters)?;
         let patience = config.global.patience;
@@ -100,9 +100,10 @@ impl QuerierRole {
             views: Arc::clone(&clusters) as _,
             observer: Arc::new(NotedQueries { metrics, log: Arc::clone(&log) }),
             limits: config.queries.clone(),
-            now_ms: wall_clock_ms,
+            now_ms: TimestampMs::now,
         });
-        let deletes = Arc::new(SeriesDeletes { fleet, now_ms: wall_clock_ms, orders: AtomicU64::default() });
+        let deletes =
+            Arc::new(SeriesDeletes { fleet, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
         let context = context.clone();
         Ok(Self { queries, context, config, session, deletes, views, log, clusters })
@@ -236,8 +237,4 @@ impl QuerierRole {
 async fn know_shards(session: &ClusterSession) {
     // The sender lives as long as the session, which is borrowed here.
     let _ = session.watch().wait_for(|state| !state.shard_map.shards.is_empty()).await;
-}
-
-pub(crate) fn wall_clock_ms() -> TimestampMs {
-    TimestampMs::now()
 }

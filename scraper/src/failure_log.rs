@@ -25,7 +25,7 @@ impl FailureLogs {
     pub(crate) async fn note(&self, target: &ScrapeTarget, error: &str) {
         let Some(path) = &target.job.failure_log else { return };
         let line = json!({
-            "time": Timestamp::now().to_string(),
+            "time": Timestamp::from(model::TimestampMs::now()).to_string(),
             "level": "ERROR",
             "source": module_path!(),
             "msg": error,

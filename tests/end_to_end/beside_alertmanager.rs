@@ -105,7 +105,7 @@ fn posted(pick: impl Fn(&str, &Value) -> bool, starts_at: &str, is_over: bool) -
 }
 
 fn now() -> String {
-    format!("{:.3}", jiff::Timestamp::now())
+    format!("{:.3}", jiff::Timestamp::from(model::TimestampMs::now()))
 }
 
 /// Starts the mail server; `None`, said loudly, when there is none.

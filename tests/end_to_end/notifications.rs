@@ -124,7 +124,7 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     // Had it died before it noted the answer, telling again would be right.
     found_told_after(&api, "").await;
     norn.kill();
-    let killed_at = format!("{:.3}", jiff::Timestamp::now());
+    let killed_at = format!("{:.3}", jiff::Timestamp::from(model::TimestampMs::now()));
     let _norn = NornProcess::standalone(dir.path(), port, &more).await;
     found_told_after(&api, &killed_at).await;
     assert_eq!(webhook.got().len(), 1, "nobody is told twice: {:?}", webhook.got());

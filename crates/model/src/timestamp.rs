@@ -139,6 +139,13 @@ impl Sub for TimestampMs {
     }
 }
 
+/// Times beyond the calendar become its first or last instant.
+impl From<TimestampMs> for jiff::Timestamp {
+    fn from(time: TimestampMs) -> Self {
+        Self::from_millisecond(time.0).unwrap_or(if time.0 < 0 { Self::MIN } else { Self::MAX })
+    }
+}
+
 impl fmt::Display for TimestampMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

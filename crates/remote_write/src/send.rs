@@ -112,7 +112,7 @@ impl RemoteSender {
         let answer =
             session.send(HttpRequestHead { method: Method::POST, url, headers, body: body.into() }).await?;
         let status = answer.status();
-        let after = retry_after(answer.header(RETRY_AFTER), Timestamp::now());
+        let after = retry_after(answer.header(RETRY_AFTER), Timestamp::from(model::TimestampMs::now()));
         let written = WRITTEN.map(|name| answer.header(HeaderName::from_static(name)).to_owned());
         // The status says all that matters, even if the text breaks off.
         let text = session.read(answer, ANSWER_BYTES_MAX).await.unwrap_or_default();

@@ -128,6 +128,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
                 fields.extend(outer);
             }
         }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "this crate may not import model; only log lines show this time"
+        )]
         let time = format!("{:.3}", jiff::Timestamp::now());
         let metadata = event.metadata();
         let line = self.format.line(&time, metadata.level().as_str(), metadata.target(), &fields);

@@ -32,7 +32,7 @@ impl JunitReport {
 
 impl JunitSuite {
     pub(super) fn new(name: String) -> Self {
-        let began = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S").to_string();
+        let began = Timestamp::from(model::TimestampMs::now()).strftime("%Y-%m-%dT%H:%M:%S").to_string();
         Self { name, began, error: None, cases: Vec::new() }
     }
 

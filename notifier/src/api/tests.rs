@@ -90,7 +90,7 @@ async fn answers_are_those_of_alertmanager() {
         // Of two names for one silence the first was recorded.
         let text = ids.iter().fold(text, |text, (name, id)| text.replace(id, name));
         let mut ours = serde_json::from_str(&text).unwrap_or(Value::Null);
-        let now = Timestamp::now();
+        let now = Timestamp::from(model::TimestampMs::now());
         normal(&mut ours, &|text| {
             text.parse::<Timestamp>()
                 .is_ok_and(|time| (now - time).abs().get_seconds().abs() < 60 && now >= time)

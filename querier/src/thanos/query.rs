@@ -64,7 +64,7 @@ impl Query for ThanosServices {
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
         let request = request.into_inner();
         let time_ms = match request.time_seconds {
-            0 => crate::role::wall_clock_ms(),
+            0 => TimestampMs::now(),
             seconds => TimestampMs(seconds.saturating_mul(1000)),
         };
         let terms = QueryTerms {

@@ -103,7 +103,7 @@ impl OwnSet {
             "status": "False",
             "reason": REASON,
             "message": format!("{} gets no answer from this pod's address", self.pod),
-            "lastTransitionTime": Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            "lastTransitionTime": Timestamp::from(model::TimestampMs::now()).strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         });
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));

@@ -89,7 +89,7 @@ impl ObjectKind for NamespaceLabels {
 /// Writes an event on a resource that is left out. Who may not write events still has the log and the metric.
 pub(super) async fn tell(cluster: &KubernetesCluster, kind: &str, resource: &ResourceFacts, fault: &str) {
     let version = if kind == ScrapeConfigResource::KIND { "v1alpha1" } else { "v1" };
-    let now = Some(Time(Timestamp::now()));
+    let now = Some(Time(Timestamp::from(model::TimestampMs::now())));
     let event = Event {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}.", resource.name)),
