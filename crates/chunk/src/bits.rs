@@ -101,12 +101,14 @@ impl<'a> BitReader<'a> {
         word << skip
     }
 
-    #[cold]
+    /// Returns the bytes from `byte` on, of which there are fewer than eight.
+    #[inline]
     fn peek_last(&self, byte: usize) -> u64 {
-        let rest = self.bytes.get(byte..).unwrap_or_default();
-        let mut window = [0; 8];
-        window[..rest.len()].copy_from_slice(rest);
-        u64::from_be_bytes(window)
+        let last = match self.bytes.last_chunk() {
+            Some(last) => u64::from_be_bytes(*last),
+            None => self.bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        };
+        last.unbounded_shl(8 * (byte + 8 - self.bytes.len()) as u32)
     }
 
     /// Passes over bits.
@@ -121,17 +123,23 @@ impl<'a> BitReader<'a> {
     }
 
     /// Returns the next `count` bits, 1 to 64.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&mut self, count: u32) -> Result<u64, ChunkError> {
         if count <= PEEKED_BITS {
-            let bits = self.peek() >> (64 - count);
-            self.skip(count)?;
-            return Ok(bits);
+            return self.read_peeked(count);
         }
-        let high = self.read(count - PEEKED_BITS)?;
-        Ok(high << PEEKED_BITS | self.read(PEEKED_BITS)?)
+        let high = self.read_peeked(count - PEEKED_BITS)?;
+        Ok(high << PEEKED_BITS | self.read_peeked(PEEKED_BITS)?)
     }
 
+    #[inline(always)]
+    fn read_peeked(&mut self, count: u32) -> Result<u64, ChunkError> {
+        let bits = self.peek() >> (64 - count);
+        self.skip(count)?;
+        Ok(bits)
+    }
+
+    #[inline]
     pub(crate) fn read_bit(&mut self) -> Result<bool, ChunkError> {
         Ok(self.read(1)? == 1)
     }

@@ -1,5 +1,7 @@
 //! Decimals as integers: `value = integer / 10^exponent`, only where that gives back every bit.
 
+use crate::ints::StreamInteger;
+
 /// The largest exponent tried: a double has about 15 decimal digits.
 pub(crate) const EXPONENT_MAX: u8 = 14;
 
@@ -39,10 +41,13 @@ pub(crate) fn scale_any(value: f64) -> Option<i64> {
     (0..=EXPONENT_MAX).find_map(|exponent| scale(value, exponent))
 }
 
-/// Appends the values of integers.
-pub(crate) fn unscale(integers: &[i64], exponent: u8, values: &mut Vec<f64>) {
-    let power = POWERS[usize::from(exponent)];
-    values.extend(integers.iter().map(|integer| *integer as f64 / power));
+/// Replaces integers, held in the bits of floats, by their values.
+pub(crate) fn unscale(values: &mut [f64], exponent: u8) {
+    values.iter_mut().for_each(|value| *value = value.integer() as f64);
+    if exponent > 0 {
+        let power = POWERS[usize::from(exponent)];
+        values.iter_mut().for_each(|value| *value /= power);
+    }
 }
 
 /// Returns the exponent that costs least, among those with few exceptions; `None` when there is none.

@@ -49,6 +49,17 @@ impl StreamInteger for TimestampMs {
     }
 }
 
+/// The integer lies in the float's bits, so that decimals are decoded in place.
+impl StreamInteger for f64 {
+    fn from_integer(integer: i64) -> Self {
+        Self::from_bits(integer as u64)
+    }
+
+    fn integer(self) -> i64 {
+        self.to_bits() as i64
+    }
+}
+
 /// Appends a stream of at least one integer; the reader must know how many.
 pub(crate) fn write(integers: &[impl StreamInteger], out: &mut Vec<u8>) {
     let mut rests = [integers.iter().map(|one| one.integer()).collect(), Vec::new(), Vec::new()];
@@ -103,12 +114,18 @@ pub(crate) fn read<T: StreamInteger>(
     let centre = cursor.signed()?;
     let start = out.len();
     let rests = count - usize::from(order);
+    if header & FLAG_CONSTANT != 0 && order == 1 {
+        // The timestamps of nearly all chunks.
+        let integers = (0..count as i64).map(|at| firsts[0].wrapping_add(at.wrapping_mul(centre)));
+        out.extend(integers.map(T::from_integer));
+        return Ok(());
+    }
     if header & FLAG_CONSTANT != 0 {
         out.resize(start + rests, T::from_integer(centre));
     } else {
         let divisor = if header & FLAG_DIVISOR == 0 { 1 } else { cursor.unsigned()? as i64 };
+        let mut codes = [0; BLOCK_LEN];
         for at in (0..rests).step_by(BLOCK_LEN) {
-            let mut codes = [0; BLOCK_LEN];
             let block = &mut codes[..BLOCK_LEN.min(rests - at)];
             read_block(cursor, block)?;
             let integers =
@@ -253,7 +270,8 @@ fn unpack(packed: &[u8], width: u32, codes: &mut [u64]) {
     let width = width as usize;
     for (index, code) in codes.iter_mut().enumerate() {
         let bit = index * width;
-        let byte = bit / 8;
+        // The remainder changes nothing, and saves a bounds check.
+        let byte = bit / 8 % (BLOCK_LEN * 8);
         let shift = bit % 8;
         *code = if width <= 56 {
             let window = padded[byte..byte + 8].try_into().expect("the window has eight bytes");

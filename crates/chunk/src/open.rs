@@ -156,6 +156,7 @@ pub(crate) fn push_time(bits: &mut BitWriter, change: i64) {
     bits.push(code, TIME_WIDTHS[class]);
 }
 
+#[inline(always)]
 pub(crate) fn read_time(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
     let mut class = 0;
     while class < TIME_WIDTHS.len() - 1 && bits.read_bit()? {
@@ -175,10 +176,14 @@ pub(crate) fn read_samples(
     let mut at = ReadPosition::first(bits)?;
     timestamps.push(at.time_ms);
     values.push(f64::from_bits(at.value));
-    for _ in 1..samples {
+    let first_time = timestamps.len();
+    let first_value = values.len();
+    timestamps.resize(first_time + samples - 1, TimestampMs::ZERO);
+    values.resize(first_value + samples - 1, 0.0);
+    for (time_ms, value) in timestamps[first_time..].iter_mut().zip(&mut values[first_value..]) {
         at.next()?;
-        timestamps.push(at.time_ms);
-        values.push(f64::from_bits(at.value));
+        *time_ms = at.time_ms;
+        *value = f64::from_bits(at.value);
     }
     at.end()
 }
@@ -194,13 +199,15 @@ struct ReadPosition<'a> {
 }
 
 impl<'a> ReadPosition<'a> {
+    #[inline]
     fn first(mut bits: BitReader<'a>) -> Result<Self, ChunkError> {
         let time_ms = TimestampMs(bits.read(64)? as i64);
         let value = bits.read(64)?;
         Ok(Self { bits, window: XorWindow::default(), time_ms, delta_ms: 0, value })
     }
 
-    #[inline]
+    // Inlined with all that it calls, the state stays in registers.
+    #[inline(always)]
     fn next(&mut self) -> Result<(), ChunkError> {
         let is_changed = match self.bits.peek() >> 62 {
             0b00 | 0b01 => {

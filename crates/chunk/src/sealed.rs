@@ -111,7 +111,8 @@ pub(crate) fn read_timestamps(
 ) -> Result<(), ChunkError> {
     let start = timestamps.len();
     ints::read(cursor, samples, timestamps)?;
-    if timestamps[start..].is_sorted_by(|a, b| a < b) {
+    // No early end, so that several are compared at a time.
+    if timestamps[start..].windows(2).fold(true, |ascend, pair| ascend & (pair[0] < pair[1])) {
         Ok(())
     } else {
         Err(cursor.malformed("timestamps are not ascending").into())
@@ -142,9 +143,9 @@ pub(crate) fn read_values(
             xor::read_values(bits, samples, values)?;
         }
         (VALUES_WHOLE, 0) => {
-            let mut integers = Vec::with_capacity(samples);
-            ints::read(cursor, samples, &mut integers)?;
-            decimal::unscale(&integers, 0, values);
+            let start = values.len();
+            ints::read(cursor, samples, values)?;
+            decimal::unscale(&mut values[start..], 0);
         }
         _ => return Err(cursor.malformed("the form of the values is unknown").into()),
     }
@@ -158,9 +159,8 @@ fn read_decimals(
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
     let start = values.len();
-    let mut integers = Vec::with_capacity(samples);
-    ints::read(cursor, samples, &mut integers)?;
-    decimal::unscale(&integers, exponent, values);
+    ints::read(cursor, samples, values)?;
+    decimal::unscale(&mut values[start..], exponent);
     let exceptions = cursor.unsigned()?;
     let mut next = 0u64;
     for _ in 0..exceptions {

@@ -38,7 +38,7 @@ impl XorWindow {
     }
 
     /// Reads what [`XorWindow::write`] wrote.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&mut self, bits: &mut BitReader<'_>) -> Result<u64, ChunkError> {
         let word = bits.peek();
         if word >> 63 == 0 {
