@@ -112,9 +112,13 @@ impl SelectQuery {
             memory.absorb(selected.memory);
             (block, selected.series)
         });
-        let parts = parts.collect();
-        let merged = tokio::task::spawn_blocking(move || merge(parts)).await;
-        let series = merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks ended: {e}")))?;
+        let series = match <[_; 1]>::try_from(parts.collect::<Vec<_>>()) {
+            Ok([(_, series)]) => series,
+            Err(parts) => {
+                let merged = tokio::task::spawn_blocking(move || merge(parts)).await;
+                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks ended: {e}")))?
+            }
+        };
         if series.len() > limit {
             let message = format!("the query matches {} series in blocks, more than {limit}", series.len());
             return Err(status(ErrorKind::TooManySeries, message).into());

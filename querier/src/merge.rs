@@ -2,6 +2,9 @@
 
 /// Merges lists into one that is sorted, each value once.
 pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
+    let mut parts: Vec<Vec<T>> = parts.into_iter().collect();
+    // A head and the blocks before it often list the same.
+    parts.dedup();
     let mut all: Vec<T> = parts.into_iter().flatten().collect();
     all.sort();
     all.dedup();

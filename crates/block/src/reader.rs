@@ -180,13 +180,14 @@ impl BlockReader {
         let block = Arc::clone(&self.block);
         let sort = move || {
             // Windows cover the block's range, so every row that was selected was read in one of them at least.
-            let rows = labels.into_iter().zip(by_row(parts));
-            let series = rows.map(|(labels, (row, columns))| {
+            let mut rows: Vec<_> = labels.into_iter().zip(by_row(parts)).collect();
+            // Rows of one target are mostly in order, and the stable sort makes use of that.
+            rows.sort_by(|(_, a), (_, b)| block.series.index.compare_rows(a.0, b.0));
+            let series = rows.into_iter().map(|(labels, (row, columns))| {
                 Ok(BlockSeries { labels, chunks: block.chunks_of(row, columns, aggregate)? })
             });
             let mut series = series.collect::<Result<Vec<BlockSeries>, BlockError>>()?;
             series.retain(|series| !series.chunks.is_empty());
-            series.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
             Ok(SelectedSeries { series, memory: held })
         };
         on_blocking_thread(key, sort).await
@@ -278,11 +279,17 @@ impl BlockReader {
         let limit = limit.unwrap_or(usize::MAX);
         let SeriesFile { first_ms, last_ms, .. } = &self.block.series;
         let mut found = Vec::new();
-        let keep_first = |found: &mut Vec<LabelSet>| {
-            found.sort_unstable();
-            found.truncate(limit);
-        };
-        for row in self.block.rows_of_any(selectors, range)? {
+        let mut rows: Vec<u32> = self.block.rows_of_any(selectors, range)?.into_iter().collect();
+        let by_labels = |a: &u32, b: &u32| self.block.series.index.compare_rows(*a, *b);
+        if limit < rows.len() && erase.is_nothing() {
+            rows.select_nth_unstable_by(limit, by_labels);
+            rows.truncate(limit);
+        }
+        rows.sort_unstable_by(by_labels);
+        for row in rows {
+            if found.len() == limit {
+                break;
+            }
             let labels = self.block.labels(row)?;
             let held = TimeRange::new(first_ms[row as usize], last_ms[row as usize]);
             if !erase.is_nothing() && erase.erased(self.block.meta.id, &labels).covers(&held.intersect(range))
@@ -290,11 +297,7 @@ impl BlockReader {
                 continue;
             }
             found.push(labels);
-            if found.len() / 2 > limit {
-                keep_first(&mut found);
-            }
         }
-        keep_first(&mut found);
         Ok(found)
     }
 
@@ -340,7 +343,7 @@ fn by_row(parts: Vec<Vec<RowPart>>) -> Vec<(u32, RowColumns)> {
     let mut rows: Vec<(u32, RowColumns)> = Vec::with_capacity(read.len());
     for (row, content, chunks) in read {
         if rows.last().is_none_or(|(last, _)| *last != row) {
-            rows.push((row, Vec::new()));
+            rows.push((row, Vec::with_capacity(1)));
         }
         let (_, columns) = rows.last_mut().expect("there is one at least");
         match columns.last_mut() {
@@ -456,8 +459,7 @@ impl OpenBlock {
             return Ok(RoaringBitmap::new());
         }
         let mut rows = self.series.index.select(matchers).map_err(|e| self.corrupt_index(e))?;
-        let window = self.meta.range.closed();
-        if window.start < range.start || range.end < window.end {
+        if self.series.first_ended_ms < range.start || range.end < self.series.all_begun_ms {
             let SeriesFile { first_ms, last_ms, .. } = &self.series;
             let is_outside =
                 |row: &u32| first_ms[*row as usize] > range.end || range.start > last_ms[*row as usize];

@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::unicode::is_printable;
@@ -143,7 +144,7 @@ impl LabelSet {
     pub fn get(&self, name: &str) -> &str {
         let mut labels = self.iter();
         while let Some(found) = labels.next_name_bytes() {
-            match found.cmp(name.as_bytes()) {
+            match found.iter().cmp(name.as_bytes()) {
                 Ordering::Less => labels.skip_value(),
                 Ordering::Equal => return labels.0.text().expect(CHECKED),
                 Ordering::Greater => break,
@@ -194,6 +195,23 @@ impl LabelSet {
         LabelSetBuilder { labels: self.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect() }
     }
 
+    /// Returns the set with those of `defaults` added whose names it lacks.
+    pub fn with_defaults(&self, defaults: &Self) -> Self {
+        let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
+        let mut rest = self.as_bytes();
+        for (name, default) in stored_labels(&defaults.0) {
+            let earlier = stored_labels(rest).take_while(|(own, _)| own.iter().lt(name));
+            let (earlier, later) = rest.split_at(earlier.map(|(_, label)| label.len()).sum());
+            bytes.extend_from_slice(earlier);
+            rest = later;
+            if stored_labels(rest).next().is_none_or(|(own, _)| own != name) {
+                bytes.extend_from_slice(default);
+            }
+        }
+        bytes.extend_from_slice(rest);
+        Self(bytes.into())
+    }
+
     /// Returns the set without the named labels.
     pub fn without(&self, names: &[&str]) -> Self {
         self.filtered(|name| !names.contains(&name))
@@ -212,6 +230,7 @@ impl LabelSet {
     }
 }
 
+#[inline]
 fn check_pair(previous: &[u8], name: &[u8], value: &[u8]) -> Result<(), LabelError> {
     let owned = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     if name.is_empty() {
@@ -220,7 +239,8 @@ fn check_pair(previous: &[u8], name: &[u8], value: &[u8]) -> Result<(), LabelErr
     if value.is_empty() {
         return Err(LabelError::Empty { name: owned(name) });
     }
-    if name <= previous {
+    // Names mostly differ in their first byte, which is cheaper to find than to call memcmp.
+    if name.iter().le(previous) {
         return Err(LabelError::Unordered { name: owned(name) });
     }
     Ok(())
@@ -228,6 +248,7 @@ fn check_pair(previous: &[u8], name: &[u8], value: &[u8]) -> Result<(), LabelErr
 
 /// Reads one text; an error names where it starts. A length in more bytes than it needs is refused: equal sets have equal
 /// bytes, since hash and equality run over them.
+#[inline]
 fn read_text<'a>(cursor: &mut ByteCursor<'a>, is_ascii: bool) -> Result<&'a [u8], LabelError> {
     let offset = cursor.offset();
     let length = cursor.count(1).ok().filter(|length| {
@@ -246,25 +267,53 @@ const CHECKED: &str = "a label set is checked when it is made";
 fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let same = common_prefix(a, b);
     // The text that holds the first difference decides; up to there the lengths of both are the same.
-    let mut left = ByteCursor::new(a);
+    if same == a.len().min(b.len()) {
+        return a.len().cmp(&b.len());
+    }
     let mut start = 0;
     loop {
-        if start == a.len() || start == b.len() {
-            return a.len().cmp(&b.len());
+        let text = text_at(a, start);
+        if same < text.start {
+            return a[text].cmp(&b[text_at(b, start)]);
         }
-        let text = left.bytes().expect(CHECKED);
-        if left.offset() > same {
-            return text.cmp(ByteCursor::new(&b[start..]).bytes().expect(CHECKED));
+        if same < text.end {
+            return a[same].cmp(&b[same]);
         }
-        start = left.offset();
+        start = text.end;
     }
+}
+
+/// Returns where the text lies whose length begins at `start` of a stored form.
+#[inline]
+fn text_at(bytes: &[u8], start: usize) -> Range<usize> {
+    if bytes[start] < 0x80 {
+        return start + 1..start + 1 + usize::from(bytes[start]);
+    }
+    let mut cursor = ByteCursor::new(&bytes[start..]);
+    let length = cursor.bytes().expect(CHECKED).len();
+    let end = start + cursor.offset();
+    end - length..end
+}
+
+/// Iterates over the labels of a stored form: the name of each, and its own stored form.
+fn stored_labels(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let name = (!bytes.is_empty()).then(|| text_at(bytes, 0))?;
+        let label = bytes.split_off(..text_at(bytes, name.end).end)?;
+        Some((&label[name], label))
+    })
 }
 
 /// Returns how many bytes two texts have in common at their start.
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    const BLOCK: usize = 32;
-    let blocks = a.chunks_exact(BLOCK).zip(b.chunks_exact(BLOCK));
-    let same = BLOCK * blocks.take_while(|(a, b)| a == b).count();
+    let mut same = 0;
+    for (a, b) in a.as_chunks().0.iter().zip(b.as_chunks().0) {
+        let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if differing != 0 {
+            return same + differing.trailing_zeros() as usize / 8;
+        }
+        same += 8;
+    }
     same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 
@@ -277,10 +326,12 @@ impl<'a> LabelIter<'a> {
         (!self.0.is_at_end()).then(|| self.0.bytes().expect(CHECKED))
     }
 
+    #[inline]
     fn next_name(&mut self) -> Option<&'a str> {
         (!self.0.is_at_end()).then(|| self.0.text().expect(CHECKED))
     }
 
+    #[inline]
     fn skip_value(&mut self) {
         self.0.bytes().expect(CHECKED);
     }
@@ -289,6 +340,7 @@ impl<'a> LabelIter<'a> {
 impl<'a> Iterator for LabelIter<'a> {
     type Item = (&'a str, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_at_end() {
             return None;

@@ -12,12 +12,15 @@ use model::{LabelSet, MatchOp, Matcher};
 #[derive(Clone, Debug, Default)]
 pub struct ExternalLabels {
     labels: BTreeMap<String, String>,
+    /// The same labels in the form in which they are attached.
+    set: LabelSet,
 }
 
 impl ExternalLabels {
     /// Takes them from a cluster's settings; empty values are none.
     pub fn new(labels: &BTreeMap<String, String>) -> Self {
         Self {
+            set: LabelSet::from_pairs(labels),
             labels: labels
                 .iter()
                 .filter(|(_, v)| !v.is_empty())
@@ -48,10 +51,7 @@ impl ExternalLabels {
 
     /// Returns a series' labels with these added where it has none of that name.
     pub fn attach(&self, labels: &LabelSet) -> LabelSet {
-        let mut pairs: BTreeMap<&str, &str> =
-            self.labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        pairs.extend(labels.iter());
-        LabelSet::from_sorted(pairs).expect("sorted by the map, unique and without empty values")
+        labels.with_defaults(&self.set)
     }
 
     /// Returns labels without those that [`ExternalLabels::attach`] would add with the same value.

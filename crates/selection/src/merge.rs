@@ -80,7 +80,13 @@ fn readable(PartSeries { labels, chunks }: PartSeries) -> QuerySeries {
 }
 
 fn merged(parts: Vec<Vec<PartSeries>>, external: &ExternalLabels, matchers: &[Matcher]) -> Vec<PartSeries> {
-    let mut all: Vec<PartSeries> = parts.into_iter().flatten().collect();
+    let answers = parts.iter().filter(|part| !part.is_empty()).count();
+    let mut parts = parts.into_iter();
+    let mut all = parts.next().unwrap_or_default();
+    parts.for_each(|part| all.extend(part));
+    if answers <= 1 && external.is_empty() {
+        return all;
+    }
     if !external.is_empty() {
         all.iter_mut().for_each(|series| series.labels = external.attach(&series.labels));
         if external.concerns(matchers) {

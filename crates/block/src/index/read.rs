@@ -182,6 +182,11 @@ impl LabelIndex {
         &self.row_pairs[self.row_starts[row] as usize..self.row_starts[row + 1] as usize]
     }
 
+    /// Orders two rows as their label sets are ordered: pairs are numbered by name, then by value.
+    pub(crate) fn compare_rows(&self, a: u32, b: u32) -> std::cmp::Ordering {
+        self.pairs_of_row(a).cmp(self.pairs_of_row(b))
+    }
+
     /// Returns the name of a pair.
     pub(crate) fn name_of(&self, pair: u32) -> &str {
         let position = self.names.partition_point(|entry| entry.pairs.end <= pair);

@@ -24,6 +24,10 @@ pub(crate) struct SeriesFile {
     pub(crate) first_ms: Vec<TimestampMs>,
     /// Last sample of each row, ms, inclusive.
     pub(crate) last_ms: Vec<TimestampMs>,
+    /// The latest first sample of any row.
+    pub(crate) all_begun_ms: TimestampMs,
+    /// The earliest last sample of any row.
+    pub(crate) first_ended_ms: TimestampMs,
     /// Metadata of metric families.
     pub(crate) metadata: Vec<MetricMetadata>,
     /// The size and checksums that the other file must have.
@@ -73,11 +77,15 @@ impl SeriesFile {
             let reason = "does not add up to the block's samples".to_owned();
             return Err(corrupt(column(layout::SAMPLES_COLUMN), reason));
         }
+        let first_ms: Vec<_> = column64(layout::MINT_COLUMN)?.into_iter().map(TimestampMs).collect();
+        let last_ms: Vec<_> = column64(layout::MAXT_COLUMN)?.into_iter().map(TimestampMs).collect();
         Ok(Self {
             index: index.map_err(|e| corrupt(ObjectPlace::Section("index"), e))?,
             kinds: column32(layout::KINDS_COLUMN)?.into_iter().map(|kinds| kinds as u8).collect(),
-            first_ms: column64(layout::MINT_COLUMN)?.into_iter().map(TimestampMs).collect(),
-            last_ms: column64(layout::MAXT_COLUMN)?.into_iter().map(TimestampMs).collect(),
+            all_begun_ms: first_ms.iter().copied().max().unwrap_or(TimestampMs::MIN),
+            first_ended_ms: last_ms.iter().copied().min().unwrap_or(TimestampMs::MAX),
+            first_ms,
+            last_ms,
             metadata: metadata.map_err(|e| corrupt(ObjectPlace::Section("metadata"), e.to_string()))?,
             chunks: layout::lookup_json(entries, layout::KV_CHUNKS)
                 .map_err(|e| corrupt(ObjectPlace::Metadata, e))?,

@@ -88,3 +88,19 @@ proptest! {
         }
     }
 }
+
+/// Sets with shared prefixes, and with texts on both sides of the length that takes a second byte.
+fn similar_sets() -> impl proptest::strategy::Strategy<Value = std::collections::BTreeMap<String, String>> {
+    let text = "(a{126})?[abé]{1,3}";
+    proptest::collection::btree_map("[ab]|a{127,129}", text, 0..4)
+}
+
+proptest::proptest! {
+    #[test]
+    fn order_and_defaults_are_those_of_sorted_maps(a in similar_sets(), b in similar_sets()) {
+        let own = LabelSet::from_pairs(&a);
+        let defaults = LabelSet::from_pairs(&b);
+        proptest::prop_assert_eq!(own.cmp(&defaults), a.cmp(&b));
+        proptest::prop_assert_eq!(own.with_defaults(&defaults), LabelSet::from_pairs(b.iter().chain(&a)));
+    }
+}
