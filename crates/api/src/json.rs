@@ -39,7 +39,11 @@ impl JsonWriter {
         self.bytes.push(b'"');
         let bytes = text.as_bytes();
         let mut start = 0;
-        for (at, byte) in bytes.iter().enumerate() {
+        // Few texts need an escape. No early end, so that several bytes are compared at a time.
+        let is_plain = bytes
+            .iter()
+            .fold(true, |plain, byte| plain & (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\'));
+        for (at, byte) in bytes.iter().enumerate().take_while(|_| !is_plain) {
             let escape: &[u8] = match byte {
                 b'"' => b"\\\"",
                 b'\\' => b"\\\\",

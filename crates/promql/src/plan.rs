@@ -41,6 +41,16 @@ impl StepGrid {
     pub(crate) fn end_ms(&self) -> TimestampMs {
         self.time(self.steps.saturating_sub(1))
     }
+
+    /// Returns how many steps satisfy a condition that holds up to some time and not after it.
+    fn steps_while(&self, holds: impl Fn(TimestampMs) -> bool) -> usize {
+        let mut open = 0..self.steps;
+        while !open.is_empty() {
+            let middle = open.start.midpoint(open.end);
+            open = if holds(self.time(middle)) { middle + 1..open.end } else { open.start..middle };
+        }
+        open.start
+    }
 }
 
 /// A node to be evaluated at a stretch of its steps.
@@ -86,6 +96,14 @@ impl TimeReference {
     /// Returns the end of what is looked at from a step; the window is open at `end - range_ms` and closed here.
     pub(crate) fn window_end(&self, time_ms: TimestampMs) -> TimestampMs {
         self.at_ms.unwrap_or(time_ms).saturating_sub(self.offset_ms)
+    }
+
+    /// Returns the steps that may see one of these times, which ascend; all other steps see none.
+    pub(crate) fn steps_near(&self, times: &[TimestampMs], grid: &StepGrid) -> std::ops::Range<usize> {
+        let Some((first, last)) = times.first().zip(times.last()) else { return 0..0 };
+        let back_ms = self.range_ms.max(self.coarse.map_or(0, |coarse| coarse.resolution_ms));
+        let early = grid.steps_while(|time| self.window_end(time).saturating_add(self.after_ms) < *first);
+        early..grid.steps_while(|time| self.window_end(time).saturating_sub(back_ms) < *last)
     }
 
     /// Returns how far back from a window's end an instant selector looks: as far as a slot, where there are slots.

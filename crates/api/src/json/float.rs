@@ -4,13 +4,16 @@
 /// Integers below this are printed without the general algorithm.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
+/// The formatter prints fractions of this size as Go does.
+const PLAIN_FRACTIONS: std::ops::Range<f64> = 1e-4..1e15;
+
 /// Appends a float's text; `NaN`, `+Inf` and `-Inf` included.
 pub(super) fn push(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() {
         out.extend_from_slice(b"NaN");
     } else if value.is_infinite() {
         out.extend_from_slice(if value > 0.0 { b"+Inf" } else { b"-Inf" });
-    } else if value.abs() < EXACT_INTEGER_MAX && value.trunc() == value {
+    } else if value.abs() < EXACT_INTEGER_MAX && value as i64 as f64 == value {
         push_unsigned(out, value.is_sign_negative(), value.abs() as u64);
     } else {
         push_shortest(out, value);
@@ -38,11 +41,15 @@ pub(super) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, mut value: u64
 /// Lays the shortest digits out in Go's way.
 fn push_shortest(out: &mut Vec<u8>, value: f64) {
     let mut buffer = zmij::Buffer::new();
-    let (digits, count, exponent) = significant(buffer.format_finite(value.abs()));
-    let digits = &digits[..count];
+    let text = buffer.format_finite(value.abs());
     if value.is_sign_negative() {
         out.push(b'-');
     }
+    if PLAIN_FRACTIONS.contains(&value.abs()) {
+        return out.extend_from_slice(text.as_bytes());
+    }
+    let (digits, count, exponent) = significant(text);
+    let digits = &digits[..count];
     if value.abs() < 1e-6 || value.abs() >= 1e21 {
         push_exponential(out, digits, exponent);
     } else if exponent < 0 {

@@ -10,6 +10,7 @@ mod rank;
 mod ratio;
 pub(super) mod state;
 mod stream;
+mod wave;
 
 use model::LabelSet;
 

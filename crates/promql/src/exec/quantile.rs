@@ -7,15 +7,10 @@ use crate::ast::PositionRange;
 
 /// Orders floats with NaN below everything.
 pub(super) fn nan_first(a: &f64, b: &f64) -> Ordering {
-    match (a.is_nan(), b.is_nan()) {
-        (true, true) => Ordering::Equal,
-        (true, false) => Ordering::Less,
-        (false, true) => Ordering::Greater,
-        (false, false) => a.partial_cmp(b).expect("neither is NaN"),
-    }
+    a.partial_cmp(b).unwrap_or_else(|| b.is_nan().cmp(&a.is_nan()))
 }
 
-/// Returns the quantile, linear between ranks; sorts the values. Outside of 0 to 1 infinite, NaN for no values.
+/// Returns the quantile, linear between ranks; reorders the values. Outside of 0 to 1 infinite, NaN for no values.
 pub(super) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || q.is_nan() {
         return f64::NAN;
@@ -23,16 +18,15 @@ pub(super) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if !(0.0..=1.0).contains(&q) {
         return if q < 0.0 { f64::NEG_INFINITY } else { f64::INFINITY };
     }
-    values.sort_unstable_by(nan_first);
     let rank = q * (values.len() - 1) as f64;
-    let lower = rank.floor().max(0.0);
-    let upper = (lower + 1.0).min((values.len() - 1) as f64);
+    let (_, lower, above) = values.select_nth_unstable_by(rank as usize, nan_first);
     let weight = rank - rank.floor();
     if weight == 0.0 {
         // Infinity times nothing would be NaN.
-        return values[lower as usize];
+        return *lower;
     }
-    values[lower as usize] * (1.0 - weight) + values[upper as usize] * weight
+    let upper = above.iter().copied().min_by(nan_first).unwrap_or(*lower);
+    *lower * (1.0 - weight) + upper * weight
 }
 
 /// Warns of each quantile that is not between 0 and 1; `span` is where they stand.

@@ -146,21 +146,48 @@ impl<'a> RangeCall<'a> {
         if !histograms.is_empty() {
             return self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, row);
         }
-        let mut pace = BudgetCheck::new(self.meter);
-        self.each_window(buffer, &histograms, |step, window| {
-            if pace.goes_on(window.values.len(), 0)
-                && let Some(value) = (self.compute)(window)
-            {
-                row.values[step] = value;
-            }
-        });
-        pace.end()?;
+        // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
+        if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
+            self.fill_floats(buffer, counter::rate, row)?;
+        } else {
+            self.fill_floats(buffer, self.compute, row)?;
+        }
         if matches!(self.kind, FunctionKind::Rate | FunctionKind::Increase)
             && self.has_overlap(&buffer.timestamps, &buffer.start_timestamps)
         {
             self.warn_of_overlap(self.range.samples.metric_name(index));
         }
         Ok(())
+    }
+
+    /// Fills the row of a series without histograms.
+    fn fill_floats(
+        &self,
+        samples: &Samples,
+        compute: impl Fn(&RangeWindow<'_>) -> Option<f64>,
+        row: &mut VectorRow,
+    ) -> Result<(), QueryError> {
+        let reference = &self.range.reference;
+        let mut pace = BudgetCheck::new(self.meter);
+        let mut cursor = WindowCursor::new(&samples.timestamps, reference);
+        let falls = falls(&samples.floats);
+        for step in reference.steps_near(&samples.timestamps, &self.grid) {
+            let step_time = self.grid.time(step);
+            let Some(seen) = cursor.advance(reference.window_end(step_time)) else { continue };
+            if !pace.goes_on(seen.len(), 0) {
+                break;
+            }
+            let window = window_of(samples, seen, reference, step_time);
+            if let Some(value) = compute(&RangeWindow { falls, params: self.params(step), ..window }) {
+                row.values[step] = value;
+            }
+        }
+        pace.end()
+    }
+
+    /// Returns the scalar arguments at a step.
+    fn params(&self, step: usize) -> [f64; 2] {
+        [0, 1].map(|index| self.scalars.get(index).map_or(0.0, |(_, values)| values[step]))
     }
 
     fn has_overlap(&self, times: &[TimestampMs], starts: &[TimestampMs]) -> bool {
@@ -256,11 +283,10 @@ impl<'a> RangeCall<'a> {
             if seen.is_none() && histograms_seen.is_none() {
                 continue;
             }
-            let param = |index: usize| self.scalars.get(index).map_or(0.0, |(_, values)| values[step]);
             let window = RangeWindow {
                 falls,
                 histograms: histograms.seen(histograms_seen.unwrap_or_default()),
-                params: [param(0), param(1)],
+                params: self.params(step),
                 ..window_of(samples, seen.unwrap_or_default(), reference, step_time)
             };
             visit(step, &window);
@@ -312,6 +338,7 @@ impl RangeSamples<'_> {
 }
 
 /// Returns a window of floats, for a function without further arguments.
+#[inline(always)]
 fn window_of<'a>(
     samples: &'a Samples,
     seen: std::ops::Range<usize>,

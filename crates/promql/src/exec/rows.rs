@@ -1,6 +1,5 @@
 //! Tables that are filled row by row, in parallel: rows without a sample are left out.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use model::{FloatHistogram, TimestampMs};
@@ -8,7 +7,7 @@ use storage::{MemoryReservation, Samples};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::meter::Meter;
-use super::vector::{Cells, SeriesMeta, VectorRow, VectorRows, cells_bytes, histogram_samples, is_absent};
+use super::vector::{Cells, SeriesMeta, VectorRow, VectorRows, cells_bytes};
 use crate::error::QueryError;
 use crate::value;
 
@@ -21,36 +20,35 @@ pub(super) fn vector_of_rows(
     fill: impl Fn(usize, &mut Samples, &mut VectorRow) -> Result<(), QueryError> + Sync,
 ) -> Result<VectorRows, QueryError> {
     meter.check_cells(count, steps)?;
-    let filled = FilledRows::fill(0..count, steps, meter, fill)?;
+    let filled = FilledRows::fill(count, steps, meter, fill)?;
     let series = filled.indexes.into_iter().map(|index| meta(index as usize)).collect();
     Ok(VectorRows { series, steps, values: filled.values, histograms: filled.histograms })
 }
 
 /// Rows that are not empty, and the indexes they were filled for.
 #[derive(Default)]
-pub(super) struct FilledRows {
-    pub(super) indexes: Vec<u32>,
-    pub(super) values: Vec<f64>,
+struct FilledRows {
+    indexes: Vec<u32>,
+    values: Vec<f64>,
     /// One a row, or empty when no row has a histogram.
-    pub(super) histograms: Vec<Cells>,
+    histograms: Vec<Cells>,
 }
 
 impl FilledRows {
-    /// Fills one row for each index of a range, in parallel blocks with one buffer each.
-    pub(super) fn fill(
-        range: Range<usize>,
+    /// Fills one row for each index below `count`, in parallel blocks with one buffer each.
+    fn fill(
+        count: usize,
         steps: usize,
         meter: &Meter<'_>,
         fill: impl Fn(usize, &mut Samples, &mut VectorRow) -> Result<(), QueryError> + Sync,
     ) -> Result<Self, QueryError> {
-        let parts = in_blocks(range.len(), SERIES_BLOCK, meter, |block| {
+        let parts = in_blocks(count, SERIES_BLOCK, meter, |block| {
             let mut part = Self { indexes: Vec::with_capacity(block.len()), ..Self::default() };
             let mut buffer = Samples::default();
             let mut kept = meter.block_memory();
             let mut passing = meter.block_memory();
             let mut row = VectorRow::new(steps);
             for index in block {
-                let index = range.start + index;
                 row.clear();
                 fill(index, &mut buffer, &mut row)?;
                 passing.resize(samples_bytes(&buffer))?;
@@ -70,23 +68,6 @@ impl FilledRows {
             meter.give_back(freed);
         }
         Ok(all)
-    }
-
-    /// Returns the indexes of the rows that have a float.
-    pub(super) fn with_floats(&self, steps: usize) -> impl Iterator<Item = u32> {
-        let rows = self.indexes.iter().enumerate();
-        rows.filter(move |(row, _)| {
-            let values = || &self.values[row * steps..(row + 1) * steps];
-            self.histograms.get(*row).is_none_or(Option::is_none)
-                || values().iter().any(|value| !is_absent(*value))
-        })
-        .map(|(_, index)| *index)
-    }
-
-    /// Returns as how many samples the rows count: every cell, and histograms by their size.
-    pub(super) fn samples(&self) -> usize {
-        let cells = self.histograms.iter().flatten().flat_map(|cells| cells.iter().flatten());
-        self.values.len() + cells.map(|histogram| histogram_samples(histogram)).sum::<usize>()
     }
 
     /// Appends a row, unless it is empty, after its bytes are reserved.
@@ -111,12 +92,6 @@ impl FilledRows {
         Ok(())
     }
 
-    /// Returns what was charged for the rows.
-    pub(super) fn charged_bytes(&self) -> usize {
-        let cells: u64 = self.histograms.iter().map(cells_bytes).sum();
-        self.values.capacity() * size_of::<f64>() + cells as usize
-    }
-
     fn append(&mut self, other: Self) {
         let any = !self.histograms.is_empty() || !other.histograms.is_empty();
         if any {
@@ -132,7 +107,7 @@ impl FilledRows {
 }
 
 /// Returns what decoded samples take.
-fn samples_bytes(samples: &Samples) -> u64 {
+pub(super) fn samples_bytes(samples: &Samples) -> u64 {
     let columns =
         samples.timestamps.capacity() + samples.floats.capacity() + samples.start_timestamps.capacity();
     let entries = samples.histograms.capacity() * size_of::<(u32, Arc<FloatHistogram>)>();

@@ -236,7 +236,7 @@ fn each_newest(
     mut visit: impl FnMut(usize, usize),
 ) {
     let mut next = 0;
-    for step in 0..grid.steps {
+    for step in reference.steps_near(&samples.timestamps, grid) {
         let end = reference.window_end(grid.time(step));
         while next < samples.timestamps.len() && samples.timestamps[next] <= end {
             next += 1;

@@ -12,6 +12,7 @@ use super::histograms::HistogramFold;
 use super::state::{
     AggregateState, CountState, DeviationState, GroupState, MaxState, MinState, VarianceState,
 };
+use super::wave::{WaveRow, WaveRows};
 use super::{Aggregation, keeps};
 use crate::ast::{AggregateExpr, AggregateOp};
 use crate::error::QueryError;
@@ -21,7 +22,6 @@ use crate::exec::label_ids::LabelIds;
 use crate::exec::note::EvalNote;
 use crate::exec::partial::PartialTable;
 use crate::exec::range::RangeCall;
-use crate::exec::rows::FilledRows;
 use crate::exec::selector::{SelectorOutput, SeriesScan};
 use crate::exec::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent};
 
@@ -132,26 +132,25 @@ impl Aggregation<'_> {
         let wave = (WAVE_CELLS / steps).clamp(*WAVE_SERIES.start(), *WAVE_SERIES.end());
         for start in (0..series.len()).step_by(wave) {
             let end = series.len().min(start + wave);
-            let filled = FilledRows::fill(start..end, steps, meter, |index, buffer, row| {
+            let filled = WaveRows::fill(start..end, steps, meter, |index, buffer, row| {
                 operand.fill(index, buffer, row)
             })?;
-            let samples = filled.samples();
-            let charged = filled.charged_bytes();
-            present.extend(filled.with_floats(steps));
-            let FilledRows { indexes, values, histograms: cells } = filled;
+            let samples = filled.samples(steps);
             meter.hold(samples)?;
+            let rows = filled.rows();
+            present.extend(rows.iter().filter(|row| !row.values.is_empty()).map(|row| row.series as u32));
             rows_of.iter_mut().for_each(Vec::clear);
-            for (row, index) in indexes.iter().enumerate() {
-                rows_of[groups.of_series[*index as usize] as usize].push(row as u32);
+            for (at, row) in rows.iter().enumerate() {
+                rows_of[groups.of_series[row.series] as usize].push(at as u32);
             }
-            add_wave(&mut states, &rows_of, &values, steps);
-            histograms.add(&rows_of, &cells, meter, |row| {
-                let labels = &series[indexes[row] as usize].labels;
+            add_wave(&mut states, &rows_of, &rows, steps);
+            histograms.add(&rows_of, &filled.histograms, meter, |row| {
+                let labels = &series[rows[row].series].labels;
                 let name = if groups.names_removed { "" } else { labels.metric_name() };
                 meter.note(operand_span, EvalNote::MixedBuckets, name);
             })?;
             meter.release(samples);
-            meter.give_back(charged);
+            meter.give_back(filled.charged_bytes());
         }
         if let SeriesOperand::Call(call) = operand {
             call.annotate(present.iter().map(|index| series[*index as usize].labels.metric_name()));
@@ -169,23 +168,25 @@ impl Aggregation<'_> {
 }
 
 /// Adds rows to the states of their groups: groups side by side, or the stretches of a single one.
-fn add_wave<S: AggregateState>(states: &mut [Option<S>], rows_of: &[Vec<u32>], values: &[f64], steps: usize) {
-    if let [rows] = rows_of {
-        states.par_chunks_mut(STEPS_TILE).enumerate().for_each(|(tile, states)| {
-            let first = tile * STEPS_TILE;
-            for row in rows {
-                let start = *row as usize * steps + first;
-                add_row(states, &values[start..start + states.len()]);
-            }
-        });
-        return;
-    }
-    states.par_chunks_mut(steps).zip(rows_of).for_each(|(states, rows)| {
-        for row in rows {
-            let start = *row as usize * steps;
-            add_row(states, &values[start..start + steps]);
+fn add_wave<S: AggregateState>(
+    states: &mut [Option<S>],
+    rows_of: &[Vec<u32>],
+    rows: &[WaveRow<'_>],
+    steps: usize,
+) {
+    let add = |states: &mut [Option<S>], first_step: usize, of_group: &[u32]| {
+        for row in of_group.iter().map(|row| &rows[*row as usize]) {
+            let from = first_step.max(row.first_step);
+            let states = states.get_mut(from - first_step..).unwrap_or_default();
+            add_row(states, row.values.get(from - row.first_step..).unwrap_or_default());
         }
-    });
+    };
+    if let [of_group] = rows_of {
+        let tiles = states.par_chunks_mut(STEPS_TILE).enumerate();
+        tiles.for_each(|(tile, states)| add(states, tile * STEPS_TILE, of_group));
+    } else {
+        states.par_chunks_mut(steps).zip(rows_of).for_each(|(states, of_group)| add(states, 0, of_group));
+    }
 }
 
 /// Adds a row of samples to states, step by step.

@@ -17,6 +17,7 @@ pub(super) fn increase(window: &RangeWindow<'_>) -> Option<f64> {
     extrapolated(window, true)
 }
 
+#[inline(always)]
 pub(super) fn rate(window: &RangeWindow<'_>) -> Option<f64> {
     let range_ms = window.end_ms - window.start_ms;
     extrapolated_factor(window, true).map(|(change, factor)| change * (factor / (range_ms as f64 / 1000.0)))
@@ -31,6 +32,7 @@ fn extrapolated(window: &RangeWindow<'_>, counter: bool) -> Option<f64> {
 }
 
 /// Returns the change between the first and the last sample, and by how much it grows to cover the whole range.
+#[inline(always)]
 fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, f64)> {
     let times = window.times;
     let values = window.values;
@@ -73,6 +75,7 @@ pub(super) struct WindowCoverage {
 ///
 /// A counter is never below zero, so it is not followed further back than to where it was zero: `to_zero` of what the
 /// samples cover, before the first.
+#[inline(always)]
 pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero: Option<f64>) -> f64 {
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);

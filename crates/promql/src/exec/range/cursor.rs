@@ -27,6 +27,7 @@ impl<'a> WindowCursor<'a> {
     ///
     /// An `anchored` window begins with the last sample at or before its start, if one is near; so does a `smoothed` one,
     /// which also ends with the first sample at or after its end, and may consist of that alone.
+    #[inline(always)]
     pub(super) fn advance(&mut self, end_ms: TimestampMs) -> Option<Range<usize>> {
         let times = self.times;
         let reference = self.reference;

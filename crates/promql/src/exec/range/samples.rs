@@ -66,7 +66,8 @@ impl HistogramSeries {
 pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
     let found = std::mem::take(&mut samples.histograms);
     let mut histograms = HistogramSeries::default();
-    if found.is_empty() && !samples.floats.iter().any(|value| is_stale(*value)) {
+    // A staleness marker is a NaN. No early end, so that several are compared at a time.
+    if found.is_empty() && !samples.floats.iter().fold(false, |any, value| any | value.is_nan()) {
         return histograms;
     }
     let mut found = found.into_iter().peekable();
