@@ -17,6 +17,9 @@ fuzz_target!(|bytes: &[u8]| {
             assert!(wide.histogram.as_ref().is_none_or(|histogram| histogram.is_storable()));
         }
     }
+    drop(batch::unpack(bytes, 16));
+    let batches = [bytes.to_vec().into()];
+    assert_eq!(batch::unpack(&batch::pack(&batches), 1).as_deref(), Ok(&batches[..]));
     if let Ok(outcome) = BatchOutcome::decode(bytes) {
         assert_eq!(BatchOutcome::decode(&outcome.encode()), Ok(outcome));
     }

@@ -76,6 +76,17 @@ impl Ingest for IngestService {
     }
 }
 
+/// Replaces a packed batch by the batch itself.
+fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
+    if std::mem::take(&mut request.is_packed) {
+        let batches = batch::unpack(&request.batch, 1);
+        let mut batches =
+            batches.map_err(|error| failure(ErrorKind::Invalid, format!("packed batch: {error}")))?;
+        request.batch = batches.pop().unwrap_or_default();
+    }
+    Ok(())
+}
+
 impl IngestService {
     async fn serve(
         self,
@@ -89,10 +100,14 @@ impl IngestService {
                 Some(answer) = under_way.next() => if answers.send(Ok(answer)).await.is_err() { return },
                 request = requests.message(), if under_way.len() < STREAM_IN_FLIGHT_MAX => {
                     // A broken stream and an ended one are the same: its writer is gone.
-                    let Ok(Some(request)) = request else { return };
+                    let Ok(Some(mut request)) = request else { return };
                     let sequence = request.sequence;
+                    let unpacked = unpack(&mut request);
                     let sent = (ShardId(request.shard), request.batch.clone());
-                    let submitted = self.submit(request).await;
+                    let submitted = match unpacked {
+                        Ok(()) => self.submit(request).await,
+                        Err(refusal) => Err(refusal),
+                    };
                     under_way.push(Box::pin(self.clone().answer(sequence, sent, submitted)));
                 }
             }

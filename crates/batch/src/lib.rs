@@ -8,17 +8,21 @@
 //! Life cycle: 1. a writer fills a [`BatchBuilder`]; 2. the leader proposes the bytes; 3. every replica reads them with
 //! [`AppendBatch::decode`] and applies them; 4. the [`BatchOutcome`] goes back to the writer.
 //!
+//! On their way to the leader and in the log, batches are compressed by [`pack`].
+//!
 //! Invariants: decoding never panics and takes memory in proportion to its input, whatever the input; the order of
 //! samples is kept.
 //!
-//! Not here: checksums and compression, which log and wire have of their own; and what apply accepts.
+//! Not here: checksums, which log and wire have of their own; and what apply accepts.
 
 mod builder;
 mod error;
 mod outcome;
+mod packed;
 mod reader;
 
 pub use builder::BatchBuilder;
 pub use error::BatchError;
 pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
+pub use packed::{PACKED_BYTES, pack, unpack};
 pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};

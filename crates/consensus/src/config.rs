@@ -65,7 +65,7 @@ impl HostConfig {
             snapshot_timeout: Duration::from_secs(30),
             retry: (Duration::from_millis(200), Duration::from_secs(5)),
             in_flight_bytes_max: 32 << 20,
-            log_bytes_before_snapshot: 128 << 20,
+            log_bytes_before_snapshot: 90 << 20,
             snapshot_bytes_per_second: 64 << 20,
             log_entries_kept: 256,
         }

@@ -260,8 +260,17 @@ impl ShardWriter {
     ) -> SendAttempt {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
-        let request =
-            AppendRequest { sequence: 0, shard: shard.0, node, epoch, batch, newest_shard: newest.0 };
+        let is_packed = self.is_worth_packing(shard, &batch);
+        let batch = if is_packed { batch::pack(&[batch]) } else { batch };
+        let request = AppendRequest {
+            sequence: 0,
+            shard: shard.0,
+            node,
+            epoch,
+            batch,
+            newest_shard: newest.0,
+            is_packed,
+        };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAnswer::Final(error),
@@ -290,6 +299,14 @@ impl ShardWriter {
             Some(Answer::Failure(failure)) => judge(shard, failure),
             None => LeaderAnswer::Retry("empty response".to_owned()),
         }
+    }
+
+    /// Returns whether to compress a batch. A shard with replicas spans zones, and bytes between zones cost money.
+    fn is_worth_packing(&self, shard: ShardId, batch: &[u8]) -> bool {
+        let state = self.session.state();
+        state.level >= cluster::ClusterLevel::PACKED_APPENDS
+            && batch::PACKED_BYTES.contains(&batch.len())
+            && state.shard_map.shards.get(&shard).is_some_and(|placed| placed.replicas.len() > 1)
     }
 
     /// Returns the new leader if `asked` stops responding and no longer leads. See [`successor`].

@@ -1,5 +1,6 @@
 //! What a shard's log holds. Little endian; documented in `docs/formats/shard-log.md`.
 
+use batch::PACKED_BYTES;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{ClusterLevel, ShardLimits};
 use model::{ShardId, TimestampMs};
@@ -8,10 +9,10 @@ use model::{ShardId, TimestampMs};
 const FORMAT: u8 = 1;
 /// The version of an append whose batches are compressed.
 const FORMAT_COMPRESSED: u8 = 2;
+/// The version of an append whose batches are packed, then compressed.
+const FORMAT_PACKED: u8 = 3;
 /// The cluster level that reads [`FORMAT_COMPRESSED`].
 const LEVEL_COMPRESSED: ClusterLevel = ClusterLevel(1);
-/// Batches of fewer bytes stay as they are: they gain nothing.
-const COMPRESSED_BYTES_MIN: usize = 256;
 /// The most bytes that compressed batches may have had: more than wait for one shard.
 const RAW_BYTES_MAX: usize = 64 << 20;
 /// Every entry crosses the network to each follower and is written to each disk; the leader compresses it once.
@@ -139,27 +140,27 @@ impl ShardCommand {
     /// Encodes an entry for a cluster of this level: as small as all of its members can read it.
     pub(crate) fn encode_at(&self, level: ClusterLevel) -> Bytes {
         let plain = self.encode();
-        let is_worth_it = matches!(self, Self::Append { .. }) && plain.len() >= COMPRESSED_BYTES_MIN;
-        if level < LEVEL_COMPRESSED || !is_worth_it {
+        let Self::Append { batches, newest, .. } = self else { return plain };
+        if level < LEVEL_COMPRESSED || !PACKED_BYTES.contains(&plain.len()) {
             return plain;
         }
         let (head, body) = plain.split_at(APPEND_HEAD_BYTES);
-        let packed = zstd::bulk::compress(body, ZSTD_LEVEL).expect("memory takes whatever zstd writes");
-        if packed.len() + 4 >= body.len() {
-            return plain;
+        let mut out = BytesMut::from(head);
+        if level < ClusterLevel::PACKED_APPENDS {
+            out[0] = FORMAT_COMPRESSED;
+            out.put_slice(&compress(body));
+        } else {
+            out[0] = FORMAT_PACKED;
+            out.put_u32_le(newest.0);
+            out.put_slice(&batch::pack(batches));
         }
-        let mut out = BytesMut::with_capacity(head.len() + 4 + packed.len());
-        out.put_u8(FORMAT_COMPRESSED);
-        out.put_slice(&head[1..]);
-        out.put_u32_le(body.len() as u32);
-        out.put_slice(&packed);
-        out.freeze()
+        if out.len() < plain.len() { out.freeze() } else { plain }
     }
 
     /// Returns the leader's clock of an entry that appends samples, without reading them.
     pub(crate) fn appended_at(bytes: &[u8]) -> Option<TimestampMs> {
         let (head, rest) = bytes.split_first_chunk::<2>()?;
-        let is_append = matches!(*head, [FORMAT | FORMAT_COMPRESSED, KIND_APPEND]);
+        let is_append = matches!(*head, [FORMAT | FORMAT_COMPRESSED | FORMAT_PACKED, KIND_APPEND]);
         let stamp = rest.first_chunk::<8>().filter(|_| is_append)?;
         Some(TimestampMs(i64::from_le_bytes(*stamp)))
     }
@@ -179,7 +180,11 @@ impl ShardCommand {
             Some(&FORMAT) => Self::decode_plain(Bytes::copy_from_slice(bytes)),
             Some(&FORMAT_COMPRESSED) => {
                 level.check_reads(LEVEL_COMPRESSED, "", "a compressed append")?;
-                unpack(bytes).and_then(Self::decode_plain)
+                as_plain(bytes).and_then(Self::decode_plain)
+            }
+            Some(&FORMAT_PACKED) => {
+                level.check_reads(ClusterLevel::PACKED_APPENDS, "", "a packed append")?;
+                Self::decode_packed(bytes)
             }
             _ => None,
         };
@@ -187,6 +192,13 @@ impl ShardCommand {
             let start = &bytes[..bytes.len().min(2)];
             format!("a shard command that this release does not know (it begins with {start:?}): start the release that wrote it")
         })
+    }
+
+    fn decode_packed(bytes: &[u8]) -> Option<Self> {
+        let stamp_ms = Self::appended_at(bytes)?;
+        let (newest, packed) = bytes[APPEND_HEAD_BYTES..].split_at_checked(4)?;
+        let batches = batch::unpack(packed, BATCHES_MAX).ok()?;
+        Some(Self::Append { stamp_ms, batches, newest: take_shard(newest)? })
     }
 
     fn decode_plain(mut input: Bytes) -> Option<Self> {
@@ -221,15 +233,24 @@ impl ShardCommand {
     }
 }
 
-/// Returns a compressed append as a plain one; `None` when it is none.
-fn unpack(bytes: &[u8]) -> Option<Bytes> {
-    let (head, rest) = bytes.split_at_checked(APPEND_HEAD_BYTES)?;
-    let (length, packed) = rest.split_first_chunk::<4>()?;
-    let length = u32::from_le_bytes(*length) as usize;
-    if head[1] != KIND_APPEND || length > RAW_BYTES_MAX {
-        return None;
-    }
-    let body = zstd::bulk::decompress(packed, length).ok().filter(|body| body.len() == length)?;
+/// Returns the length of some bytes, followed by their zstd frame.
+fn compress(bytes: &[u8]) -> Bytes {
+    let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).expect("memory takes whatever zstd writes");
+    [&(bytes.len() as u32).to_le_bytes()[..], &frame].concat().into()
+}
+
+/// Reads what [`compress`] wrote; `None` when it is damaged or too long.
+fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (length, frame) = bytes.split_first_chunk::<4>()?;
+    let length = Some(u32::from_le_bytes(*length) as usize).filter(|length| *length <= RAW_BYTES_MAX)?;
+    zstd::bulk::decompress(frame, length).ok().filter(|bytes| bytes.len() == length)
+}
+
+/// Returns a compressed append as a plain one; `None` when it is damaged.
+fn as_plain(bytes: &[u8]) -> Option<Bytes> {
+    let (head, rest) =
+        bytes.split_at_checked(APPEND_HEAD_BYTES).filter(|(head, _)| head[1] == KIND_APPEND)?;
+    let body = decompress(rest)?;
     let mut out = BytesMut::with_capacity(head.len() + body.len());
     out.put_u8(FORMAT);
     out.put_slice(&head[1..]);
@@ -342,6 +363,30 @@ mod tests {
         let mut longer = whole.to_vec();
         longer.push(0);
         assert_eq!(decode(&longer), None);
+    }
+
+    #[test]
+    fn appends_are_packed_where_all_members_can_read_that() {
+        let mut batch = batch::BatchBuilder::new();
+        for series in 0..1000 {
+            batch.push_ref(model::SeriesRef(series), TimestampMs(5), (series * 7919 % 60_000) as f64 / 100.0);
+        }
+        let append = ShardCommand::Append {
+            stamp_ms: TimestampMs(77),
+            batches: vec![batch.finish()],
+            newest: ShardId(3),
+        };
+        let before = ClusterLevel(ClusterLevel::PACKED_APPENDS.0 - 1);
+        let compressed = append.encode_at(before);
+        let packed = append.encode_at(ClusterLevel::PACKED_APPENDS);
+        assert_eq!([compressed[0], packed[0]], [FORMAT_COMPRESSED, FORMAT_PACKED]);
+        assert!(packed.len() < compressed.len(), "{} of {} bytes", packed.len(), compressed.len());
+        assert_eq!(decode(&packed), Some(append));
+        let refusal = ShardCommand::decode(&packed, before).expect_err("too new");
+        assert!(refusal.starts_with("a packed append needs cluster level 3"), "{refusal}");
+        for length in 0..packed.len() {
+            assert_eq!(decode(&packed[..length]), None, "{length} bytes");
+        }
     }
 
     #[test]
