@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsStream;
@@ -25,7 +25,7 @@ type FirstRead = Box<dyn FnOnce(Result<&[u8], &io::Error>) + Send>;
 
 /// A connection to a peer, plain or encrypted.
 pub(crate) struct PeerConnection {
-    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    stream: Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>,
     role: Option<&'static str>,
     first_read: Option<FirstRead>,
     /// Counts against the listener's connection limit.
@@ -37,7 +37,7 @@ impl PeerConnection {
         Self { stream: Either::Left(stream), role: None, first_read: None, _permit: None }
     }
 
-    pub(crate) fn encrypted(stream: TlsStream<TcpStream>, role: Option<&'static str>) -> Self {
+    pub(crate) fn encrypted(stream: TlsStream<BufReader<TcpStream>>, role: Option<&'static str>) -> Self {
         Self { stream: Either::Right(Box::new(stream)), role, first_read: None, _permit: None }
     }
 
@@ -68,7 +68,7 @@ impl Connected for PeerConnection {
     fn connect_info(&self) -> PeerIdentity {
         let stream = match &self.stream {
             Either::Left(stream) => stream,
-            Either::Right(stream) => stream.get_ref().0,
+            Either::Right(stream) => stream.get_ref().0.get_ref(),
         };
         PeerIdentity { address: stream.peer_addr().ok(), role: self.role }
     }

@@ -14,11 +14,20 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{DEFAULT_VERSIONS, ServerConfig, SupportedProtocolVersion};
+use tokio::io::{AsyncRead, BufReader};
 
 pub use clients::ClientCertificates;
 pub use names::alternative_names;
 pub use rustls::version::{TLS12, TLS13};
 pub use suites::provider;
+
+/// How many bytes one system call reads beneath TLS.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// Prepares a socket for TLS. Without a buffer, rustls makes a system call for each 4 KiB that it reads.
+pub fn buffered<S: AsyncRead>(socket: S) -> BufReader<S> {
+    BufReader::with_capacity(READ_BUFFER_BYTES, socket)
+}
 
 /// Why the TLS settings are invalid.
 #[derive(Debug, thiserror::Error)]

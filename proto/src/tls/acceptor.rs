@@ -83,7 +83,7 @@ impl Acceptor {
             if self.is_optional && stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE_RECORD {
                 return Ok(PeerConnection::plain(stream));
             }
-            let stream = self.tls.accept(stream).await?;
+            let stream = self.tls.accept(service::tls::buffered(stream)).await?;
             let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let role = self.roles.as_ref().map(|suffix| {
                 let role = certificates.first().and_then(|certificate| role(certificate, suffix));

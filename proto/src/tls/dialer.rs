@@ -93,7 +93,7 @@ impl Dialer {
             None => name_of(address)?,
         };
         let stream = dial(address).await?;
-        match self.tls.connect(name, stream).await {
+        match self.tls.connect(name, service::tls::buffered(stream)).await {
             Ok(stream) => Ok(PeerConnection::encrypted(stream.into(), None)),
             Err(error) if self.is_optional && speaks_no_tls(&error) => {
                 Ok(PeerConnection::plain(dial(address).await?))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -28,7 +28,7 @@ const READ_MAX: u64 = 1 << 20;
 pub(super) async fn accept(
     connection: HttpConnection,
     tls: Arc<ServerConfig>,
-) -> Option<TlsStream<HttpConnection>> {
+) -> Option<TlsStream<BufReader<HttpConnection>>> {
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, shake_hands(connection, tls)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -42,10 +42,10 @@ pub(super) async fn accept(
 async fn shake_hands(
     mut connection: HttpConnection,
     tls: Arc<ServerConfig>,
-) -> io::Result<Option<TlsStream<HttpConnection>>> {
+) -> io::Result<Option<TlsStream<BufReader<HttpConnection>>>> {
     match connection.first_byte().await? {
         None => Ok(None),
-        Some(HANDSHAKE) => TlsAcceptor::from(tls).accept(connection).await.map(Some),
+        Some(HANDSHAKE) => TlsAcceptor::from(tls).accept(crate::tls::buffered(connection)).await.map(Some),
         Some(_) => {
             connection.write_all(ADVICE).await?;
             connection.shutdown().await?;
