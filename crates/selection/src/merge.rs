@@ -80,18 +80,17 @@ fn readable(PartSeries { labels, chunks }: PartSeries) -> QuerySeries {
 }
 
 fn merged(parts: Vec<Vec<PartSeries>>, external: &ExternalLabels, matchers: &[Matcher]) -> Vec<PartSeries> {
-    let answers = parts.iter().filter(|part| !part.is_empty()).count();
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap_or_default();
     parts.for_each(|part| all.extend(part));
-    if answers <= 1 && external.is_empty() {
-        return all;
-    }
     if !external.is_empty() {
         all.iter_mut().for_each(|series| series.labels = external.attach(&series.labels));
         if external.concerns(matchers) {
             all.retain(|series| ExternalLabels::accepts(matchers, &series.labels));
         }
+    }
+    if all.is_sorted_by(|a, b| a.labels < b.labels) {
+        return all;
     }
     // The standard sort finds the sorted runs that the answers are.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
