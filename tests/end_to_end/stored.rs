@@ -110,7 +110,8 @@ async fn write(norn: &NornProcess, step: i64) {
     let remote = crate::harness::RemoteWriter::new(&norn.address);
     let at = START_MS + step * STEP_MS;
     let mut all = vec![series("deleted", &[], vec![(at, step as f64)])];
-    for index in 0..20 {
+    // Enough for the log to compress them.
+    for index in 0..60 {
         let kind = ["counter", "gauge"][index % 2];
         let labels = [("index", index.to_string()), ("kind", kind.to_owned())];
         let labels: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (*name, value.as_str())).collect();
