@@ -1,6 +1,7 @@
 //! Selects from several blocks: reads them concurrently and merges by label set.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,8 +18,17 @@ use crate::deletes::{AskedBlock, BlockDeletes};
 use crate::fault::BlockFaults;
 use crate::frames::size_bytes;
 
-/// Maximum number of blocks that one request reads concurrently.
-pub(crate) const BLOCKS_IN_FLIGHT_MAX: usize = 8;
+/// How many blocks one request reads concurrently: the fewest, and the most.
+const BLOCKS_IN_FLIGHT: RangeInclusive<u64> = 8..=64;
+/// Between those bounds, the stored size of the indexes that one request may open at once.
+const INDEX_BYTES_IN_FLIGHT_MAX: u64 = 64 << 20;
+
+/// Returns how many of these blocks to read concurrently. Each further wave costs two round trips to a cold store, and
+/// each block that is being opened costs the memory of its index.
+pub(crate) fn blocks_in_flight(asked: &[AskedBlock]) -> usize {
+    let largest = asked.iter().map(|asked| asked.meta.series_object.size_bytes).fold(1, u64::max);
+    (INDEX_BYTES_IN_FLIGHT_MAX / largest).clamp(*BLOCKS_IN_FLIGHT.start(), *BLOCKS_IN_FLIGHT.end()) as usize
+}
 
 /// Why a select failed.
 #[derive(Debug)]
@@ -105,7 +115,7 @@ impl SelectQuery {
         let parts = self.parts(&asked);
         let parts = stream::iter(parts).map(|part| self.one(blocks, faults, part, &gathered, memory));
         let parts: Vec<(BlockId, SelectedSeries)> =
-            parts.buffer_unordered(BLOCKS_IN_FLIGHT_MAX).try_collect().await?;
+            parts.buffer_unordered(blocks_in_flight(&asked)).try_collect().await?;
         let limit = self.series_max;
         let mut memory = memory.empty();
         let parts = parts.into_iter().map(|(block, selected)| {

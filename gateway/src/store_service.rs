@@ -33,7 +33,7 @@ use crate::evaluate::BlocksOfRequest;
 use crate::fault::BlockFaults;
 use crate::frames::{SelectFrames, size_bytes};
 use crate::metrics::{GatewayMetrics, MethodLabel};
-use crate::select::{BLOCKS_IN_FLIGHT_MAX, SelectQuery};
+use crate::select::{SelectQuery, blocks_in_flight};
 use crate::union::SortedUnion;
 
 /// How long a request waits until the gateway's catalogue reaches the version of the request.
@@ -212,6 +212,7 @@ impl StoreService {
         let mut asked = self.asked(request.scope).await?;
         asked.retain(|asked| query.may_match(&asked.meta.sort_range));
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
+        let in_flight = blocks_in_flight(&asked);
         let answers = stream::iter(asked).map(|AskedBlock { meta, deletes }| {
             let query = Arc::clone(&query);
             let faults = self.faults();
@@ -227,7 +228,7 @@ impl StoreService {
                 fit(gathered.lock().bytes())
             }
         });
-        answers.buffer_unordered(BLOCKS_IN_FLIGHT_MAX).try_collect::<()>().await?;
+        answers.buffer_unordered(in_flight).try_collect::<()>().await?;
         let union = std::mem::replace(&mut *union.lock(), SortedUnion::new(0, bytes_of));
         Ok(union.into_values())
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ::tests::s3::{MemS3, RequestCounters};
 use block::{BlockReader, MergeOutput, NoDeletions, ObjectStoreConfig, ObjectStoreReader, open_store};
 use model::TimestampMs;
+use object_store::throttle::{ThrottleConfig, ThrottledStore};
 
 use super::*;
 
@@ -174,4 +175,23 @@ async fn a_bucket_that_is_slow_and_says_so_is_asked_again() {
     assert!(error.message().contains(&built.meta.chunks_object.key), "{}", error.message());
     s3.faults().clear();
     assert_eq!(bench.select_bytes(select_metric(&built.meta, "c")).await.0, SERIES / 2);
+}
+
+/// Time is paused, so it counts round trips and nothing else.
+#[tokio::test(start_paused = true)]
+async fn the_cold_blocks_of_a_week_cost_two_round_trips() {
+    /// Three shards, each with six blocks of a day, two of eight hours and three of two.
+    const BLOCKS: i64 = 33;
+    let round_trip = Duration::from_millis(30);
+    let slow = ThrottleConfig { wait_get_per_call: round_trip, ..ThrottleConfig::default() };
+    let objects = Arc::new(ThrottledStore::new(InMemory::new(), slow));
+    let bench = GatewayBench::over(GatewayConfig::default(), objects, Arc::default()).await;
+    let blocks: Vec<BuiltBlock> = (0..BLOCKS).map(|hour| block_of(hour, "m", 2)).collect();
+    for block in &blocks {
+        bench.publish(block).await;
+    }
+    let metas: Vec<&BlockMeta> = blocks.iter().map(|block| &block.meta).collect();
+    let began = tokio::time::Instant::now();
+    assert_eq!(bench.select_bytes(select_all(&metas)).await.0, 2);
+    assert_eq!(began.elapsed().as_millis() / round_trip.as_millis(), 2);
 }
