@@ -6,14 +6,18 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
+use std::ops::RangeInclusive;
 
 use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::handle::{SeriesHandle, SeriesPlace};
 
-/// Maximum number of series; the older half is dropped first.
-const SERIES_MAX: usize = 2_000_000;
+/// From how many series on a generation may end, and at how many it must.
+const GENERATION_SERIES: RangeInclusive<usize> = 1_000_000..=7_000_000;
+/// Between those bounds a generation lasts this many lookups for each of its series. Senders go through all their series
+/// in turn, so a generation that ended sooner would forget them just before they come again.
+const GENERATION_LOOKUPS_PER_SERIES: usize = 64;
 
 /// Fingerprint of encoded labels, valid only in this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,11 +74,20 @@ pub(crate) struct KnownSeries {
     seed: u64,
     young: Map,
     old: Map,
+    /// Since the young generation began.
+    lookups: usize,
+    generation_series: RangeInclusive<usize>,
 }
 
 impl Default for KnownSeries {
     fn default() -> Self {
-        Self { seed: RandomState::new().hash_one(()), young: Map::default(), old: Map::default() }
+        Self {
+            seed: RandomState::new().hash_one(()),
+            young: Map::default(),
+            old: Map::default(),
+            lookups: 0,
+            generation_series: GENERATION_SERIES,
+        }
     }
 }
 
@@ -97,6 +110,7 @@ impl KnownSeries {
     /// Returns what is known of a series. Most of the cost is memory latency, so several lookups in a row cost less
     /// than separate ones.
     pub(crate) fn find(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
+        self.lookups += 1;
         if let Some(known) = self.young.get(&fingerprint) {
             return Some(*known);
         }
@@ -106,7 +120,12 @@ impl KnownSeries {
     }
 
     fn insert(&mut self, fingerprint: LabelsFingerprint, known: KnownPlace) {
-        if self.young.len() >= SERIES_MAX / 2 && !self.young.contains_key(&fingerprint) {
+        let series = self.young.len();
+        let has_seen_all = self.lookups >= series * GENERATION_LOOKUPS_PER_SERIES;
+        let series_max =
+            if has_seen_all { self.generation_series.start() } else { self.generation_series.end() };
+        if series >= *series_max && !self.young.contains_key(&fingerprint) {
+            self.lookups = 0;
             self.old = std::mem::take(&mut self.young);
         }
         self.young.insert(fingerprint, known);
@@ -165,13 +184,26 @@ mod tests {
     #[test]
     fn what_is_used_stays_and_the_number_is_bounded() {
         let known_at = |number| KnownPlace { hash: number, place: (ShardId(1), SeriesRef(number)) };
-        let mut known = KnownSeries::default();
-        for number in 0..3 * SERIES_MAX as u64 {
+        let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
+        for number in 0..5000u64 {
             assert!(number == 0 || known.find(LabelsFingerprint(0)).is_some(), "used all the time");
             known.insert(LabelsFingerprint(number.into()), known_at(number));
         }
-        assert!(known.young.len() + known.old.len() <= SERIES_MAX);
+        assert!(known.young.len() + known.old.len() <= 2 * 700);
         assert_eq!(known.find(LabelsFingerprint(1)), None, "forgotten");
+    }
+
+    #[test]
+    fn many_series_that_come_in_turn_stay_known_while_others_come_and_go() {
+        let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
+        let place = Some((ShardId(1), SeriesRef(1)));
+        for round in 0..200 {
+            for series in 0..500 {
+                assert_eq!(push(&mut known, &format!("s{series}"), place).is_some(), round > 0);
+            }
+            push(&mut known, &format!("once{round}"), place);
+        }
+        assert_eq!(push(&mut known, "once0", None), None, "forgotten");
     }
 
     #[test]
