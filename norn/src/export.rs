@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write};
 
-use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs, labels};
+use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, labels};
 use tsdb::BlockWriter;
 
 use crate::cli::{ExportBlocksFlags, ExportFlags, ExportTextFlags};

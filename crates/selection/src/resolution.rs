@@ -6,9 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{
-    BlockMeta, BlockRange, LabelSet, ShardId, SortRange, TimeRange, TimeRanges, TimestampMs, uncovered,
-};
+use model::{BlockMeta, BlockRange, LabelSet, ShardId, SortRange, TimeRange, TimeRanges, uncovered};
 use storage::{DownsampledSpan, ResolutionRange};
 
 /// A block to read, and the part of it that other blocks answer for.
@@ -101,7 +99,7 @@ fn choose_one<'a>(meta: &'a BlockMeta, range: TimeRange, answered: &[&BlockMeta]
 mod tests {
     use std::collections::BTreeSet;
 
-    use model::{BlockId, SortKey};
+    use model::{BlockId, SortKey, TimestampMs};
     use proptest::prelude::*;
 
     use super::*;

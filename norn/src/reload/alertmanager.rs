@@ -6,7 +6,7 @@ use std::sync::Arc;
 use notifier::{NotifierRole, NotifierSetup};
 use tracing::{error, info};
 
-use super::Outcome;
+use super::ReloadResult;
 
 /// That file, and who works by it.
 pub(super) struct AlertmanagerFile {
@@ -18,7 +18,7 @@ pub(super) struct AlertmanagerFile {
 
 impl AlertmanagerFile {
     /// Takes the file up if it says something else, or if somebody asked for that. One that is not valid changes nothing.
-    pub(super) fn reload(&mut self, is_asked: bool) -> Outcome {
+    pub(super) fn reload(&mut self, is_asked: bool) -> ReloadResult {
         match NotifierSetup::read(&self.file, &|name| std::env::var(name).ok()) {
             Ok(setup) => {
                 if self.fault.take().is_some() || is_asked || !self.notifier.has(&setup) {

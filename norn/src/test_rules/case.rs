@@ -5,7 +5,6 @@ use std::time::Instant;
 
 use config::rule_tests::{AlertCase, QueryCase, RuleTest, RuleTestFile};
 use config::rules::RuleFile;
-use model::TimestampMs;
 use model::time::format_duration_ms;
 use promql::notation::{
     LoadedSeries, MemoryStorage, SequenceValue, histogram_text, parse_metric, parse_series, parse_values,
