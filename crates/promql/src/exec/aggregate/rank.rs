@@ -10,15 +10,21 @@ use crate::exec::function::nan_last;
 use crate::exec::meter::Meter;
 use crate::exec::vector::{VectorRows, is_absent};
 
-/// The samples of one step, best first; ties keep the order that they have.
-fn rank(op: AggregateOp, candidates: &mut [(f64, u32)]) {
+/// Keeps the `count` best samples of one step, best first; ties keep the order that they have.
+fn rank(op: AggregateOp, count: usize, candidates: &mut Vec<(f64, u32)>) {
     let descending = |a: f64, b: f64| if a.is_nan() || b.is_nan() { nan_last(a, b) } else { nan_last(b, a) };
     let order = |a: &(f64, u32), b: &(f64, u32)| match op {
         AggregateOp::TopK => descending(a.0, b.0),
         AggregateOp::BottomK => nan_last(a.0, b.0),
         _ => Ordering::Equal,
     };
+    if count < candidates.len() {
+        // Selecting is not stable, so it only finds the bar; ties at the bar stay for the sort.
+        let bar = *candidates.clone().select_nth_unstable_by(count, order).1;
+        candidates.retain(|candidate| order(candidate, &bar).is_le());
+    }
     candidates.sort_by(order);
+    candidates.truncate(count);
 }
 
 fn check_counts(counts: &[f64]) -> Result<(), QueryError> {
@@ -62,8 +68,8 @@ pub(super) fn evaluate(
             candidates.extend(column.filter(|(value, row)| {
                 !is_absent(*value) || limit && input.histogram(*row as usize, step).is_some()
             }));
-            rank(op, &mut candidates);
-            kept.extend(candidates.iter().take(count).map(|(_, row)| (step as u32, *row)));
+            rank(op, count, &mut candidates);
+            kept.extend(candidates.iter().map(|(_, row)| (step as u32, *row)));
         }
         Ok(kept)
     })?;
