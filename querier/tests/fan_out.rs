@@ -535,7 +535,12 @@ async fn heads_that_kept_the_end_of_a_window_evaluate_the_first_steps_after_it()
     let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
     // The first shard's head has what its block has.
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(0);
-    let path = "query_range?query=sum(count_over_time(up[15s]))&start=80&end=120&step=4";
+    let recent = "query_range?query=sum(count_over_time(up[15s]))&start=80&end=120&step=4";
+    let recent_central = cluster.data(&format!("{recent}&pushdown=false")).await;
+    gateway.take_asked();
+    assert_eq!(cluster.data(recent).await, recent_central);
+    assert_eq!(gateway.take_asked(), [""; 0], "the head has what all steps need");
+    let path = "query_range?query=sum(count_over_time(up[15s]))&start=40&end=120&step=4";
     let central = cluster.data(&format!("{path}&pushdown=false")).await;
     gateway.take_asked();
     assert_eq!(cluster.data(path).await, central);

@@ -1,5 +1,5 @@
-//! Cuts the steps of nodes at seams: before the first one, across it, after it, and so on. Where both sides of a seam have what a
-//! step needs, it counts with what is after it.
+//! Cuts the steps of nodes at seams: before the first one, across it, after it, and so on. Where the side after a seam is needed
+//! anyway and has the samples of the earlier steps too, it gets them all: each side that is asked selects the series anew.
 //!
 //! The samples that a step needs follow from the plan of that step alone. They move forward with the steps, or stay, so
 //! the steps that need nothing beyond a seam come first, and the steps that need nothing before it come last.
@@ -64,7 +64,12 @@ fn tasks_at(
         let mut ends = Vec::with_capacity(cut.len());
         let mut end = 0;
         for seam in seams {
-            end = first(end, steps, |step| needed_at(*node, step), |needed| needed.end >= seam.end_ms)?;
+            let crossing =
+                first(end, steps, |step| needed_at(*node, step), |needed| needed.end >= seam.end_ms)?;
+            let is_divided = end < crossing && crossing < steps;
+            if !is_divided || needed_at(*node, end)?.start < seam.begin_ms {
+                end = crossing;
+            }
             ends.push(end);
             end = first(end, steps, |step| needed_at(*node, step), |needed| needed.start >= seam.begin_ms)?;
             ends.push(end);
