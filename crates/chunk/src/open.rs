@@ -209,23 +209,16 @@ impl<'a> ReadPosition<'a> {
     // Inlined with all that it calls, the state stays in registers.
     #[inline(always)]
     fn next(&mut self) -> Result<(), ChunkError> {
-        let is_changed = match self.bits.peek() >> 62 {
-            0b00 | 0b01 => {
-                self.bits.skip(1)?;
-                false
-            }
-            0b10 => {
-                self.bits.skip(2)?;
-                true
-            }
+        match self.bits.peek() >> 62 {
+            0b00 | 0b01 => self.bits.skip(1)?,
+            0b10 => self.value ^= self.window.read_after(2, &mut self.bits)?,
             _ => {
                 self.bits.skip(2)?;
                 self.delta_ms = self.delta_ms.wrapping_add(read_time(&mut self.bits)?);
-                self.bits.read_bit()?
+                if self.bits.read_bit()? {
+                    self.value ^= self.window.read(&mut self.bits)?;
+                }
             }
-        };
-        if is_changed {
-            self.value ^= self.window.read(&mut self.bits)?;
         }
         let next_ms = self.time_ms.wrapping_add(self.delta_ms);
         if next_ms <= self.time_ms {

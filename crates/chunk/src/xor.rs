@@ -40,14 +40,21 @@ impl XorWindow {
     /// Reads what [`XorWindow::write`] wrote.
     #[inline(always)]
     pub(crate) fn read(&mut self, bits: &mut BitReader<'_>) -> Result<u64, ChunkError> {
-        let word = bits.peek();
-        if word >> 63 == 0 {
-            bits.skip(1)?;
-        } else {
-            self.leading = (word << 1 >> (64 - LEADING_BITS)) as u8;
-            self.length = (word << (1 + LEADING_BITS) >> (64 - LENGTH_BITS)) as u8 + 1;
-            bits.skip(1 + LEADING_BITS + LENGTH_BITS)?;
-        }
+        self.read_after(0, bits)
+    }
+
+    /// Like [`XorWindow::read`], after skipping a prefix of a few bits.
+    #[inline(always)]
+    pub(crate) fn read_after(&mut self, prefix: u32, bits: &mut BitReader<'_>) -> Result<u64, ChunkError> {
+        let word = bits.peek() << prefix;
+        let new = Self {
+            leading: (word << 1 >> (64 - LEADING_BITS)) as u8,
+            length: (word << (1 + LEADING_BITS) >> (64 - LENGTH_BITS)) as u8 + 1,
+        };
+        // Whether a counter needs a new window is close to a coin toss, so this must not be a branch.
+        let is_new = word >> 63 == 1;
+        *self = std::hint::select_unpredictable(is_new, new, *self);
+        bits.skip(prefix + 1 + u32::from(is_new) * (LEADING_BITS + LENGTH_BITS))?;
         if self.length == 0 || self.leading + self.length > 64 {
             return Err(bits.malformed("a window of significant bits is missing or too long"));
         }

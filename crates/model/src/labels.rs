@@ -4,11 +4,14 @@
 //! clone costs an increment, equality and hash run over the bytes. Lengths are those of [`crate::varint`]. An empty
 //! value is the same as an absent label, as in Prometheus, so it is never stored.
 
+mod stored;
+
 use std::cmp::Ordering;
 use std::fmt;
-use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::stored::LabelIter;
+use self::stored::{compare, stored_labels};
 use crate::unicode::is_printable;
 use crate::varint::{ByteCursor, push_bytes, unsigned_len};
 
@@ -89,13 +92,14 @@ impl LabelSet {
     /// # Errors
     /// [`LabelError`] when the bytes are not a valid set; wire and disk readers rely on this check.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, LabelError> {
-        // Most sets are ASCII, which one pass tells; the lengths of their texts are as well.
-        let is_ascii = bytes.is_ascii();
+        if stored::is_valid_ascii(bytes) {
+            return Ok(Self(bytes.into()));
+        }
         let mut cursor = ByteCursor::new(bytes);
         let mut previous = &b""[..];
         while !cursor.is_at_end() {
-            let name = read_text(&mut cursor, is_ascii)?;
-            let value = read_text(&mut cursor, is_ascii)?;
+            let name = read_text(&mut cursor)?;
+            let value = read_text(&mut cursor)?;
             check_pair(previous, name, value)?;
             previous = name;
         }
@@ -116,11 +120,10 @@ impl LabelSet {
     pub fn filter_into(&self, keep: impl Fn(&str) -> bool, out: &mut Vec<u8>) {
         let mut labels = self.iter();
         loop {
-            let start = labels.0.offset();
-            let Some(name) = labels.next_name() else { return };
-            labels.skip_value();
+            let start = labels.offset;
+            let Some((name, _)) = labels.next() else { return };
             if keep(name) {
-                out.extend_from_slice(&self.0[start..labels.0.offset()]);
+                out.extend_from_slice(&self.0[start..labels.offset]);
             }
         }
     }
@@ -137,20 +140,12 @@ impl LabelSet {
 
     /// Iterates over `(name, value)` in name order.
     pub fn iter(&self) -> LabelIter<'_> {
-        LabelIter(ByteCursor::new(&self.0))
+        LabelIter::new(&self.0)
     }
 
     /// Returns the value of a label, or `""` when it is absent. Linear in the number of labels.
     pub fn get(&self, name: &str) -> &str {
-        let mut labels = self.iter();
-        while let Some(found) = labels.next_name_bytes() {
-            match found.iter().cmp(name.as_bytes()) {
-                Ordering::Less => labels.skip_value(),
-                Ordering::Equal => return labels.0.text().expect(CHECKED),
-                Ordering::Greater => break,
-            }
-        }
-        ""
+        stored::value_of(&self.0, name)
     }
 
     /// Returns the metric's name, or `""`.
@@ -165,7 +160,7 @@ impl LabelSet {
 
     /// Returns how many labels there are. Linear.
     pub fn len(&self) -> usize {
-        self.iter().count()
+        stored_labels(&self.0).count()
     }
 
     /// Returns the stable hash of the set: XXH3-64 over the stored form. It picks the slot, so it never changes.
@@ -248,105 +243,15 @@ fn check_pair(previous: &[u8], name: &[u8], value: &[u8]) -> Result<(), LabelErr
 
 /// Reads one text; an error names where it starts. A length in more bytes than it needs is refused: equal sets have equal
 /// bytes, since hash and equality run over them.
-#[inline]
-fn read_text<'a>(cursor: &mut ByteCursor<'a>, is_ascii: bool) -> Result<&'a [u8], LabelError> {
+fn read_text<'a>(cursor: &mut ByteCursor<'a>) -> Result<&'a [u8], LabelError> {
     let offset = cursor.offset();
     let length = cursor.count(1).ok().filter(|length| {
         let bytes = cursor.offset() - offset;
         bytes <= LENGTH_BYTES_MAX && bytes == unsigned_len(*length as u64)
     });
     let bytes = length.and_then(|length| cursor.take(length).ok());
-    let bytes = bytes.filter(|bytes| is_ascii || std::str::from_utf8(bytes).is_ok());
+    let bytes = bytes.filter(|bytes| std::str::from_utf8(bytes).is_ok());
     bytes.ok_or(LabelError::Malformed { offset })
-}
-
-/// Why reading a stored form cannot fail.
-const CHECKED: &str = "a label set is checked when it is made";
-
-/// Compares stored forms label by label.
-fn compare(a: &[u8], b: &[u8]) -> Ordering {
-    let same = common_prefix(a, b);
-    // The text that holds the first difference decides; up to there the lengths of both are the same.
-    if same == a.len().min(b.len()) {
-        return a.len().cmp(&b.len());
-    }
-    let mut start = 0;
-    loop {
-        let text = text_at(a, start);
-        if same < text.start {
-            return a[text].cmp(&b[text_at(b, start)]);
-        }
-        if same < text.end {
-            return a[same].cmp(&b[same]);
-        }
-        start = text.end;
-    }
-}
-
-/// Returns where the text lies whose length begins at `start` of a stored form.
-#[inline]
-fn text_at(bytes: &[u8], start: usize) -> Range<usize> {
-    if bytes[start] < 0x80 {
-        return start + 1..start + 1 + usize::from(bytes[start]);
-    }
-    let mut cursor = ByteCursor::new(&bytes[start..]);
-    let length = cursor.bytes().expect(CHECKED).len();
-    let end = start + cursor.offset();
-    end - length..end
-}
-
-/// Iterates over the labels of a stored form: the name of each, and its own stored form.
-fn stored_labels(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    std::iter::from_fn(move || {
-        let name = (!bytes.is_empty()).then(|| text_at(bytes, 0))?;
-        let label = bytes.split_off(..text_at(bytes, name.end).end)?;
-        Some((&label[name], label))
-    })
-}
-
-/// Returns how many bytes two texts have in common at their start.
-fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    let mut same = 0;
-    for (a, b) in a.as_chunks().0.iter().zip(b.as_chunks().0) {
-        let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
-        if differing != 0 {
-            return same + differing.trailing_zeros() as usize / 8;
-        }
-        same += 8;
-    }
-    same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
-}
-
-/// Iterator over `(name, value)` in name order.
-#[derive(Clone)]
-pub struct LabelIter<'a>(ByteCursor<'a>);
-
-impl<'a> LabelIter<'a> {
-    fn next_name_bytes(&mut self) -> Option<&'a [u8]> {
-        (!self.0.is_at_end()).then(|| self.0.bytes().expect(CHECKED))
-    }
-
-    #[inline]
-    fn next_name(&mut self) -> Option<&'a str> {
-        (!self.0.is_at_end()).then(|| self.0.text().expect(CHECKED))
-    }
-
-    #[inline]
-    fn skip_value(&mut self) {
-        self.0.bytes().expect(CHECKED);
-    }
-}
-
-impl<'a> Iterator for LabelIter<'a> {
-    type Item = (&'a str, &'a str);
-
-    #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_at_end() {
-            return None;
-        }
-        Some((self.0.text().expect(CHECKED), self.0.text().expect(CHECKED)))
-    }
 }
 
 impl<'a> IntoIterator for &'a LabelSet {

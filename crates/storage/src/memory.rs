@@ -208,8 +208,10 @@ impl MemoryReservation {
     /// As [`QueryMemory::reserve`]; what was held stays held.
     pub fn resize(&mut self, bytes: u64) -> Result<(), MemoryError> {
         match bytes.checked_sub(self.bytes) {
-            Some(more) if more > 0 => self.grow(more),
-            _ => {
+            // Workers ask for each series, and the counters are shared between them.
+            Some(0) => Ok(()),
+            Some(more) => self.grow(more),
+            None => {
                 self.shrink(self.bytes - bytes);
                 Ok(())
             }

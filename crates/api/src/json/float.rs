@@ -21,21 +21,11 @@ pub(super) fn push(out: &mut Vec<u8>, value: f64) {
 }
 
 /// Appends an integer with its sign.
-pub(super) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, mut value: u64) {
+pub(super) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, value: u64) {
     if is_negative {
         out.push(b'-');
     }
-    let mut digits = [0u8; 20];
-    let mut start = digits.len();
-    loop {
-        start -= 1;
-        digits[start] = b'0' + (value % 10) as u8;
-        value /= 10;
-        if value == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[start..]);
+    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
 /// Lays the shortest digits out in Go's way.

@@ -100,6 +100,9 @@ proptest::proptest! {
     fn order_and_defaults_are_those_of_sorted_maps(a in similar_sets(), b in similar_sets()) {
         let own = LabelSet::from_pairs(&a);
         let defaults = LabelSet::from_pairs(&b);
+        proptest::prop_assert_eq!(LabelSet::from_bytes(own.as_bytes()), Ok(own.clone()));
+        proptest::prop_assert!(own.iter().eq(a.keys().map(|name| (name.as_str(), own.get(name)))));
+        proptest::prop_assert!(own.iter().map(|(_, value)| value).eq(a.values()));
         proptest::prop_assert_eq!(own.cmp(&defaults), a.cmp(&b));
         proptest::prop_assert_eq!(own.with_defaults(&defaults), LabelSet::from_pairs(b.iter().chain(&a)));
     }

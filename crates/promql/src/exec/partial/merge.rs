@@ -3,9 +3,9 @@
 //! Pieces are merged in the order they come in, groups and rows end up in the order of their labels: so the result does
 //! not depend on which evaluator answered first.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use model::{FloatHistogram, LabelSet};
 
 use super::{PartialTable, PushedNode, SCALAR_CELLS, SumRow, TablePiece, rows_of};

@@ -1,0 +1,135 @@
+//! Walks the stored form of label sets. Queries do this several times for each series, so the usual set, ASCII with texts
+//! below 128 bytes, takes no call for each text.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use crate::varint::ByteCursor;
+
+/// Why reading a stored form cannot fail.
+const CHECKED: &str = "a label set is checked when it is made";
+
+/// Compares stored forms label by label.
+pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    let same = common_prefix(a, b);
+    // The text that holds the first difference decides; up to there the lengths of both are the same.
+    if same == a.len().min(b.len()) {
+        return a.len().cmp(&b.len());
+    }
+    let mut start = 0;
+    loop {
+        let text = text_at(a, start);
+        if same < text.start {
+            return a[text].cmp(&b[text_at(b, start)]);
+        }
+        if same < text.end {
+            return a[same].cmp(&b[same]);
+        }
+        start = text.end;
+    }
+}
+
+/// Returns where the text lies whose length begins at `start` of a stored form.
+#[inline(always)]
+fn text_at(bytes: &[u8], start: usize) -> Range<usize> {
+    match bytes[start] {
+        length @ ..0x80 => start + 1..start + 1 + usize::from(length),
+        _ => long_text_at(bytes, start),
+    }
+}
+
+#[cold]
+fn long_text_at(bytes: &[u8], start: usize) -> Range<usize> {
+    let mut cursor = ByteCursor::new(&bytes[start..]);
+    let length = cursor.bytes().expect(CHECKED).len();
+    let end = start + cursor.offset();
+    end - length..end
+}
+
+/// Iterates over the labels of a stored form: the name of each, and its own stored form.
+pub(super) fn stored_labels(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let name = (!bytes.is_empty()).then(|| text_at(bytes, 0))?;
+        let label = bytes.split_off(..text_at(bytes, name.end).end)?;
+        Some((&label[name], label))
+    })
+}
+
+/// Returns how many bytes two texts have in common at their start.
+fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+    let mut same = 0;
+    for (a, b) in a.as_chunks().0.iter().zip(b.as_chunks().0) {
+        let differing = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if differing != 0 {
+            return same + differing.trailing_zeros() as usize / 8;
+        }
+        same += 8;
+    }
+    same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
+}
+
+/// Returns whether any bytes are a valid set of the usual kind; `false` says nothing.
+pub(super) fn is_valid_ascii(mut bytes: &[u8]) -> bool {
+    fn text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+        let length = bytes.split_off_first().filter(|length| **length > 0)?;
+        bytes.split_off(..usize::from(*length))
+    }
+    if !bytes.is_ascii() {
+        return false;
+    }
+    let mut previous: &[u8] = b"";
+    while !bytes.is_empty() {
+        match (text(&mut bytes), text(&mut bytes)) {
+            (Some(name), Some(_)) if name.iter().gt(previous) => previous = name,
+            _ => return false,
+        }
+    }
+    true
+}
+
+/// Returns the value of a label, or `""`.
+pub(super) fn value_of<'a>(bytes: &'a [u8], name: &str) -> &'a str {
+    let mut start = 0;
+    while start < bytes.len() {
+        let found = text_at(bytes, start);
+        let value = text_at(bytes, found.end);
+        match bytes[found].iter().cmp(name.as_bytes()) {
+            Ordering::Less => start = value.end,
+            Ordering::Equal => return str::from_utf8(&bytes[value]).expect(CHECKED),
+            Ordering::Greater => break,
+        }
+    }
+    ""
+}
+
+/// Iterator over `(name, value)` in name order.
+#[derive(Clone)]
+pub struct LabelIter<'a> {
+    bytes: &'a [u8],
+    /// All the bytes if they are UTF-8, lengths included; otherwise empty, and each text is validated by itself.
+    whole: &'a str,
+    /// Where the next label begins.
+    pub(super) offset: usize,
+}
+
+impl<'a> LabelIter<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, whole: str::from_utf8(bytes).unwrap_or_default(), offset: 0 }
+    }
+
+    #[inline(always)]
+    fn text(&mut self) -> &'a str {
+        let text = text_at(self.bytes, self.offset);
+        self.offset = text.end;
+        self.whole.get(text.clone()).unwrap_or_else(|| str::from_utf8(&self.bytes[text]).expect(CHECKED))
+    }
+}
+
+impl<'a> Iterator for LabelIter<'a> {
+    type Item = (&'a str, &'a str);
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        (self.offset < self.bytes.len()).then(|| (self.text(), self.text()))
+    }
+}
