@@ -2,7 +2,7 @@
 //!
 //! A message is sent while the follower still syncs the ones before. Three rules apply:
 //! - At most [`IN_FLIGHT_MAX`] messages are unanswered.
-//! - A message without a response within the timeout ends the stream. An idle stream may stay open for ever.
+//! - A message without a response within the timeout, or before the stream ends, is an error. An idle stream may stay open for ever.
 //! - The stream is opened when its first message is available: openraft sleeps between failed attempts while it is
 //!   asked for messages, so a stream opened earlier would wait for that sleep, and a failure to open it would never
 //!   cause one.
@@ -129,10 +129,16 @@ impl PeerClient {
         let (mut answers, window) = state?;
         let answer = tokio::select! {
             biased;
-            answer = answers.next() => answer?,
+            answer = answers.next() => answer,
             () = window.stalled(self.network.append_timeout) => return Some((Err(self.overdue()), None)),
         };
         let sent = window.answered();
+        let Some(answer) = answer else {
+            // After a clean end openraft resumes by itself, maybe with a request that its core has given up. It can then
+            // miss the core's next request, and the follower gets no entries until the next election.
+            let ended = Unreachable::from_string("stream ended before all messages were answered");
+            return sent.map(|_| (Err(RPCError::Unreachable(ended)), None));
+        };
         let answer = match answer {
             Ok(body) => {
                 wire::decode(&body).map_err(|reason| RPCError::Unreachable(Unreachable::from_string(reason)))

@@ -262,3 +262,39 @@ fn no_replica_says_that_it_is_newer_than_it_is() {
         );
     }
 }
+
+/// A follower's streams break a few times while commands are committed, and then nobody writes any more.
+async fn catches_up_after_broken_streams(seed: u64) -> bool {
+    let mut random = SeededRandom(seed);
+    let mut cluster = TestCluster::simulate(3, seed).await;
+    cluster.propose("before").await;
+    let follower = cluster.leader().await % 3 + 1;
+    for round in 0..10 {
+        let command = format!("command {round}");
+        let breaks = async {
+            for _ in 0..random.below(6) {
+                tokio::time::sleep(Duration::from_micros(random.below(3000))).await;
+                cluster.isolate(follower);
+                tokio::time::sleep(Duration::from_micros(random.below(3000))).await;
+                cluster.heal();
+            }
+        };
+        tokio::join!(cluster.propose(&command), breaks);
+        if random.below(2) == 0 {
+            cluster.kill(follower, || false).await;
+            tokio::time::sleep(Duration::from_millis(random.below(8).pow(3))).await;
+            cluster.bring_up(follower).await;
+        }
+        if tokio::time::timeout(Duration::from_secs(30), cluster.agree_on(&[command])).await.is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+#[test]
+fn a_follower_catches_up_in_an_idle_group() {
+    let stuck: Vec<u64> =
+        (0..150).filter(|seed| !in_virtual_time(catches_up_after_broken_streams(*seed))).collect();
+    assert_eq!(stuck, [0u64; 0]);
+}
