@@ -23,6 +23,7 @@ import urllib.request
 
 READY_SECONDS_MAX = 120
 STOP_SECONDS_MAX = 120
+SETTLE_SECONDS_MAX = 300
 
 
 def free_port():
@@ -42,6 +43,16 @@ def memory_mb(pid):
     return found["VmHWM:"], found["VmRSS:"]
 
 
+def settle(pid):
+    """Waits until a process uses less than a twentieth of a core."""
+    for _ in range(SETTLE_SECONDS_MAX):
+        before = cpu_seconds(pid)
+        time.sleep(1)
+        if cpu_seconds(pid) - before < 0.05:
+            return
+    print(f"process {pid} did not settle", file=sys.stderr)
+
+
 def disk_bytes(path):
     return sum(os.lstat(os.path.join(d, f)).st_blocks * 512 for d, _, files in os.walk(path) for f in files)
 
@@ -53,6 +64,7 @@ def commands(args, port, data, config):
     victoria = [args.victoria_metrics, f"-storageDataPath={data}", f"-httpListenAddr=127.0.0.1:{port}",
                 f"-promscrape.config={config}", "-search.latencyOffset=0s", "-search.maxUniqueTimeseries=2000000"]
     systems = {
+        "norn-before": ([args.norn_before, *norn[1:]], "/-/ready", "0"),
         "norn": (norn, "/-/ready", "0"),
         "prometheus": (prometheus, "/-/ready", "0"),
         "victoria-metrics": (victoria, "/health", "1e-9"),
@@ -125,6 +137,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn-before", help="another build of Norn, to compare with")
     parser.add_argument("--prometheus", default=shutil.which("prometheus"))
     parser.add_argument("--victoria-metrics", default=shutil.which("victoria-metrics"))
     parser.add_argument("--series", type=int, default=100_000)

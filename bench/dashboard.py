@@ -18,13 +18,12 @@ import time
 import urllib.parse
 import urllib.request
 
-from beside import STOP_SECONDS_MAX, cpu_seconds, free_port, promload, wait_ready
+from beside import STOP_SECONDS_MAX, cpu_seconds, free_port, promload, settle, wait_ready
 
 EVERY_SECONDS = 30
 STEP_SECONDS = 30
 # As many as a browser asks at a time.
 CONNECTIONS = 6
-SETTLE_SECONDS_MAX = 300
 
 TEMPLATES = [
     "sum by ({by}) (rate(http_requests_total[5m]))",
@@ -55,15 +54,6 @@ def refresh(args, process, url, end, more):
     return answers, cpu_seconds(process.pid) - before
 
 
-def settle(process):
-    for _ in range(SETTLE_SECONDS_MAX):
-        before = cpu_seconds(process.pid)
-        time.sleep(1)
-        if cpu_seconds(process.pid) - before < 0.05:
-            return
-    print("the server did not settle", file=sys.stderr)
-
-
 def ingest(args, url, start, seconds):
     code, result = promload(args, "ingest", "--url", url + "/api/v1/write", "--series", args.series, "--start", start,
                             "--duration", f"{seconds}s", "--rate", 0)
@@ -74,7 +64,7 @@ def ingest(args, url, start, seconds):
 def measure(args, process, url):
     end = (int(time.time()) - args.refreshes * EVERY_SECONDS) // STEP_SECONDS * STEP_SECONDS
     ingest(args, url, end - args.hours * 3600, args.hours * 3600)
-    settle(process)
+    settle(process.pid)
     # Blocks are in memory from here on, for both.
     refresh(args, process, url, end - STEP_SECONDS, {"nocache": 1})
     print(f"{args.series} series, {len(PANELS)} panels over {args.hours} h, a step each {STEP_SECONDS} s\n")

@@ -20,9 +20,8 @@ import sys
 import tempfile
 import time
 
-from beside import STOP_SECONDS_MAX, commands, cpu_seconds, free_port, memory_mb, promload, wait_ready
+from beside import STOP_SECONDS_MAX, commands, cpu_seconds, free_port, memory_mb, promload, settle, wait_ready
 
-SETTLE_SECONDS_MAX = 120
 WINDOW_SECONDS = 7200
 # Minutes behind a window's border at which queries are asked; the samples end at the first.
 POSITIONS = (65, 37)
@@ -38,6 +37,7 @@ def options(args, name, data):
     command, ready, _ = commands(args, port, data, config)[name]
     more = {
         "norn": [],
+        "norn-before": [],
         "prometheus": ["--storage.tsdb.retention.time=10y", "--log.level=error"],
         "victoria-metrics": ["-retentionPeriod=10y", "-search.maxSeries=2000000", "-search.maxUniqueTimeseries=2000000"],
     }
@@ -66,15 +66,6 @@ class Server:
         self.process.terminate()
         self.process.wait(timeout=STOP_SECONDS_MAX)
 
-    def settle(self):
-        """Waits until it uses less than a twentieth of a core."""
-        for _ in range(SETTLE_SECONDS_MAX):
-            before = cpu_seconds(self.pid)
-            time.sleep(1)
-            if cpu_seconds(self.pid) - before < 0.05:
-                return
-        print(f"process {self.pid} did not settle", file=sys.stderr)
-
     def forget_peak(self):
         with open(f"/proc/{self.pid}/clear_refs", "w") as out:
             out.write("5")
@@ -102,7 +93,7 @@ def load(args, name, data):
                                     "--duration", f"{args.minutes}m", "--start", meta["start"], "--rate", 0)
             if code != 0:
                 sys.exit(f"{name} did not take all samples: {result}")
-            server.settle()
+            settle(server.pid)
         open(done, "w").close()
     return meta["start"] + args.minutes * 60
 
@@ -136,7 +127,7 @@ def measure(args, name):
     at = load(args, name, data)
     results = {}
     with Server(args, name, data) as server:
-        server.settle()
+        settle(server.pid)
         for set_name, lines in sets(args):
             for position in POSITIONS:
                 server.forget_peak()
@@ -185,7 +176,7 @@ def table(set_name, found, reference):
     print("|" + "---|" * (len(names) + 3))
     for query, mine in rows["norn"].items():
         of = {name: rows[name].get(query, {"error": "not asked"}) for name in names}
-        peers = [row["p50_ms"] for name, row in of.items() if name != "norn" and "p50_ms" in row]
+        peers = [row["p50_ms"] for name, row in of.items() if not name.startswith("norn") and "p50_ms" in row]
         ratio = f"{mine['p50_ms'] / max(min(peers), 0.05):.2f}" if peers and "p50_ms" in mine else ""
         same = verdict(mine, of[reference]) if reference in of else ""
         print(f"| {query} | " + " | ".join(cell(of[name]) for name in names) + f" | {ratio} | {same} |")
@@ -204,6 +195,7 @@ def main():
     parser.add_argument("--promload", required=True)
     parser.add_argument("--data", required=True, help="where the systems' data are kept between runs")
     parser.add_argument("--norn", default="target/release/norn")
+    parser.add_argument("--norn-before", help="another build of Norn, to compare with")
     parser.add_argument("--prometheus", default=shutil.which("prometheus"))
     parser.add_argument("--victoria-metrics", default=shutil.which("victoria-metrics"))
     parser.add_argument("--series", type=int, default=100_000)
