@@ -1,12 +1,19 @@
 //! Decides which scraper owns each target: a pure function of the control state.
+//!
+//! Each scraper decides by its own copy of the state, and copies are late by different amounts. A scraper that leaves has
+//! stopped before the others hear of it. One that joins takes targets from scrapers that still run, so it waits first.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::{ControlState, MemberRole, rendezvous};
 use model::NodeId;
 use session::LiveMembership;
 
 use crate::target::ScrapeTarget;
+
+/// Time for running scrapers to hear that another one has joined. A target that moves and is due in it misses that scrape.
+const HAND_OVER_WAIT: Duration = Duration::from_secs(2);
 
 /// The inputs of the decision. Equal values mean equal ownership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +37,12 @@ impl TargetOwnership {
     /// Returns whether this scraper is a member.
     pub(crate) fn is_member(&self) -> bool {
         self.own.is_some()
+    }
+
+    /// Returns how long to wait before the first scrape, when this ownership follows `before`.
+    pub(crate) fn hand_over_wait(&self, before: &Self) -> Duration {
+        let has_joined = self.own.is_some() && self.own != before.own;
+        if has_joined && self.live.len() > 1 { HAND_OVER_WAIT } else { Duration::ZERO }
     }
 
     /// Returns whether this scraper owns the target with this identity.
@@ -71,6 +84,15 @@ mod tests {
             let after = ownership(3, &[3, 9]).owns(identity);
             assert!(!before || after, "target {identity} was taken from a scraper that stayed");
         }
+    }
+
+    #[test]
+    fn only_a_scraper_that_joins_others_waits() {
+        let outside = TargetOwnership::default();
+        assert_eq!(ownership(3, &[3, 5]).hand_over_wait(&outside), HAND_OVER_WAIT);
+        assert_eq!(ownership(3, &[3]).hand_over_wait(&outside), Duration::ZERO, "it is alone");
+        assert_eq!(ownership(3, &[3, 9]).hand_over_wait(&ownership(3, &[3, 5, 9])), Duration::ZERO, "5 left");
+        assert_eq!(ownership(3, &[3, 5]).hand_over_wait(&ownership(3, &[3])), Duration::ZERO, "5 joined");
     }
 
     #[test]

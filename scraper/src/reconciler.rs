@@ -12,6 +12,7 @@ use futures::FutureExt;
 use service::{ReadyGate, ServiceContext};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
@@ -35,6 +36,8 @@ pub(crate) struct LoopReconciler {
     running: HashMap<u64, RunningLoop>,
     /// The plan that was carried out last.
     carried_out: Option<(TargetOwnership, Arc<TargetList>)>,
+    /// No loop scrapes before this time, since the previous owner of its target may still do so.
+    scrapes_from: Instant,
 }
 
 struct RunningLoop {
@@ -57,6 +60,7 @@ impl LoopReconciler {
             loops: JoinSet::new(),
             running: HashMap::new(),
             carried_out: None,
+            scrapes_from: Instant::now(),
         }
     }
 
@@ -102,6 +106,8 @@ impl LoopReconciler {
         if self.carried_out.as_ref().is_some_and(is_carried_out) {
             return;
         }
+        let before = self.carried_out.take().map(|(ownership, _)| ownership).unwrap_or_default();
+        self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
         self.end_superfluous(&ownership, &targets);
         self.start_missing(&ownership, &targets);
         self.show(&ownership, &targets);
@@ -146,7 +152,7 @@ impl LoopReconciler {
             }
             let status = Arc::new(TargetStatus::new(target.clone()));
             let (end, ended) = oneshot::channel();
-            self.loops.spawn(target_loop::run(self.shared.clone(), status.clone(), ended));
+            self.loops.spawn(target_loop::run(self.shared.clone(), status.clone(), self.scrapes_from, ended));
             self.running.insert(target.identity, RunningLoop { end, status });
         }
     }

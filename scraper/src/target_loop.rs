@@ -1,6 +1,6 @@
 //! Scrapes one target as long as this process owns it.
 //!
-//! Life cycle: 1. wait for the next planned time; 2. send the request, unless the membership may have expired; 3.
+//! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3.
 //! collect samples on a CPU thread; 4. pass them to the write buffer; repeat until told to end. If the target is removed,
 //! the loop leaves staleness markers; if another scraper takes over, it does not.
 
@@ -16,6 +16,7 @@ use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers, remote_items};
 use crate::fetch::{ScrapeResponse, TargetClient};
 use crate::metrics::DropReason;
+use crate::ownership::TargetOwnership;
 use crate::report::ReportSeries;
 use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
@@ -42,12 +43,18 @@ struct TargetLoop {
     last_start: Option<Instant>,
 }
 
-/// Scrapes until told to end. A dropped sender counts as a hand-over.
+/// Scrapes from `scrapes_from` on until told to end. A dropped sender counts as a hand-over.
 pub(crate) async fn run(
     shared: Arc<ScraperShared>,
     status: Arc<TargetStatus>,
-    end: oneshot::Receiver<LoopEnd>,
+    scrapes_from: tokio::time::Instant,
+    mut end: oneshot::Receiver<LoopEnd>,
 ) {
+    tokio::select! {
+        biased;
+        _ = &mut end => return,
+        () = tokio::time::sleep_until(scrapes_from) => {}
+    }
     let target_loop = TargetLoop {
         fetcher: TargetClient::new(&status.target, &shared),
         report: ReportSeries::new(&status.target),
@@ -70,8 +77,7 @@ impl TargetLoop {
                 reason = &mut end => break reason,
                 () = tokio::time::sleep(schedule.wait(planned, TimestampMs::now())) => {}
             }
-            if self.shared.session.membership().is_none() {
-                self.shared.metrics.fenced.inc();
+            if !self.owns(&target) {
                 planned = schedule.following(planned, TimestampMs::now());
                 continue;
             }
@@ -90,6 +96,16 @@ impl TargetLoop {
         if reason == Ok(LoopEnd::Removed) {
             self.leave_markers();
         }
+    }
+
+    /// Checks the latest control state; a busy reconciler may not have ended this loop yet.
+    fn owns(&self, target: &ScrapeTarget) -> bool {
+        let session = &self.shared.session;
+        let ownership = TargetOwnership::new(session.membership(), &session.state());
+        if !ownership.is_member() {
+            self.shared.metrics.fenced.inc();
+        }
+        ownership.owns(target.identity)
     }
 
     fn observe_interval(&mut self, target: &ScrapeTarget, started: Instant) {

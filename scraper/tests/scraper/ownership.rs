@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::TimestampMs;
+
 use crate::support::target::{HttpTarget, TargetPage};
 use crate::support::{AppendedSample, RunningScraper, ScraperCluster};
 
@@ -70,6 +72,20 @@ async fn targets_are_shared_and_handed_over_without_markers() {
     assert_eq!(urls(&cluster, &second).await, expected);
     let marked: Vec<&AppendedSample> = seen.iter().filter(|record| record.is_stale()).collect();
     assert!(marked.is_empty(), "a hand-over writes no marker: {marked:?}");
+}
+
+/// The first scraper may hear of the second one later than the second does; both would scrape what is due in between.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_that_joins_gives_the_others_time_to_hear_of_it() {
+    let cluster = ScraperCluster::start();
+    let (_all, config) = targets().await;
+    let first = cluster.scraper("scraper-0", &config).await;
+    let joined_ms = TimestampMs::now();
+    let second = cluster.scraper("scraper-1", &config).await;
+    let (_, seen) = owners_settle(&cluster, &BTreeSet::from([first.node, second.node])).await;
+    let of_second = seen.iter().filter(|record| record.node == second.node);
+    let waited_ms = of_second.map(|record| record.time_ms - joined_ms.0).min().expect("it scraped");
+    assert!(waited_ms >= 2000, "it scraped after {waited_ms} ms");
 }
 
 #[tokio::test(flavor = "multi_thread")]
