@@ -79,10 +79,9 @@ impl Ingest for IngestService {
 /// Replaces a packed batch by the batch itself.
 fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
     if std::mem::take(&mut request.is_packed) {
-        let batches = batch::unpack(&request.batch, 1);
-        let mut batches =
-            batches.map_err(|error| failure(ErrorKind::Invalid, format!("packed batch: {error}")))?;
-        request.batch = batches.pop().unwrap_or_default();
+        let batch = batch::unpack(&request.batch);
+        request.batch =
+            batch.map_err(|error| failure(ErrorKind::Invalid, format!("packed batch: {error}")))?;
     }
     Ok(())
 }

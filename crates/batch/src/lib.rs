@@ -8,7 +8,7 @@
 //! Life cycle: 1. a writer fills a [`BatchBuilder`]; 2. the leader proposes the bytes; 3. every replica reads them with
 //! [`AppendBatch::decode`] and applies them; 4. the [`BatchOutcome`] goes back to the writer.
 //!
-//! On their way to the leader and in the log, batches are compressed by [`pack`].
+//! Batches are compressed by [`pack`] on their way to the leader, and by [`pack_entry`] in the log.
 //!
 //! Invariants: decoding never panics and takes memory in proportion to its input, whatever the input; the order of
 //! samples is kept.
@@ -24,5 +24,5 @@ mod reader;
 pub use builder::BatchBuilder;
 pub use error::BatchError;
 pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
-pub use packed::{PACKED_BYTES, pack, unpack};
+pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_entry, unpack, unpack_entry};
 pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};

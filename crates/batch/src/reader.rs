@@ -28,7 +28,7 @@ const DECLARED_BYTES_MIN: usize = 1;
 const METADATA_BYTES_MIN: usize = 4;
 const RUN_BYTES_MIN: usize = 1;
 const SAMPLE_BYTES_MIN: usize = 9;
-const VALUE_BYTES: usize = 8;
+pub(crate) const VALUE_BYTES: usize = 8;
 
 /// Metric types by their code in a batch. Codes are never given a second meaning.
 const METRIC_TYPES: [MetricType; 8] = [
@@ -135,6 +135,10 @@ impl AppendBatch {
     /// Returns the samples in the order in which they were pushed.
     pub fn samples(&self) -> &[BatchSample] {
         &self.samples
+    }
+
+    pub(crate) fn samples_mut(&mut self) -> &mut [BatchSample] {
+        &mut self.samples
     }
 
     /// Returns what samples have beyond a float, in the order of their positions; most batches have none.

@@ -23,6 +23,12 @@ pub trait StateMachine: Send + 'static {
     /// here once a newer binary runs.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat>;
 
+    /// Returns the size of a command before it was compressed. It stands for the time that applying it takes, and so decides
+    /// when a snapshot is due.
+    fn uncompressed_bytes(&self, command: &[u8]) -> usize {
+        command.len()
+    }
+
     /// Freezes the current state, to be written to `out` while more commands are applied: see [`FrozenState`]. Must be
     /// quick: nothing is applied meanwhile. A small state may be written at once; return [`WrittenState`] then.
     ///

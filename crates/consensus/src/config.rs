@@ -41,8 +41,8 @@ pub struct HostConfig {
     pub retry: (Duration, Duration),
     /// Maximum bytes of a group's proposals that wait for their outcome.
     pub in_flight_bytes_max: u32,
-    /// A group takes a snapshot after this many bytes of applied commands; later if the snapshot is large, so that
-    /// snapshots write a fraction of what the log does.
+    /// A group takes a snapshot after this many bytes of applied commands, counted uncompressed; later if the snapshot
+    /// is larger than that.
     pub log_bytes_before_snapshot: u64,
     /// Maximum bytes of snapshots that this node sends per second, over all groups.
     pub snapshot_bytes_per_second: u64,
@@ -65,7 +65,7 @@ impl HostConfig {
             snapshot_timeout: Duration::from_secs(30),
             retry: (Duration::from_millis(200), Duration::from_secs(5)),
             in_flight_bytes_max: 32 << 20,
-            log_bytes_before_snapshot: 90 << 20,
+            log_bytes_before_snapshot: 128 << 20,
             snapshot_bytes_per_second: 64 << 20,
             log_entries_kept: 256,
         }

@@ -156,7 +156,7 @@ impl MachineWorker {
                 let command = command.as_bytes();
                 match self.machine.apply(entry.log_id.index, command) {
                     Ok(response) => {
-                        self.shared.count(command.len() as u64);
+                        self.shared.count(self.machine.uncompressed_bytes(command) as u64);
                         response
                     }
                     Err(NewerFormat(reason)) => {
@@ -285,7 +285,7 @@ impl MachineShared {
     }
 
     /// Returns after how many bytes of commands a snapshot is due. This limits what a restart must apply again, and
-    /// keeps the bytes written by snapshots a fraction of the log's, however large the state is.
+    /// keeps the work of snapshots in proportion to that of commands, however large the state is.
     fn due_after(&self) -> u64 {
         self.snapshot_after_bytes.max(LOG_BYTES_PER_SNAPSHOT_BYTE * self.newest_bytes.load(Ordering::Relaxed))
     }

@@ -13,7 +13,7 @@ use crate::spool::ChunkSpool;
 use crate::state::HeadState;
 
 /// How many samples are applied before waiting readers are let in: about a millisecond.
-const APPLY_SLICE_SAMPLES: usize = 4096;
+pub(crate) const APPLY_SLICE_SAMPLES: usize = 4096;
 
 /// The rules of a head; all replicas of a shard must have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,6 +17,7 @@
 //! Read in this order: `state` (the rules), `series` with `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
 //! `matching`, `look`, `label_table`, `tombstones`, `selection`, `read`, `window`, `freeze`, `snapshot`.
 
+mod bases;
 mod blocks;
 mod cardinality;
 mod chunk_log;

@@ -221,7 +221,7 @@ impl MemSeries {
     }
 
     /// Returns the newest sample where it is a float of which no start is known.
-    fn newest_float(&self) -> Option<(TimestampMs, f64)> {
+    pub(crate) fn newest_float(&self) -> Option<(TimestampMs, f64)> {
         match &self.open {
             OpenRun::Floats(chunk) => Some((chunk.last_ms()?, chunk.last_value()?)),
             OpenRun::Wide(_) => None,

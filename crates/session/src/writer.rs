@@ -261,7 +261,7 @@ impl ShardWriter {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
         let is_packed = self.is_worth_packing(shard, &batch);
-        let batch = if is_packed { batch::pack(&[batch]) } else { batch };
+        let batch = if is_packed { batch::pack(&batch) } else { batch };
         let request = AppendRequest {
             sequence: 0,
             shard: shard.0,

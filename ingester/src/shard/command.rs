@@ -1,6 +1,6 @@
 //! What a shard's log holds. Little endian; documented in `docs/formats/shard-log.md`.
 
-use batch::PACKED_BYTES;
+use batch::{BaseSamples, PACKED_BYTES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{ClusterLevel, ShardLimits};
 use model::{ShardId, TimestampMs};
@@ -48,6 +48,17 @@ pub(crate) enum ShardCommand {
         /// The newest shard that all their writers knew.
         newest: ShardId,
     },
+    /// An append whose values are differences to samples of the head, so that only apply can unpack it.
+    PackedAppend {
+        /// The leader's clock, ms.
+        stamp_ms: TimestampMs,
+        /// The size of the batches before they were packed.
+        unpacked_bytes: u32,
+        /// The newest shard that all their writers knew.
+        newest: ShardId,
+        /// What [`batch::pack_entry`] made of them.
+        packed: Bytes,
+    },
     /// Freezes everything before `end_ms`, so that it can become a block.
     Cut {
         /// A window's end, exclusive.
@@ -93,7 +104,7 @@ pub(crate) enum ShardCommand {
 impl ShardCommand {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(FORMAT);
+        out.put_u8(if matches!(self, Self::PackedAppend { .. }) { FORMAT_PACKED } else { FORMAT });
         match self {
             Self::Append { stamp_ms, batches, newest } => {
                 out.reserve(batches.iter().map(|batch| batch.len() + 4).sum::<usize>() + 16);
@@ -101,6 +112,13 @@ impl ShardCommand {
                 out.put_i64_le(stamp_ms.0);
                 put_list(&mut out, batches);
                 out.put_u32_le(newest.0);
+            }
+            Self::PackedAppend { stamp_ms, unpacked_bytes, newest, packed } => {
+                out.put_u8(KIND_APPEND);
+                out.put_i64_le(stamp_ms.0);
+                out.put_u32_le(*unpacked_bytes);
+                out.put_u32_le(newest.0);
+                out.extend_from_slice(packed);
             }
             Self::Cut { end_ms, stamp_ms } => {
                 out.put_u8(KIND_CUT);
@@ -137,24 +155,29 @@ impl ShardCommand {
         out.freeze()
     }
 
-    /// Encodes an entry for a cluster of this level: as small as all of its members can read it.
-    pub(crate) fn encode_at(&self, level: ClusterLevel) -> Bytes {
-        let plain = self.encode();
-        let Self::Append { batches, newest, .. } = self else { return plain };
-        if level < LEVEL_COMPRESSED || !PACKED_BYTES.contains(&plain.len()) {
-            return plain;
+    /// Encodes an entry for a cluster of this level: as small as all of its members can read it. `head` is the leader's.
+    pub(crate) fn encode_at(&self, level: ClusterLevel, head: &impl BaseSamples) -> Bytes {
+        let Self::Append { stamp_ms, ref batches, newest } = *self else { return self.encode() };
+        let size_bytes: usize = batches.iter().map(Bytes::len).sum();
+        if level < LEVEL_COMPRESSED || !PACKED_BYTES.contains(&size_bytes) {
+            return self.encode();
         }
-        let (head, body) = plain.split_at(APPEND_HEAD_BYTES);
-        let mut out = BytesMut::from(head);
-        if level < ClusterLevel::PACKED_APPENDS {
-            out[0] = FORMAT_COMPRESSED;
-            out.put_slice(&compress(body));
+        let smaller = if level < ClusterLevel::PACKED_APPENDS {
+            let plain = self.encode();
+            let (front, body) = plain.split_at(APPEND_HEAD_BYTES);
+            [&[FORMAT_COMPRESSED], &front[1..], &compress(body)].concat().into()
         } else {
-            out[0] = FORMAT_PACKED;
-            out.put_u32_le(newest.0);
-            out.put_slice(&batch::pack(batches));
-        }
-        if out.len() < plain.len() { out.freeze() } else { plain }
+            let packed = batch::pack_entry(batches, head);
+            Self::PackedAppend { stamp_ms, unpacked_bytes: size_bytes as u32, newest, packed }.encode()
+        };
+        if smaller.len() < size_bytes { smaller } else { self.encode() }
+    }
+
+    /// Returns the size that an entry had before it was compressed, without reading it.
+    pub(crate) fn uncompressed_bytes(bytes: &[u8]) -> usize {
+        let size = bytes.get(APPEND_HEAD_BYTES..).and_then(<[u8]>::first_chunk);
+        let size = size.filter(|_| matches!(bytes[0], FORMAT_COMPRESSED | FORMAT_PACKED));
+        size.map_or(bytes.len(), |size| u32::from_le_bytes(*size) as usize)
     }
 
     /// Returns the leader's clock of an entry that appends samples, without reading them.
@@ -196,9 +219,10 @@ impl ShardCommand {
 
     fn decode_packed(bytes: &[u8]) -> Option<Self> {
         let stamp_ms = Self::appended_at(bytes)?;
-        let (newest, packed) = bytes[APPEND_HEAD_BYTES..].split_at_checked(4)?;
-        let batches = batch::unpack(packed, BATCHES_MAX).ok()?;
-        Some(Self::Append { stamp_ms, batches, newest: take_shard(newest)? })
+        let (mut numbers, packed) = bytes[APPEND_HEAD_BYTES..].split_at_checked(8)?;
+        let unpacked_bytes = numbers.get_u32_le();
+        let newest = ShardId(numbers.get_u32_le());
+        Some(Self::PackedAppend { stamp_ms, unpacked_bytes, newest, packed: Bytes::copy_from_slice(packed) })
     }
 
     fn decode_plain(mut input: Bytes) -> Option<Self> {
@@ -307,7 +331,18 @@ fn take_list(input: &mut Bytes) -> Option<Vec<Bytes>> {
 
 #[cfg(test)]
 mod tests {
+    use batch::AppendBatch;
+    use head::{Head, HeadConfig};
+
     use super::*;
+
+    fn encode_at(command: &ShardCommand, level: ClusterLevel) -> Bytes {
+        command.encode_at(level, &empty_head())
+    }
+
+    fn empty_head() -> Head {
+        Head::new(HeadConfig { out_of_order_window_ms: 0, future_ms_max: 0, series_max: 0, exemplars_max: 0 })
+    }
 
     fn decode(bytes: &[u8]) -> Option<ShardCommand> {
         ShardCommand::decode(bytes, ClusterLevel::NEWEST).ok()
@@ -348,7 +383,7 @@ mod tests {
         let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new");
         assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
         for command in [append, cut, drop, keep, delete, digest, limit] {
-            assert_eq!(decode(&command.encode_at(ClusterLevel::NEWEST)), Some(command));
+            assert_eq!(decode(&encode_at(&command, ClusterLevel::NEWEST)), Some(command));
         }
     }
 
@@ -371,21 +406,31 @@ mod tests {
         for series in 0..1000 {
             batch.push_ref(model::SeriesRef(series), TimestampMs(5), (series * 7919 % 60_000) as f64 / 100.0);
         }
+        let batch = batch.finish();
         let append = ShardCommand::Append {
             stamp_ms: TimestampMs(77),
-            batches: vec![batch.finish()],
+            batches: vec![batch.clone()],
             newest: ShardId(3),
         };
         let before = ClusterLevel(ClusterLevel::PACKED_APPENDS.0 - 1);
-        let compressed = append.encode_at(before);
-        let packed = append.encode_at(ClusterLevel::PACKED_APPENDS);
+        let compressed = encode_at(&append, before);
+        let packed = encode_at(&append, ClusterLevel::PACKED_APPENDS);
         assert_eq!([compressed[0], packed[0]], [FORMAT_COMPRESSED, FORMAT_PACKED]);
         assert!(packed.len() < compressed.len(), "{} of {} bytes", packed.len(), compressed.len());
-        assert_eq!(decode(&packed), Some(append));
+        assert_eq!(ShardCommand::uncompressed_bytes(&packed), batch.len());
+        assert_eq!(ShardCommand::uncompressed_bytes(&compressed), append.encode().len() - APPEND_HEAD_BYTES);
+        let unpack = |entry: &[u8]| {
+            let ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } = decode(entry)? else {
+                return None;
+            };
+            Some((stamp_ms, newest, batch::unpack_entry(&packed, BATCHES_MAX, &empty_head()).ok()?))
+        };
+        let batches = vec![AppendBatch::decode(&batch).expect("a batch")];
+        assert_eq!(unpack(&packed), Some((TimestampMs(77), ShardId(3), batches)));
         let refusal = ShardCommand::decode(&packed, before).expect_err("too new");
         assert!(refusal.starts_with("a packed append needs cluster level 3"), "{refusal}");
         for length in 0..packed.len() {
-            assert_eq!(decode(&packed[..length]), None, "{length} bytes");
+            assert_eq!(unpack(&packed[..length]), None, "{length} bytes");
         }
     }
 
@@ -395,9 +440,9 @@ mod tests {
             (0..4000u32).flat_map(|number| (number / 7).to_le_bytes()).collect::<Vec<u8>>().into();
         let append =
             ShardCommand::Append { stamp_ms: TimestampMs(77), batches: vec![batch; 2], newest: ShardId(3) };
-        let plain = append.encode_at(ClusterLevel::FIRST);
+        let plain = encode_at(&append, ClusterLevel::FIRST);
         assert_eq!(plain, append.encode(), "the first release reads it");
-        let packed = append.encode_at(LEVEL_COMPRESSED);
+        let packed = encode_at(&append, LEVEL_COMPRESSED);
         assert!(packed.len() * 4 < plain.len(), "{} of {} bytes", packed.len(), plain.len());
         assert_eq!(
             (ShardCommand::appended_at(&packed), decode(&packed)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use batch::AppendBatch;
+use batch::{AppendBatch, BatchError};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
 use consensus::{FoundFile, FrozenState, NewerFormat, SharedFile, SnapshotFiles, StateMachine};
@@ -16,7 +16,7 @@ use selection::ExternalLabels;
 use tokio::sync::watch;
 
 use super::changes::ChangeLog;
-use super::command::{ShardCommand, encode_misplaced, encode_outcomes};
+use super::command::{BATCHES_MAX, ShardCommand, encode_misplaced, encode_outcomes};
 use super::deletes::{ShardDeletes, TakenDelete};
 use super::digests::HeadDigests;
 use super::handover::HandedOver;
@@ -120,13 +120,11 @@ impl ShardMachine {
     fn append(
         &self,
         stamp_ms: TimestampMs,
-        batches: &[Bytes],
+        batches: Result<Vec<AppendBatch>, BatchError>,
         newest: ShardId,
     ) -> Result<Bytes, NewerFormat> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
-        let batches: Result<Vec<AppendBatch>, _> =
-            batches.iter().map(|bytes| AppendBatch::decode(bytes)).collect();
         let batches = batches.map_err(|fault| {
             NewerFormat(format!(
                 "a batch that this release does not know ({fault}): start the release that wrote it"
@@ -192,7 +190,14 @@ impl StateMachine for ShardMachine {
         let command = ShardCommand::decode(command, self.level).map_err(NewerFormat)?;
         self.shared.begun_index.store(index, Ordering::Release);
         Ok(match command {
-            ShardCommand::Append { stamp_ms, batches, newest } => self.append(stamp_ms, &batches, newest)?,
+            ShardCommand::Append { stamp_ms, batches, newest } => {
+                let batches = batches.iter().map(|bytes| AppendBatch::decode(bytes)).collect();
+                self.append(stamp_ms, batches, newest)?
+            }
+            ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } => {
+                let batches = batch::unpack_entry(&packed, BATCHES_MAX, &**self.shared.head.load());
+                self.append(stamp_ms, batches, newest)?
+            }
             ShardCommand::HandOver { from_ms, to } => {
                 self.handed_over.apply(&self.shared.head.load(), to, from_ms)
             }
@@ -220,6 +225,10 @@ impl StateMachine for ShardMachine {
                 Bytes::new()
             }
         })
+    }
+
+    fn uncompressed_bytes(&self, command: &[u8]) -> usize {
+        ShardCommand::uncompressed_bytes(command)
     }
 
     fn freeze(&mut self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {

@@ -92,7 +92,8 @@ impl PendingProposal {
         let batches = self.gathered.iter().map(|submission| submission.batch.clone()).collect();
         let newest = self.gathered.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));
         let entry = ShardCommand::Append { stamp_ms, batches, newest };
-        self.replica.group.propose(entry.encode_at(self.feed.state().level)).await
+        let entry = entry.encode_at(self.feed.state().level, &*self.replica.head());
+        self.replica.group.propose(entry).await
     }
 
     /// Makes sure that a head takes nothing that belongs before the published blocks. One that began anew on the blocks of a
