@@ -23,6 +23,7 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
 };
 use selection::{ExternalLabels, SelectOnlyStorage};
+use service::WorkSize;
 use storage::ResolutionRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Request, Response, Status};
@@ -56,6 +57,9 @@ pub(crate) struct StoreService {
     /// Evaluates fragments of queries.
     pub(crate) engine: Engine,
 }
+
+/// The most blocks whose small lists an async thread reads itself.
+const INLINE_BLOCKS_MAX: usize = 4;
 
 /// Parameters shared by all label requests.
 struct LabelQuery {
@@ -200,12 +204,13 @@ impl StoreService {
         Ok(Box::pin(stream::iter(frames)))
     }
 
-    /// Queries every block on a blocking thread, several at a time, and returns the union of the results, cut to the
+    /// Queries every block, several at a time, and returns the union of the results, cut to the
     /// limit. Fails as soon as the result exceeds one message.
     async fn gather<T: Send + 'static>(
         &self,
         request: LabelsRequest,
         bytes_of: fn(&T) -> usize,
+        is_quick: fn(&BlockReader, &LabelQuery) -> bool,
         ask: LabelLookup<T>,
     ) -> Result<Vec<T>, Status> {
         let query = Arc::new(LabelQuery::from_wire(&request)?);
@@ -213,6 +218,7 @@ impl StoreService {
         asked.retain(|asked| query.may_match(&asked.meta.sort_range));
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));
         let in_flight = blocks_in_flight(&asked);
+        let are_few = asked.len() <= INLINE_BLOCKS_MAX;
         let answers = stream::iter(asked).map(|AskedBlock { meta, deletes }| {
             let query = Arc::clone(&query);
             let faults = self.faults();
@@ -220,8 +226,9 @@ impl StoreService {
             async move {
                 let reader = self.blocks.get(&meta).await.map_err(|e| faults.status(&meta, &e))?;
                 let gathered = Arc::clone(&union);
+                let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
                 let ask = move || ask(&reader, &query, &BlockDeletes(deletes), &union);
-                let asked = tokio::task::spawn_blocking(ask).await;
+                let asked = size.run(ask).await;
                 let asked = asked
                     .map_err(|e| status(ErrorKind::Internal, format!("reading the index ended: {e}")))?;
                 self.blocks.note(&meta, asked).map_err(|e| faults.status(&meta, &e))?;
@@ -287,7 +294,10 @@ impl Store for StoreService {
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        let names = self.gather(request.into_inner(), TEXT_BYTES, |block, query, _, union| {
+        let is_quick = |block: &BlockReader, query: &LabelQuery| {
+            block.lists_quickly(None, &query.selectors, &query.range)
+        };
+        let names = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
             add_labels(union, &block.label_names(&query.selectors, &query.range)?);
             Ok(())
         });
@@ -301,7 +311,10 @@ impl Store for StoreService {
         &self,
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
-        let values = self.gather(request.into_inner(), TEXT_BYTES, |block, query, _, union| {
+        let is_quick = |block: &BlockReader, query: &LabelQuery| {
+            block.lists_quickly(Some(&query.name), &query.selectors, &query.range)
+        };
+        let values = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
             add_labels(union, &block.label_values(&query.name, &query.selectors, &query.range)?);
             Ok(())
         });
@@ -313,7 +326,8 @@ impl Store for StoreService {
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let bytes_of = |labels: &LabelSet| labels.as_bytes().len() + 4;
-        let sets = self.gather(request.into_inner(), bytes_of, |block, query, erase, union| {
+        let is_quick = |block: &BlockReader, query: &LabelQuery| matches!(query.selectors.as_slice(), [one] if block.selects_quickly(one));
+        let sets = self.gather(request.into_inner(), bytes_of, is_quick, |block, query, erase, union| {
             let sets = block.series(&query.selectors, &query.range, Some(query.limit), erase)?;
             union.lock().add(sets, LabelSet::cmp, |set| set);
             Ok(())

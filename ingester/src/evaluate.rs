@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use head::HeadSeries;
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_series};
+use service::WorkSize;
 use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
@@ -31,7 +32,8 @@ impl SeriesSelector for HeadsOfRequest {
             let range = request.range;
             let wanted = request.wanted;
             let series_max = self.series_max;
-            let series = on_head(head, from_ms, move |head| {
+            let size = WorkSize::small_if(head.selects_quickly(&matchers));
+            let series = on_head(head, from_ms, size, move |head| {
                 let selection = head.selection(&matchers, range, from_ms)?;
                 match wanted {
                     WantedSamples::All => selection.all(head, series_max),

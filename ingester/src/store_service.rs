@@ -18,6 +18,7 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
 };
 use selection::{ExternalLabels, SelectOnlyStorage};
+use service::WorkSize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -77,11 +78,12 @@ fn head_status(error: HeadError) -> Status {
     status(error.kind(), error.to_string())
 }
 
-/// Runs CPU-bound work on a head away from the async threads. Fails when the head no longer holds all from `from_ms` on: a
-/// window that was dropped meanwhile is in blocks that the caller's view does not know.
+/// Runs CPU-bound work on a head as [`on`] does. Fails when the head no longer holds all from `from_ms` on: a window that was
+/// dropped meanwhile is in blocks that the caller's view does not know.
 pub(crate) async fn on_head<T: Send + 'static>(
     head: &Arc<Head>,
     from_ms: TimestampMs,
+    size: WorkSize,
     work: impl FnOnce(&Head) -> Result<T, HeadError> + Send + 'static,
 ) -> Result<T, Status> {
     let checked = move |head: &Head| {
@@ -93,16 +95,17 @@ pub(crate) async fn on_head<T: Send + 'static>(
             Ok(result)
         }
     };
-    on(head, checked).await
+    on(head, size, checked).await
 }
 
-/// Runs CPU-bound work on a head away from the async threads.
+/// Runs CPU-bound work on a head; large work away from the async threads.
 async fn on<T: Send + 'static>(
     head: &Arc<Head>,
+    size: WorkSize,
     work: impl FnOnce(&Head) -> Result<T, HeadError> + Send + 'static,
 ) -> Result<T, Status> {
     let head = Arc::clone(head);
-    let result = service::blocking(move || work(&head)).await;
+    let result = size.run(move || work(&head)).await;
     let result =
         result.map_err(|error| status(ErrorKind::Internal, format!("reading the head failed: {error}")))?;
     result.map_err(head_status)
@@ -129,13 +132,14 @@ impl Store for StoreService {
         let limit = limit_of(request.series_limit).unwrap_or(SERIES_MAX);
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
         let from_ms = read.from_ms;
+        let size = WorkSize::small_if(read.head.selects_quickly(&matchers));
         let begin = move |head: &Head| {
             let selection = head.selection(&matchers, range, from_ms)?;
             Ok(if request.newest_only { selection.newest_only() } else { selection })
         };
         // The task ends when all is sent or the reader is gone.
         tokio::spawn(async move {
-            let sent = send_frames(&read.head, begin, limit, &frames).await;
+            let sent = send_frames(&read.head, size, begin, limit, &frames).await;
             let last = sent.map(|()| SelectFrame { served: vec![read.served()], ..SelectFrame::default() });
             // The reader may be gone; then nobody is interested.
             drop(frames.send(last).await);
@@ -182,8 +186,10 @@ impl Store for StoreService {
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
+        let size = WorkSize::small_if(read.head.lists_quickly(None, &selectors));
         let values =
-            on_head(&read.head, read.from_ms, move |head| head.label_names(&selectors, range, limit)).await?;
+            on_head(&read.head, read.from_ms, size, move |head| head.label_names(&selectors, range, limit))
+                .await?;
         Ok(Response::new(StringsResponse { values, served: vec![read.served()] }))
     }
 
@@ -196,7 +202,8 @@ impl Store for StoreService {
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
-        let values = on_head(&read.head, read.from_ms, move |head| {
+        let size = WorkSize::small_if(read.head.lists_quickly(Some(&request.name), &selectors));
+        let values = on_head(&read.head, read.from_ms, size, move |head| {
             head.label_values(&request.name, &selectors, range, limit)
         })
         .await?;
@@ -209,8 +216,11 @@ impl Store for StoreService {
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
+        let size =
+            WorkSize::small_if(matches!(selectors.as_slice(), [one] if read.head.selects_quickly(one)));
         let series =
-            on_head(&read.head, read.from_ms, move |head| head.series(&selectors, range, limit)).await?;
+            on_head(&read.head, read.from_ms, size, move |head| head.series(&selectors, range, limit))
+                .await?;
         let labels = series.iter().map(|labels| bytes::Bytes::copy_from_slice(labels.as_bytes())).collect();
         Ok(Response::new(SeriesResponse { labels, served: vec![read.served()] }))
     }
@@ -234,8 +244,10 @@ impl Store for StoreService {
         let read = self.head(request.scope).await?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         // It is about what the head holds now, whatever blocks hold.
-        let cardinality =
-            on_head(&read.head, TimestampMs::MAX, move |head| Ok(head.cardinality(entries_max))).await?;
+        let cardinality = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
+            Ok(head.cardinality(entries_max))
+        })
+        .await?;
         let served = vec![read.served()];
         Ok(Response::new(CardinalityResponse { served, ..cardinality_to_wire(cardinality) }))
     }
@@ -249,9 +261,10 @@ impl Store for StoreService {
         let series_use = Arc::clone(&self.series_use);
         let shard = read.shard();
         let values_max = (values_max as usize).min(CARDINALITY_ENTRIES_MAX);
-        let answer =
-            on_head(&read.head, TimestampMs::MAX, move |head| Ok(series_use.answer(shard, head, values_max)))
-                .await?;
+        let answer = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
+            Ok(series_use.answer(shard, head, values_max))
+        })
+        .await?;
         Ok(Response::new(LimitUseResponse { served: vec![read.served()], ..answer }))
     }
 
@@ -272,8 +285,10 @@ impl Store for StoreService {
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let read = self.head(request.scope).await?;
         // Exemplars stay while there is room, whatever blocks hold.
-        let found =
-            on_head(&read.head, TimestampMs::MAX, move |head| Ok(head.exemplars(&selectors, range))).await?;
+        let found = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
+            Ok(head.exemplars(&selectors, range))
+        })
+        .await?;
         let exemplar_bytes = |exemplar: &Exemplar| exemplar.labels.as_bytes().len() + EXEMPLAR_OVERHEAD_BYTES;
         let series_bytes = |series: &SeriesExemplars| {
             let exemplars: usize = series.exemplars.iter().map(exemplar_bytes).sum();
@@ -294,11 +309,12 @@ impl Store for StoreService {
 /// Sends a selection, a frame at a time, until all is sent or the reader is gone.
 async fn send_frames(
     head: &Arc<Head>,
+    size: WorkSize,
     begin: impl FnOnce(&Head) -> Result<HeadSelection, HeadError> + Send + 'static,
     limit: usize,
     frames: &mpsc::Sender<Result<SelectFrame, Status>>,
 ) -> Result<(), Status> {
-    let mut selection = on(head, begin).await?;
+    let mut selection = on(head, size, begin).await?;
     let mut sent = 0;
     loop {
         let next = move |head: &Head| {
@@ -306,7 +322,7 @@ async fn send_frames(
             Ok((frame, selection, sent))
         };
         let frame;
-        (frame, selection, sent) = on(head, next).await?;
+        (frame, selection, sent) = on(head, size, next).await?;
         let Some(frame) = frame else { return Ok(()) };
         if frames.send(Ok(frame)).await.is_err() {
             return Ok(());

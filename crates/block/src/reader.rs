@@ -28,6 +28,10 @@ use crate::slots;
 
 /// How many reads of one select run at the same time.
 const READS_IN_FLIGHT_MAX: usize = 32;
+/// The most bytes of pages, rows, and label texts that an async thread handles itself: waking another takes about as long.
+const INLINE_PAGE_BYTES_MAX: u64 = 96 << 10;
+const INLINE_ROWS_MAX: usize = 256;
+const INLINE_TEXTS_MAX: usize = 2048;
 /// Fewer rows than one in this many are looked at one by one.
 const SPARSE_ROWS: u64 = 16;
 
@@ -85,6 +89,15 @@ pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(ended)?
 }
 
+/// Runs small work in place, and other work as [`on_blocking_thread`] does.
+async fn in_place_if<T: Send + 'static>(
+    is_small: bool,
+    object: &str,
+    work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
+) -> Result<T, BlockError> {
+    if is_small { work() } else { on_blocking_thread(object, work).await }
+}
+
 /// Returns which bytes of `chunks.parquet` are its page index and footer.
 pub(crate) fn tail_of(meta: &BlockMeta) -> Result<Range<u64>, BlockError> {
     let chunks = &meta.chunks_object;
@@ -132,6 +145,22 @@ impl BlockReader {
             + self.block.pages.memory_bytes()
     }
 
+    /// Returns whether the series of a selector are found so quickly that an async thread may do it.
+    pub fn selects_quickly(&self, matchers: &[Matcher]) -> bool {
+        self.block.series.index.few_rows(matchers).is_some()
+    }
+
+    /// Returns the same of listing the values of a label, or without one the names of all labels.
+    pub fn lists_quickly(&self, name: Option<&str>, selectors: &[Vec<Matcher>], range: &TimeRange) -> bool {
+        let index = &self.block.series.index;
+        let texts = name.map_or_else(|| index.name_pairs().count(), |name| index.pairs_of(name).len());
+        match selectors {
+            [] => texts <= INLINE_TEXTS_MAX && self.block.has_all_series_in(range),
+            [matchers] => self.selects_quickly(matchers),
+            _ => false,
+        }
+    }
+
     /// Returns the series that satisfy all matchers and have a chunk that shares a millisecond with `range`, sorted by
     /// labels. Cancel-safe.
     ///
@@ -164,11 +193,12 @@ impl BlockReader {
         memory: &QueryMemory,
     ) -> Result<SelectedSeries, BlockError> {
         let block = Arc::clone(&self.block);
+        let is_small = self.selects_quickly(matchers);
         let matchers = matchers.to_vec();
         let of_query = memory.clone();
         let key = &self.block.meta.chunks_object.key;
         let plan = move || block.plan(&matchers, range, aggregate, limits, &of_query);
-        let SelectPlan { labels, fetches, mut held } = on_blocking_thread(key, plan).await?;
+        let SelectPlan { labels, fetches, mut held } = in_place_if(is_small, key, plan).await?;
         let fetches = stream::iter(fetches).map(|(fetch, mut held)| async move {
             let rows = self.fetch(fetch, range).await?;
             held.resize(rows.iter().map(|(.., chunks)| chunks_bytes(chunks)).sum())?;
@@ -178,6 +208,7 @@ impl BlockReader {
         let (parts, of_parts): (Vec<_>, Vec<MemoryReservation>) = read.into_iter().unzip();
         of_parts.into_iter().for_each(|of_part| held.absorb(of_part));
         let block = Arc::clone(&self.block);
+        let is_small = labels.len() <= INLINE_ROWS_MAX && self.block.meta.resolution_ms == 0;
         let sort = move || {
             // Windows cover the block's range, so every row that was selected was read in one of them at least.
             let mut rows: Vec<_> = labels.into_iter().zip(by_row(parts)).collect();
@@ -190,7 +221,7 @@ impl BlockReader {
             series.retain(|series| !series.chunks.is_empty());
             Ok(SelectedSeries { series, memory: held })
         };
-        on_blocking_thread(key, sort).await
+        in_place_if(is_small, key, sort).await
     }
 
     /// Returns the chunks of some rows, which ascend, that share a millisecond with a range, in the order of rows: those of each
@@ -254,7 +285,8 @@ impl BlockReader {
         let key = &self.block.meta.chunks_object.key;
         let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
         let parts = self.reader.read_parts(key, &ranges).await?;
-        on_blocking_thread(key, move || {
+        let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
+        in_place_if(is_small, key, move || {
             let mut rows = Vec::new();
             for ((page, wanted), bytes) in fetch.iter().zip(parts) {
                 block.read_page(page, wanted, bytes, &range, &mut rows)?;
@@ -459,7 +491,7 @@ impl OpenBlock {
             return Ok(RoaringBitmap::new());
         }
         let mut rows = self.series.index.select(matchers).map_err(|e| self.corrupt_index(e))?;
-        if self.series.first_ended_ms < range.start || range.end < self.series.all_begun_ms {
+        if !self.has_all_series_in(range) {
             let SeriesFile { first_ms, last_ms, .. } = &self.series;
             let is_outside =
                 |row: &u32| first_ms[*row as usize] > range.end || range.start > last_ms[*row as usize];
@@ -472,6 +504,11 @@ impl OpenBlock {
             rows -= RoaringBitmap::from_sorted_iter(outside).expect("both go through the rows in order");
         }
         Ok(rows)
+    }
+
+    /// Returns whether the samples of every series reach into a range.
+    fn has_all_series_in(&self, range: &TimeRange) -> bool {
+        range.start <= self.series.first_ended_ms && self.series.all_begun_ms <= range.end
     }
 
     /// Makes one list of what was read of a row.

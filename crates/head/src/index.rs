@@ -197,6 +197,11 @@ impl HeadIndex {
         names.filter(|(_, name)| !name.pairs.is_empty()).map(|(id, name)| (id, &*name.text))
     }
 
+    /// Returns how many name ids there are, free ones included.
+    pub(crate) fn name_ids_len(&self) -> usize {
+        self.names.len()
+    }
+
     /// Returns the pairs of a label name, in no order.
     pub(crate) fn pairs_of_name(&self, id: u32) -> &[u32] {
         &self.names[id as usize].pairs

@@ -35,6 +35,7 @@ mod map;
 mod matching;
 mod metadata;
 mod postings;
+mod quick;
 mod read;
 mod selection;
 mod series;

@@ -26,6 +26,11 @@ impl Head {
     ) -> Result<Vec<String>, HeadError> {
         let names = self.look(|look| {
             let found = find(look, selectors, range)?;
+            if let MatchedSeries::Some(found) = &found
+                && found.len() <= STEP_ITEMS as u64
+            {
+                return Ok(names_of_series(look.state(), found));
+            }
             let ids: Vec<u32> = look.state().index.names().map(|(id, _)| id).collect();
             let mut names = Vec::new();
             for id in ids {
@@ -158,6 +163,14 @@ impl MatchedSeries {
             Self::Some(found) => postings.touches(found),
         }
     }
+}
+
+/// Returns the label names of a few series, without going through the values of other names.
+fn names_of_series(state: &HeadState, slots: &RoaringBitmap) -> Vec<String> {
+    let series = slots.iter().map(|slot| state.slots.get(slot).expect("postings hold slots of series"));
+    let pairs = series.flat_map(|series| &series.pairs);
+    let names: RoaringBitmap = pairs.map(|pair| state.index.name_of_pair(*pair)).collect();
+    names.iter().map(|name| state.index.name_text(name).to_owned()).collect()
 }
 
 /// Returns whether a series that is looked for has a label name.

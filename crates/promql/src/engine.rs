@@ -28,7 +28,7 @@ pub use options::{CostLimits, EngineConfig, QueryOptions};
 pub(crate) use planning::STEPS_MAX;
 use reuse::ResultCache;
 pub(crate) use run::{PlannedQuery, SelectedSets, StopOnDrop, select};
-pub(crate) use workers::{on_pool, on_thread};
+pub(crate) use workers::{on_pool, on_workers};
 
 /// Evaluates queries. Cheap to clone; all clones are the same.
 #[derive(Clone, Debug)]

@@ -30,6 +30,7 @@ mod result;
 mod rows;
 mod selector;
 mod vector;
+mod workers;
 
 use storage::{MemoryReservation, SeriesSet};
 
@@ -42,6 +43,7 @@ pub(crate) use self::partial::{
     FrameError, PartialResult, PushedNode, RemoteResult, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
+pub(crate) use self::workers::EvalWorkers;
 use crate::annotation::QueryAnnotations;
 use crate::ast::Expr;
 use crate::engine::EngineConfig;
@@ -70,7 +72,8 @@ pub(crate) fn execute(
     counts_steps: bool,
 ) -> Result<EvalResult, QueryError> {
     let step_samples = counts_steps.then(|| StepSamples::new(plan.query));
-    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, step_samples.as_ref());
+    let workers = EvalWorkers::for_plan(expr, plan, sets, &pushed);
+    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, workers, step_samples.as_ref());
     let mut nodes = Vec::with_capacity(expr.nodes.len());
     let mut pushed = pushed.into_iter().peekable();
     for (id, _) in expr.nodes() {

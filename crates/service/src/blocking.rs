@@ -16,3 +16,33 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         _ => spawn_blocking(work).await,
     }
 }
+
+/// How long some CPU-bound work takes, as far as is known beforehand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkSize {
+    /// A fraction of a millisecond at most, which is about what it takes to wake another thread.
+    Small,
+    /// Longer, or not known.
+    Large,
+}
+
+impl WorkSize {
+    /// Returns `Small` if the condition holds.
+    pub fn small_if(is_small: bool) -> Self {
+        if is_small { Self::Small } else { Self::Large }
+    }
+
+    /// Runs small work in place, and large work as [`blocking`] does.
+    ///
+    /// # Errors
+    /// As [`blocking`].
+    pub async fn run<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        match self {
+            Self::Small => Ok(work()),
+            Self::Large => blocking(work).await,
+        }
+    }
+}

@@ -139,6 +139,11 @@ impl LabelIndex {
         read.map(|_| ()).map_err(|e| format!("postings of {:?}: {e}", self.value(pair)))
     }
 
+    /// Returns how many runs of rows have a pair; `None` when its postings are damaged.
+    pub(super) fn run_count(&self, pair: u32) -> Option<u64> {
+        ByteCursor::new(&self.postings[self.posting_starts[pair as usize] as usize..]).unsigned().ok()
+    }
+
     /// Returns how many rows there are.
     pub(crate) fn rows(&self) -> u32 {
         self.rows

@@ -2,10 +2,13 @@
 
 use std::ops::Range;
 
-use model::Matcher;
+use model::{MatchOp, Matcher};
 use roaring::RoaringBitmap;
 
 use super::LabelIndex;
+
+/// Up to this many rows are checked one by one against matchers, instead of reading the matchers' postings.
+const FEW_ROWS_MAX: usize = 256;
 
 /// Which values of a matcher's label are looked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,6 +28,10 @@ impl LabelIndex {
     /// # Errors
     /// A message that names the label when postings are damaged.
     pub(crate) fn select(&self, matchers: &[Matcher]) -> Result<RoaringBitmap, String> {
+        if let Some(few) = self.few_rows(matchers) {
+            let matches = |row: &u32| matchers.iter().all(|m| m.matches(self.value_of_row(*row, &m.name)));
+            return Ok(few.into_iter().filter(matches).collect());
+        }
         let (remove, keep): (Vec<&Matcher>, Vec<&Matcher>) = matchers.iter().partition(|m| m.matches_empty());
         let mut rows: Option<RoaringBitmap> = None;
         for matcher in keep {
@@ -43,6 +50,29 @@ impl LabelIndex {
             rows -= self.union(matcher, WantedValues::Refused)?;
         }
         Ok(rows)
+    }
+
+    /// Returns the rows of a label that one of the matchers asks for and few rows have, if there is such a label.
+    pub(crate) fn few_rows(&self, matchers: &[Matcher]) -> Option<Vec<u32>> {
+        let mut equal = matchers.iter().filter(|m| m.op == MatchOp::Equal && !m.matches_empty());
+        equal.find_map(|matcher| {
+            let Some(pair) = self.find(&self.pairs_of(&matcher.name), &matcher.value) else {
+                return Some(Vec::new());
+            };
+            if self.run_count(pair)? > FEW_ROWS_MAX as u64 {
+                return None;
+            }
+            let mut rows = Vec::new();
+            self.for_each_run(pair, |run| rows.extend(run.take(FEW_ROWS_MAX + 1 - rows.len()))).ok()?;
+            (rows.len() <= FEW_ROWS_MAX).then_some(rows)
+        })
+    }
+
+    /// Returns the value that a row has for a label name, or `""`.
+    fn value_of_row(&self, row: u32, name: &str) -> &str {
+        let of_name = self.pairs_of(name);
+        let pair = self.pairs_of_row(row).iter().find(|pair| of_name.contains(pair));
+        pair.map_or("", |pair| self.value(*pair))
     }
 
     /// Returns every row.

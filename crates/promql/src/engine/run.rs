@@ -1,7 +1,7 @@
 //! Runs a planned query.
 //!
 //! 1. Select: every distinct selector once, all at the same time, labels and encoded samples.
-//! 2. Execute on a thread of its own and the CPU pool: [`crate::exec`] reads and evaluates.
+//! 2. Execute, all but small queries on a thread of their own and the CPU pool: [`crate::exec`] reads and evaluates.
 //! 3. Convert the root's result; annotations get their positions.
 //!
 //! When the deadline passes, or the caller drops the future, a flag stops the workers at their next block of series.
@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
-use super::workers::on_thread;
+use super::workers::on_workers;
 use super::{Engine, QueryOptions};
 use crate::ast::Expr;
 use crate::error::QueryError;
-use crate::exec::{self, EvalResult, QueryBudget, StopReason};
+use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
 use crate::push::fragment::{FragmentSettings, PushdownFragment, hash_of};
 use crate::push::{self, ClusterKeys, QueryPushdown};
@@ -183,7 +183,8 @@ impl QueryRun<'_> {
         let preparation = self.began.elapsed();
         let counts_steps = options.count_steps;
         let explanation = options.explain.then(|| self.explained());
-        let (executed, explanation, parts) = on_thread(move || {
+        let workers = EvalWorkers::for_plan(&expr, &plan, &sets, &nodes);
+        let (executed, explanation, parts) = on_workers(workers, move || {
             let merged: Vec<_> = nodes.iter().map(|pushed| pushed.node).collect();
             let selected: Vec<u64> = sets.iter().map(|set| set.series.len() as u64).collect();
             let mut executed = exec::execute(&expr, &plan, &sets, nodes, &config, &budget, counts_steps)?;

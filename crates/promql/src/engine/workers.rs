@@ -5,17 +5,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::sync::oneshot;
 
 use crate::error::QueryError;
+use crate::exec::EvalWorkers;
 
-/// Runs an evaluation on a thread of its own, so that the system shares the processors between a small query and a big one;
-/// its blocks of series go to the CPU pool besides. A panic becomes an error.
-pub(crate) async fn on_thread<T: Send + 'static>(
+/// Runs an evaluation here, or on a thread of its own, so that the system shares the processors between a small query and a
+/// big one; its blocks of series go to the CPU pool besides. A panic becomes an error.
+pub(crate) async fn on_workers<T: Send + 'static>(
+    workers: EvalWorkers,
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {
+    if workers == EvalWorkers::Caller {
+        return caught(work);
+    }
     let (sender, receiver) = oneshot::channel();
     tokio::task::spawn_blocking(move || {
-        let result = catch_unwind(AssertUnwindSafe(work));
         // Sending fails when the caller has dropped the future.
-        let _ = sender.send(result.unwrap_or_else(|panic| Err(panic_error(&*panic))));
+        let _ = sender.send(caught(work));
     });
     receiver.await.map_err(|_| QueryError::Cancelled)?
 }
@@ -26,11 +30,14 @@ pub(crate) async fn on_pool<T: Send + 'static>(
 ) -> Result<T, QueryError> {
     let (sender, receiver) = oneshot::channel();
     rayon::spawn(move || {
-        let result = catch_unwind(AssertUnwindSafe(work));
         // Sending fails when the caller has dropped the future.
-        let _ = sender.send(result.unwrap_or_else(|panic| Err(panic_error(&*panic))));
+        let _ = sender.send(caught(work));
     });
     receiver.await.map_err(|_| QueryError::Cancelled)?
+}
+
+fn caught<T>(work: impl FnOnce() -> Result<T, QueryError>) -> Result<T, QueryError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_error(&*panic)))
 }
 
 fn panic_error(panic: &(dyn std::any::Any + Send)) -> QueryError {

@@ -6,6 +6,7 @@ use std::time::Instant;
 use rayon::prelude::*;
 
 use super::meter::Meter;
+use super::workers::EvalWorkers;
 use crate::error::QueryError;
 
 /// How many series a worker takes at a time: enough to pay for the hand-over, few enough to stop soon.
@@ -29,7 +30,7 @@ pub(super) fn in_blocks<T: Send>(
         result
     };
     let count = len.div_ceil(block);
-    if count <= 1 {
+    if count <= 1 || meter.workers == EvalWorkers::Caller {
         return (0..count).map(run).collect();
     }
     let turn = rayon::current_num_threads() * BLOCKS_PER_TURN;

@@ -11,7 +11,7 @@ use super::operands::{HeldResult, NodeResult, Operands};
 use super::partial::{PartialTable, PushedNode};
 use super::selector::{SelectorOutput, SeriesScan, range_to_read};
 use super::vector::{VectorRows, changed};
-use super::{QueryBudget, binary, result};
+use super::{EvalWorkers, QueryBudget, binary, result};
 use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
 use crate::ast::{AggregateExpr, Expr, NodeId, NodeKind, PositionRange, UnaryOp, ValueType};
 use crate::engine::EngineConfig;
@@ -27,6 +27,7 @@ pub(super) struct Evaluator<'a> {
     /// By select of the plan.
     sets: &'a [SeriesSet],
     budget: &'a QueryBudget,
+    workers: EvalWorkers,
     step_samples: Option<&'a StepSamples>,
     /// By node: the results that their parents have not used yet.
     results: Vec<Option<HeldResult>>,
@@ -42,6 +43,7 @@ impl<'a> Evaluator<'a> {
         sets: &'a [SeriesSet],
         config: &'a EngineConfig,
         budget: &'a QueryBudget,
+        workers: EvalWorkers,
         step_samples: Option<&'a StepSamples>,
     ) -> Self {
         Self {
@@ -50,6 +52,7 @@ impl<'a> Evaluator<'a> {
             config,
             sets,
             budget,
+            workers,
             step_samples,
             results: (0..expr.nodes.len()).map(|_| None).collect(),
             annotations: QueryAnnotations::default(),
@@ -86,7 +89,7 @@ impl<'a> Evaluator<'a> {
     /// Begins a node: takes the results that it is evaluated from.
     pub(super) fn begin(&mut self, id: NodeId) -> Result<(Meter<'a>, Operands), QueryError> {
         self.budget.check()?;
-        let meter = Meter::new(id, self.budget);
+        let meter = Meter::new(id, self.budget, self.workers);
         meter.charge(self.plan[id].grid.steps.saturating_mul(size_of::<f64>()))?;
         let operands = self.take_operands(id, &meter)?;
         Ok((meter, operands))
@@ -265,7 +268,7 @@ impl<'a> Evaluator<'a> {
         let is_instant = grid.step_ms == 0;
         let held = self.results[root.index()].take().expect("the root is evaluated");
         self.budget.release(held.samples);
-        let meter = Meter::new(root, self.budget);
+        let meter = Meter::new(root, self.budget, self.workers);
         if let NodeResult::Vector(vector) | NodeResult::Subquery(vector, _) = &held.data {
             meter.charge(result::size_bytes(vector))?;
         }

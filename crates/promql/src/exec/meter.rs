@@ -12,6 +12,7 @@ use storage::MemoryReservation;
 
 use super::QueryBudget;
 use super::note::{EvalNote, EvalNotes};
+use super::workers::EvalWorkers;
 use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
 use crate::ast::{NodeId, PositionRange};
 use crate::error::QueryError;
@@ -20,6 +21,8 @@ use crate::error::QueryError;
 pub(super) struct Meter<'a> {
     node: NodeId,
     budget: &'a QueryBudget,
+    /// Who may work on the node.
+    pub(super) workers: EvalWorkers,
     memory: Mutex<MemoryReservation>,
     annotations: Mutex<QueryAnnotations>,
     is_unmergeable: AtomicBool,
@@ -35,10 +38,11 @@ pub(super) struct MeterReading {
 }
 
 impl<'a> Meter<'a> {
-    pub(super) fn new(node: NodeId, budget: &'a QueryBudget) -> Self {
+    pub(super) fn new(node: NodeId, budget: &'a QueryBudget, workers: EvalWorkers) -> Self {
         Self {
             node,
             budget,
+            workers,
             memory: Mutex::new(budget.memory.empty()),
             annotations: Mutex::default(),
             is_unmergeable: AtomicBool::new(false),

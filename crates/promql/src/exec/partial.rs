@@ -20,7 +20,6 @@ pub(crate) use self::frame::{FrameError, decode, encode};
 pub(super) use self::sums::SumRow;
 pub(crate) use self::sums::is_order_sensitive;
 pub(crate) use self::whole::{RemoteResult, decode_whole, encode_whole};
-use super::QueryBudget;
 use super::aggregate::AggregateOutput;
 use super::aggregate::state::{AggregateState, DeviationState, VarianceState};
 use super::evaluator::Evaluator;
@@ -28,6 +27,7 @@ use super::kahan::{KahanSum, RunningMean};
 use super::meter::Meter;
 use super::operands::{NodeResult, Operands};
 use super::vector::{ABSENT, SeriesMeta, VectorRows, is_absent};
+use super::{EvalWorkers, QueryBudget};
 use crate::annotation::QueryAnnotations;
 use crate::ast::{AggregateOp, Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
@@ -57,7 +57,12 @@ pub(crate) struct PartialResult {
 impl PartialResult {
     /// Returns how many rows the tables have.
     pub(crate) fn rows(&self) -> u64 {
-        self.tables.iter().map(|table| (table.rows.series.len() + table.sums.len()) as u64).sum()
+        self.tables.iter().map(|table| table.row_count() as u64).sum()
+    }
+
+    /// Returns what the tables take.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.memory.as_ref().map_or(0, MemoryReservation::bytes)
     }
 }
 
@@ -90,7 +95,11 @@ impl PartialTable {
         Ok(self)
     }
 
-    fn size_bytes(&self) -> u64 {
+    pub(super) fn row_count(&self) -> usize {
+        self.rows.series.len() + self.sums.len()
+    }
+
+    pub(super) fn size_bytes(&self) -> u64 {
         self.rows.size_bytes() + self.sums.iter().map(SumRow::size_bytes).sum::<u64>()
     }
 }
@@ -159,7 +168,8 @@ pub(crate) fn execute_part(
     config: &EngineConfig,
     budget: &QueryBudget,
 ) -> Result<PartialResult, QueryError> {
-    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, None);
+    let workers = EvalWorkers::for_plan(expr, plan, sets, &pushed);
+    let mut evaluator = Evaluator::new(expr, plan, sets, config, budget, workers, None);
     let mut tables: Vec<Option<PartialTable>> = tasks.iter().map(|_| None).collect();
     let mut memory = budget.memory.empty();
     let apart = kept_apart(expr, tasks);

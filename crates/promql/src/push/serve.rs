@@ -16,10 +16,10 @@ use super::mark::is_whole;
 use super::{ClusterKeys, NodeToPush, PushdownResults, QueryPushdown, pushable};
 use crate::ast::{Expr, NodeKind, ValueType};
 use crate::engine::{
-    Engine, PlannedQuery, QueryOptions, STEPS_MAX, SelectedSets, StopOnDrop, on_thread, select,
+    Engine, PlannedQuery, QueryOptions, STEPS_MAX, SelectedSets, StopOnDrop, on_workers, select,
 };
 use crate::error::QueryError;
-use crate::exec::{PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
+use crate::exec::{EvalWorkers, PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
 use crate::parser::parse_with;
 use crate::plan::{NodeTask, QueryPlan, ResultForm};
 
@@ -68,7 +68,7 @@ impl Engine {
             let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
             part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
             part.warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
-            on_thread(move || Ok(encode(&part))).await
+            on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part))).await
         };
         tokio::select! {
             frames = work => frames.map(Some),
@@ -118,8 +118,9 @@ impl Engine {
         }
         let config = Arc::clone(&self.config);
         let selected = sets.iter().map(|set| set.series.len() as u64).collect();
+        let workers = EvalWorkers::for_plan(&expr, &plan, &sets, &[]);
         let execute = move || execute_part(&expr, &plan, &tasks, &sets, Vec::new(), &config, &budget);
-        let mut part = on_thread(execute).await?;
+        let mut part = on_workers(workers, execute).await?;
         part.warnings = warnings;
         part.selected = selected;
         part.stats.series = series;
@@ -154,7 +155,7 @@ impl PlannedFragment {
         let told = data.reads();
         // Those of the storage come first.
         result.warnings.splice(0..0, told.iter().filter_map(ShardRead::warning));
-        on_thread(move || Ok(encode_whole(&result))).await
+        on_workers(EvalWorkers::for_bytes(result.memory.bytes()), move || Ok(encode_whole(&result))).await
     }
 
     /// Evaluates the tasks, with the help of the evaluators that hold the data.
@@ -213,8 +214,9 @@ impl PlannedFragment {
         let tasks = self.fragment.tasks.clone();
         let config = Arc::clone(&self.engine.config);
         let budget = Arc::clone(budget);
+        let workers = EvalWorkers::for_plan(&expr, &rest, &sets, &nodes);
         let execute = move || execute_part(&expr, &rest, &tasks, &sets, nodes, &config, &budget);
-        let mut whole = on_thread(execute).await?;
+        let mut whole = on_workers(workers, execute).await?;
         whole.warnings = warnings;
         whole.stats.series = series;
         // How many there may be was looked at here.

@@ -45,7 +45,8 @@ impl GroupHistograms {
     fn add(&mut self, op: AggregateOp, rows: &GroupRows<'_>, mixed: &(impl Fn(usize) + Sync)) {
         match self {
             Self::Accumulated(states) => {
-                let tiles = states.par_chunks_mut(STEPS_TILE).enumerate();
+                let items_min = rows.meter.workers.items_min(1);
+                let tiles = states.par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
                 tiles.for_each(|(tile, states)| rows.accumulate(op, tile * STEPS_TILE, states, mixed));
             }
             Self::Counted(counts) => {
@@ -179,7 +180,8 @@ impl HistogramFold {
         let steps = self.steps;
         self.groups.resize_with(rows_of.len(), || None);
         let new_bytes = AtomicUsize::new(0);
-        self.groups.par_iter_mut().zip(rows_of).with_min_len(GROUPS_MIN).for_each(|(seen, rows)| {
+        let groups_min = meter.workers.items_min(GROUPS_MIN);
+        self.groups.par_iter_mut().zip(rows_of).with_min_len(groups_min).for_each(|(seen, rows)| {
             let rows = GroupRows { rows, histograms, meter, new_bytes: &new_bytes };
             if rows.with_cells().next().is_some() {
                 seen.get_or_insert_with(|| GroupHistograms::new(op, steps)).add(op, &rows, &mixed);

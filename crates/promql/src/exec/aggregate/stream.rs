@@ -16,6 +16,7 @@ use super::wave::{WaveRow, WaveRows};
 use super::{Aggregation, keeps};
 use crate::ast::{AggregateExpr, AggregateOp};
 use crate::error::QueryError;
+use crate::exec::EvalWorkers;
 use crate::exec::function::drops_name;
 use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::label_ids::LabelIds;
@@ -143,7 +144,7 @@ impl Aggregation<'_> {
             for (at, row) in rows.iter().enumerate() {
                 rows_of[groups.of_series[row.series] as usize].push(at as u32);
             }
-            add_wave(&mut states, &rows_of, &rows, steps);
+            add_wave(&mut states, &rows_of, &rows, steps, meter.workers);
             histograms.add(&rows_of, &filled.histograms, meter, |row| {
                 let labels = &series[rows[row].series].labels;
                 let name = if groups.names_removed { "" } else { labels.metric_name() };
@@ -173,7 +174,9 @@ fn add_wave<S: AggregateState>(
     rows_of: &[Vec<u32>],
     rows: &[WaveRow<'_>],
     steps: usize,
+    workers: EvalWorkers,
 ) {
+    let items_min = workers.items_min(1);
     let add = |states: &mut [Option<S>], first_step: usize, of_group: &[u32]| {
         for row in of_group.iter().map(|row| &rows[*row as usize]) {
             let from = first_step.max(row.first_step);
@@ -182,10 +185,11 @@ fn add_wave<S: AggregateState>(
         }
     };
     if let [of_group] = rows_of {
-        let tiles = states.par_chunks_mut(STEPS_TILE).enumerate();
+        let tiles = states.par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
         tiles.for_each(|(tile, states)| add(states, tile * STEPS_TILE, of_group));
     } else {
-        states.par_chunks_mut(steps).zip(rows_of).for_each(|(states, of_group)| add(states, 0, of_group));
+        let groups = states.par_chunks_mut(steps).zip(rows_of).with_min_len(items_min);
+        groups.for_each(|(states, of_group)| add(states, 0, of_group));
     }
 }
 
