@@ -9,10 +9,10 @@ use crate::reader::{
     WIDE_START, metric_type_code,
 };
 
-/// What the version, the counts and the lengths take at most.
+/// The maximum size of the version, the counts and the lengths.
 const HEADER_BYTES_MAX: usize = 1 + 7 * 10;
 
-/// Fills one batch. Bounded by its user, who looks at [`BatchBuilder::size_bytes`].
+/// Fills one batch. The caller bounds it by checking [`BatchBuilder::size_bytes`].
 #[derive(Clone, Debug, Default)]
 pub struct BatchBuilder {
     declared: ByteColumn,
@@ -28,13 +28,13 @@ pub struct BatchBuilder {
     last_ms: TimestampMs,
     times_differ: bool,
     values: Vec<u8>,
-    /// What samples have beyond a float.
+    /// The histograms and start timestamps of samples.
     wide: Vec<u8>,
     /// The position after the last sample in `wide`.
     wide_end: usize,
     last_start_ms: TimestampMs,
     exemplars: Vec<u8>,
-    /// Of the exemplar pushed last.
+    /// The series of the exemplar pushed last.
     exemplar_series: Option<LabelSet>,
     exemplar_ms: TimestampMs,
 }
@@ -85,8 +85,8 @@ impl BatchBuilder {
         self.push(RUN_DECLARED, delta, time_ms, value);
     }
 
-    /// Makes the sample pushed last a histogram, its value then has no meaning, or says since when it has been counting (ms,
-    /// 0 for unknown), or both. At most once a sample.
+    /// Adds a histogram (the float value then has no meaning), a start timestamp (ms, 0 for unknown), or both,
+    /// to the last sample. At most once per sample.
     ///
     /// # Panics
     /// When there is no sample, and when the histogram is not [`FloatHistogram::is_storable`].

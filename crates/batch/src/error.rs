@@ -26,12 +26,12 @@ pub enum BatchError {
         /// The limit, [`crate::BATCH_BYTES_MAX`].
         max_bytes: usize,
     },
-    /// A field holds what no writer writes.
+    /// A field has a value that no writer produces.
     #[error("batch is malformed at offset {offset}: {what}")]
     Malformed {
         /// The first byte of the bad field, counted from the start.
         offset: usize,
-        /// What the field should have held.
+        /// A description of the expected value.
         what: &'static str,
     },
     /// A declared series is not a label set.

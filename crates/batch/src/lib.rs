@@ -1,19 +1,19 @@
 //! The append batch: one columnar unit on the wire, in the log and at apply.
 //!
-//! A batch declares series by their labels, carries samples of declared series and of series known by their ref, floats or
-//! native histograms, exemplars, and metadata of metric families. The same bytes are the message to a shard's leader, the payload of a log entry and the
-//! input of apply, so they are encoded once and checked once a replica. The bytes are specified in
-//! `docs/formats/batch.md`.
+//! A batch declares series by their labels, carries samples of declared series and of series known by their
+//! ref, floats or native histograms, exemplars, and metadata of metric families. The same bytes are the message
+//! to a shard's leader, the payload of a log entry and the input of apply, so they are encoded once and checked
+//! once per replica. The bytes are specified in `docs/formats/batch.md`.
 //!
 //! Life cycle: 1. a writer fills a [`BatchBuilder`]; 2. the leader proposes the bytes; 3. every replica reads them with
 //! [`AppendBatch::decode`] and applies them; 4. the [`BatchOutcome`] goes back to the writer.
 //!
-//! Batches are compressed by [`pack`] on their way to the leader, and by [`pack_entry`] in the log.
+//! Batches are compressed by [`pack`] for the request to the leader, and by [`pack_entry`] in the log.
 //!
 //! Invariants: decoding never panics and takes memory in proportion to its input, whatever the input; the order of
 //! samples is kept.
 //!
-//! Not here: checksums, which log and wire have of their own; and what apply accepts.
+//! Not here: checksums (the log and the transport have their own), and the rules of apply.
 
 mod builder;
 mod error;

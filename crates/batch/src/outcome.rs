@@ -1,4 +1,4 @@
-//! What became of a batch: exact counts, the refs of what it declared, and what must be sent again with labels.
+//! The outcome of a batch: exact counts, the refs of its declared series, and the samples to send again with labels.
 
 use bytes::Bytes;
 use model::SeriesRef;
@@ -8,7 +8,7 @@ use crate::BatchError;
 
 const VERSION: u8 = 2;
 
-/// Why a sample was refused for good.
+/// Why a sample was refused permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RefusalKind {
     /// The timestamp is taken by another value; the first one stays.
@@ -19,11 +19,11 @@ pub enum RefusalKind {
     TooOld,
     /// Further in the future than allowed.
     TooNew,
-    /// The series is new and the shard holds as many as it may.
+    /// The series is new and the shard is at its series limit.
     OverLimit,
-    /// The series is new and the value of its limited label has as many as it may.
+    /// The series is new and the value of its limited label is at its series limit.
     OverLabelLimit,
-    /// The series is new and the cluster has as many as it may.
+    /// The series is new and the cluster is at its series limit.
     OverTotal,
     /// The series is new and the memory for heads is full.
     HeadsFull,
@@ -66,7 +66,7 @@ const REFUSALS: [RefusalKind; 8] = [
     RefusalKind::HeadsFull,
 ];
 
-/// What became of each sample of a batch. The counts and `unknown_samples` together are all samples.
+/// The outcome of each sample of a batch. The counts and `unknown_samples` together are all samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BatchOutcome {
     /// New samples that were stored.
@@ -94,7 +94,7 @@ pub struct BatchOutcome {
 }
 
 impl BatchOutcome {
-    /// Counts a sample whose timestamp is taken by another value; `position` is its place in the batch.
+    /// Counts a sample whose timestamp is taken by another value; `position` is its index in the batch.
     pub fn conflict(&mut self, position: u32, existing: ExistingSample) {
         if self.first_refusal.is_none() {
             self.first_existing = Some(existing);
@@ -117,7 +117,7 @@ impl BatchOutcome {
         self.first_refusal.get_or_insert((position, kind));
     }
 
-    /// Returns how many samples were refused for good: sending them again cannot help.
+    /// Returns how many samples were refused permanently: sending them again cannot help.
     pub fn refused(&self) -> u64 {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
     }
@@ -173,7 +173,7 @@ impl BatchOutcome {
     /// Reads an outcome.
     ///
     /// # Errors
-    /// [`BatchError`] with the place when the bytes are not an outcome.
+    /// [`BatchError`] with the location when the bytes are not an outcome.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = ByteCursor::new(bytes);
         match cursor.byte()? {

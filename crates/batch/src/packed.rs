@@ -6,7 +6,7 @@
 //! In the log a value is the difference to its *base*: an earlier sample of its series, named by its time. The leader has applied
 //! that sample, so every replica has it when it applies the entry (decision 0035).
 //!
-//! Invariants: values come back bit for bit; each stream, and what is unpacked, has at most [`BATCH_BYTES_MAX`].
+//! Invariants: values come back bit for bit; each stream, and the unpacked batch, has at most [`BATCH_BYTES_MAX`].
 
 #[cfg(test)]
 mod tests;
@@ -22,9 +22,10 @@ use crate::{AppendBatch, BATCH_BYTES_MAX, BatchError, BatchSample, SeriesSlot};
 
 /// Sizes that are worth packing. Fewer bytes gain nothing; of more, a stream might exceed what [`unpack`] accepts.
 pub const PACKED_BYTES: std::ops::RangeInclusive<usize> = 256..=BATCH_BYTES_MAX / 2;
-/// Every sample passes here, and higher levels find little more in digits.
+/// Every sample passes here, and higher levels gain little on digits.
 const ZSTD_LEVEL: i32 = 1;
-/// A ref that no shard gives out. A sample whose base is gone gets it, so that its writer is told to send it again.
+/// A ref that no shard gives out. A sample whose base is gone gets it, so that the outcome asks its writer to send it
+/// again.
 const UNKNOWN_SERIES: SeriesRef = SeriesRef(u64::MAX);
 
 /// The float samples that a shard holds. An accepted sample never changes, though it may be dropped.
@@ -36,7 +37,7 @@ pub trait BaseSamples {
     fn values_at(&self, wanted: &[(SeriesRef, TimestampMs)]) -> Vec<Option<f64>>;
 }
 
-/// Compresses an encoded batch on its way to a leader. CPU-bound.
+/// Compresses an encoded batch for the request to a leader. CPU-bound.
 pub fn pack(batch: &[u8]) -> Bytes {
     let mut streams = BatchStreams::default();
     streams.push(batch, &[]);
@@ -106,7 +107,7 @@ pub fn unpack_entry(
     Ok(batches)
 }
 
-/// The earlier sample that a value is the difference to; all zero for none.
+/// The earlier sample that a value is delta-encoded against; all zero for none.
 #[derive(Clone, Copy, Default)]
 struct ValueBase {
     /// How much older it is.

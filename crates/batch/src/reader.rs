@@ -10,11 +10,11 @@ use crate::BatchError;
 /// The largest batch that is read: far above what writers gather (about 1 MiB), and what bounds a reader's memory.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
 
-/// Of batches whose samples are floats and no more.
+/// The version of batches that contain only floats.
 pub(crate) const VERSION: u8 = 1;
-/// Of those with histograms or start timestamps: they have one more column.
+/// The version of batches with histograms or start timestamps: they have one more column.
 pub(crate) const VERSION_WIDE: u8 = 2;
-/// Of those with exemplars: they have two more columns, the first of which may be empty.
+/// The version of batches with exemplars: they have two more columns, the first of which may be empty.
 pub(crate) const VERSION_EXEMPLARS: u8 = 3;
 pub(crate) const WIDE_START: u8 = 1;
 pub(crate) const WIDE_HISTOGRAM: u8 = 2;
@@ -23,7 +23,7 @@ pub(crate) const TIMES_EACH: u8 = 1;
 pub(crate) const RUN_REF: u64 = 0;
 pub(crate) const RUN_DECLARED: u64 = 1;
 
-/// The bytes that each declared series, family, run and sample takes at least.
+/// The minimum size of a declared series, family, run and sample.
 const DECLARED_BYTES_MIN: usize = 1;
 const METADATA_BYTES_MIN: usize = 4;
 const RUN_BYTES_MIN: usize = 1;
@@ -67,7 +67,7 @@ pub struct BatchSample {
     pub value: f64,
 }
 
-/// What a sample has beyond a float.
+/// The histogram and start timestamp of a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WideSample {
     /// Its position among the samples.
@@ -101,7 +101,8 @@ impl AppendBatch {
     /// Reads a batch.
     ///
     /// # Errors
-    /// [`BatchError`] with the place when the bytes are not a batch that a [`crate::BatchBuilder`] could have written.
+    /// [`BatchError`] with the location when the bytes are not a batch that a [`crate::BatchBuilder`] could have
+    /// written.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         if bytes.len() > BATCH_BYTES_MAX {
             return Err(BatchError::TooLarge { size_bytes: bytes.len(), max_bytes: BATCH_BYTES_MAX });
@@ -141,7 +142,7 @@ impl AppendBatch {
         &mut self.samples
     }
 
-    /// Returns what samples have beyond a float, in the order of their positions; most batches have none.
+    /// Returns the histograms and start timestamps of samples, in the order of their positions; most batches have none.
     pub fn wide(&self) -> &[WideSample] {
         &self.wide
     }

@@ -5,7 +5,7 @@ use crate::ChunkError;
 /// The smallest step in which the buffer grows. A doubling buffer would leave a quarter of all open chunks' memory unused.
 const GROWTH_BYTES_MIN: usize = 32;
 
-/// How many bits one look ahead shows wherever it begins within a byte.
+/// The number of bits that one peek returns at any offset within a byte.
 pub(crate) const PEEKED_BITS: u32 = 57;
 
 /// Appends bits.
@@ -111,7 +111,7 @@ impl<'a> BitReader<'a> {
         last.unbounded_shl(8 * (byte + 8 - self.bytes.len()) as u32)
     }
 
-    /// Passes over bits.
+    /// Skips `count` bits.
     #[inline]
     pub(crate) fn skip(&mut self, count: u32) -> Result<(), ChunkError> {
         let end = self.position + count as usize;
@@ -150,7 +150,7 @@ impl<'a> BitReader<'a> {
         left < 8 && self.bytes.last().is_none_or(|last| left == 0 || last & (0xff >> (8 - left)) == 0)
     }
 
-    /// Returns an error that names the present place.
+    /// Returns an error that names the current position.
     pub(crate) fn malformed(&self, what: &'static str) -> ChunkError {
         ChunkError::Malformed { offset: self.origin + self.position / 8, what }
     }

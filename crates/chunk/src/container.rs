@@ -7,8 +7,8 @@ use model::{Samples, TimestampMs};
 use crate::bits::BitReader;
 use crate::{ChunkError, OpenChunk, hidden, open, sealed, wide};
 
-/// The most samples one chunk may hold. A few bytes can stand for a long constant run, so this is what bounds the memory
-/// that a reader spends on any input: 1 MiB.
+/// Maximum number of samples one chunk may hold. A few bytes can stand for a long constant run, so this is what
+/// bounds the memory that a reader spends on any input: 1 MiB.
 pub const CHUNK_SAMPLES_MAX: usize = 65_536;
 
 /// One encoded run of samples, with what a reader must know to skip it.
@@ -108,7 +108,7 @@ fn read_body(encoding: ChunkEncoding, body: &[u8], out: &mut Samples) -> Result<
     }
 }
 
-/// Reads how many samples a body says it has, and returns the place after that.
+/// Reads the sample count of a body, and returns a cursor after it.
 fn count_samples(body: &[u8]) -> Result<(ByteCursor<'_>, usize), ChunkError> {
     let mut cursor = ByteCursor::new(body);
     // The encoding is known already.

@@ -10,9 +10,9 @@ const POWERS: [f64; EXPONENT_MAX as usize + 1] =
 
 /// One value in this many may be an exception; more, and the exponent does not suit the chunk.
 const SAMPLES_PER_EXCEPTION: usize = 16;
-/// What an exception costs: its position and its raw bits.
+/// The cost of an exception in bits: its position and its raw bits.
 const EXCEPTION_BITS: f64 = 72.0;
-/// What one more decimal digit costs a sample.
+/// The cost of one more decimal digit, in bits per sample.
 const DIGIT_BITS: f64 = std::f64::consts::LOG2_10;
 
 /// From here on a double has no fraction, and adding a half would round it.

@@ -17,7 +17,7 @@ pub enum ChunkError {
     Checksum {
         /// The checksum that is stored with the bytes.
         stored: u32,
-        /// As computed over the bytes before it.
+        /// The checksum computed over the bytes before it.
         computed: u32,
     },
     /// The first byte names no encoding that this version knows.
@@ -26,7 +26,7 @@ pub enum ChunkError {
         /// The byte found.
         encoding: u8,
     },
-    /// A field holds what no encoder writes.
+    /// A field has a value that no encoder writes.
     #[error("chunk is malformed at offset {offset}: {what}")]
     Malformed {
         /// The offset of the bad byte.

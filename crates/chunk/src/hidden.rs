@@ -8,7 +8,7 @@ use model::varint::{ByteCursor, push_bytes};
 use crate::container::{ChunkEncoding, EncodedChunk, finish, open_container};
 use crate::{ChunkError, decode, ints};
 
-/// Puts what its samples hide next to a sealed chunk.
+/// Wraps a sealed chunk with the hidden count of each sample.
 pub(crate) fn wrap(chunk: EncodedChunk, hidden: &[u32]) -> EncodedChunk {
     let mut data = vec![ChunkEncoding::Hidden as u8];
     push_bytes(&mut data, &chunk.data);

@@ -23,7 +23,7 @@ const ORDER_MAX: u8 = 2;
 const WIDTH_MASK: u8 = 0x7f;
 const FLAG_PATCHES: u8 = 0x80;
 
-/// What a stream can hold.
+/// An integer type that a stream can hold.
 pub(crate) trait StreamInteger: Copy {
     fn from_integer(integer: i64) -> Self;
     fn integer(self) -> i64;
@@ -49,7 +49,7 @@ impl StreamInteger for TimestampMs {
     }
 }
 
-/// The integer lies in the float's bits, so that decimals are decoded in place.
+/// The integer is stored in the float's bits, so that decimals are decoded in place.
 impl StreamInteger for f64 {
     fn from_integer(integer: i64) -> Self {
         Self::from_bits(integer as u64)
@@ -115,7 +115,7 @@ pub(crate) fn read<T: StreamInteger>(
     let start = out.len();
     let rests = count - usize::from(order);
     if header & FLAG_CONSTANT != 0 && order == 1 {
-        // The timestamps of nearly all chunks.
+        // Fast path for the timestamps of nearly all chunks.
         let integers = (0..count as i64).map(|at| firsts[0].wrapping_add(at.wrapping_mul(centre)));
         out.extend(integers.map(T::from_integer));
         return Ok(());

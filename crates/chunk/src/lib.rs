@@ -1,13 +1,13 @@
 //! Encodings of one series' samples: the open chunk that grows, and the sealed chunk that is small.
 //!
-//! A chunk is a run of samples with strictly ascending timestamps (ms): floats, or native histograms of one layout; and, where
-//! known, since when each sample has been counting. Everything comes back bit for bit: NaN payloads, the staleness marker
-//! and the negative zero included. All encodings share one container `[encoding][payload][crc32c]`, so a reader never
-//! needs to be told what it holds.
+//! A chunk is a run of samples with strictly ascending timestamps (ms): floats, or native histograms of one
+//! layout; and, where known, the start timestamp of each sample. Everything comes back bit for bit: NaN
+//! payloads, the staleness marker and the negative zero included. All encodings share one container
+//! `[encoding][payload][crc32c]`, so a chunk describes its own encoding.
 //!
-//! Life cycle: 1. [`OpenRun::append`] while the series is written, as long as it takes the next sample; 2.
-//! [`encode_run`] for each of the [`runs()`] once it is full; 3. [`read_merged`] for each read. The bytes are specified
-//! in `docs/formats/chunk.md`.
+//! Life cycle: 1. [`OpenRun::append`] while the series is written, as long as it accepts the next sample; 2.
+//! [`encode_run`] for each of the [`runs()`] once it is full; 3. [`read_merged`] for each read. The bytes are
+//! specified in `docs/formats/chunk.md`.
 //!
 //! Invariants: decoders never panic, never read past their input and never allocate for more than
 //! [`CHUNK_SAMPLES_MAX`] samples or 8 MiB of histograms, whatever bytes they get; encoding is deterministic.

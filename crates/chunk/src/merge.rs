@@ -4,8 +4,8 @@ use model::{Samples, TimestampMs};
 
 use crate::{ChunkError, EncodedChunk, decode};
 
-/// Appends the samples within the closed range `[start_ms, end_ms]` in time order, each timestamp once. What `out`
-/// holds already is not looked at.
+/// Appends the samples within the closed range `[start_ms, end_ms]` in time order, each timestamp once. Ignores
+/// the samples that `out` already holds.
 ///
 /// Chunks may overlap in time and come in any order; on equal timestamps the chunk listed first wins. Chunks outside
 /// the range are not decoded. On an error `out` is as before.
@@ -32,7 +32,7 @@ pub fn read_merged(
     }
     let read = &out.timestamps[before..];
     let end = read.partition_point(|time_ms| *time_ms <= end_ms);
-    // An empty range may lie within a chunk; then the start is after the end.
+    // An empty range may fall within a chunk; then the start is after the end.
     let first = read.partition_point(|time_ms| *time_ms < start_ms).min(end);
     out.truncate(before + end);
     out.remove(before..before + first);

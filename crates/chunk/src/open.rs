@@ -1,6 +1,6 @@
 //! The chunk that is being written: an append-only string of bits with constant state.
 //!
-//! One bit holds a sample that comes at the expected time with the value before; see "Open encoding" in
+//! One bit holds a sample that comes at the expected time and repeats the previous value; see "Open encoding" in
 //! `docs/formats/chunk.md`. Readers take [`OpenChunk::to_encoded`] at any length; it costs a copy of the bits.
 
 use bytes::Bytes;
@@ -142,7 +142,7 @@ impl OpenChunk {
     }
 }
 
-/// Writes a change of the delta that is not zero: its width in unary, then its zigzag code less one.
+/// Writes a change of the delta that is not zero: its width in unary, then its zigzag code minus one.
 pub(crate) fn push_time(bits: &mut BitWriter, change: i64) {
     let code = zigzag(change) - 1;
     let class = TIME_WIDTHS.iter().position(|width| code.checked_shr(*width).unwrap_or(0) == 0);

@@ -22,7 +22,7 @@ impl Default for OpenRun {
 }
 
 impl OpenRun {
-    /// Returns whether a sample may be appended; else the chunk is to be sealed. An empty one takes everything.
+    /// Returns whether a sample may be appended; else the chunk is to be sealed. An empty one accepts any sample.
     pub fn takes(&self, start_ms: TimestampMs, value: &SampleValue) -> bool {
         match self {
             Self::Floats(open) if open.is_empty() => true,
@@ -34,7 +34,7 @@ impl OpenRun {
     /// Appends a sample of any kind.
     ///
     /// # Panics
-    /// When `time_ms` is not later than [`OpenRun::last_ms`], or [`OpenRun::takes`] denies the value.
+    /// When `time_ms` is not later than [`OpenRun::last_ms`], or [`OpenRun::takes`] refuses the value.
     pub fn append(&mut self, time_ms: TimestampMs, start_ms: TimestampMs, value: SampleValue) {
         match (&mut *self, value) {
             (Self::Wide(open), value) => open.append(time_ms, start_ms, value),

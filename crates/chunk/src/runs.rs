@@ -8,8 +8,8 @@ use model::{Samples, TimestampMs};
 use crate::container::{CHUNK_SAMPLES_MAX, ChunkEncoding, EncodedChunk, encode, finish};
 use crate::{hidden, wide};
 
-/// Iterates over the longest runs of samples that one chunk can hold but for their number, which callers choose: of one
-/// kind and, for histograms, of one layout. Any part of a run is a run, too.
+/// Iterates over the longest runs of samples that can share a chunk: samples of one kind and, for histograms,
+/// of one layout. Callers limit the number of samples. Any part of a run is also a run.
 pub fn runs(samples: &Samples) -> impl Iterator<Item = Range<usize>> + '_ {
     let mut from = 0;
     let mut histograms = samples.histograms.as_slice();
@@ -40,7 +40,7 @@ pub fn encode_run(samples: &Samples, run: Range<usize>) -> EncodedChunk {
     }
 }
 
-/// Encodes a run without what its samples hide.
+/// Encodes a run without its hidden counts.
 fn encode_shown(samples: &Samples, run: Range<usize>) -> EncodedChunk {
     let timestamps = &samples.timestamps[run.clone()];
     let has_starts = samples

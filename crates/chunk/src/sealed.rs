@@ -13,11 +13,11 @@ use crate::{ChunkError, decimal, ints, xor};
 const VALUES_CONSTANT: u8 = 0;
 const VALUES_DECIMAL: u8 = 1;
 const VALUES_XOR: u8 = 2;
-/// Only of the counts of histograms.
+/// Used only for the counts of histograms.
 const VALUES_WHOLE: u8 = 3;
 
-/// Above this many bytes a sample the XOR form is tried besides the decimal form: long mantissas may be better off
-/// there.
+/// Above this many bytes per sample the XOR form is tried besides the decimal form: long mantissas may be
+/// smaller in it.
 const DECIMAL_BYTES_DOUBTFUL: usize = 4;
 
 /// Appends the payload of a sealed chunk.
@@ -111,7 +111,7 @@ pub(crate) fn read_timestamps(
 ) -> Result<(), ChunkError> {
     let start = timestamps.len();
     ints::read(cursor, samples, timestamps)?;
-    // No early end, so that several are compared at a time.
+    // No early exit, so that several are compared at a time.
     if timestamps[start..].windows(2).fold(true, |ascend, pair| ascend & (pair[0] < pair[1])) {
         Ok(())
     } else {

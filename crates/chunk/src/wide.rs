@@ -19,7 +19,8 @@ use std::sync::Arc;
 use model::FloatHistogram;
 use model::histogram::CounterResetHint;
 
-/// The most cells in one chunk of histograms, over all its samples: what bounds the memory that a reader spends, about 8 MiB.
+/// Maximum number of cells in one chunk of histograms, over all its samples: this bounds the memory that a reader
+/// spends, about 8 MiB.
 pub(crate) const CELLS_MAX: usize = 1 << 20;
 
 /// Besides its buckets a histogram has these counts: all observations, the zero bucket, the sum.
@@ -28,7 +29,7 @@ pub(crate) const FIELDS: usize = 3;
 /// The flag of a wide chunk's form that says what its samples are.
 const FORM_HISTOGRAMS: u8 = 1;
 
-/// What is stored of each histogram besides its counts: the hint in the low two bits, and this for a staleness marker.
+/// Each histogram has a mark besides its counts: the hint in the low two bits, and this for a staleness marker.
 const MARK_STALE: u8 = 0b100;
 
 /// Returns how many cells each histogram of a layout takes: its counts, and its own copy of the layout.
@@ -41,7 +42,7 @@ pub(crate) fn has_room(samples: usize, cells: usize) -> bool {
     samples <= 1 || samples.saturating_mul(cells) <= CELLS_MAX
 }
 
-/// Returns how many histograms, of which there is at least one, lie side by side, have one layout and fit into one chunk.
+/// Returns how many leading histograms (at least one) are consecutive, have one layout and fit into one chunk.
 pub(crate) fn run_length(histograms: &[(u32, Arc<FloatHistogram>)]) -> usize {
     let first = histograms[0].0 as usize;
     let mut layout: Option<&FloatHistogram> = None;

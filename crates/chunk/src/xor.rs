@@ -6,7 +6,7 @@
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
 
-/// What a new window costs in bits beyond a kept one; a kept window may waste no more than that.
+/// The extra cost of a new window, in bits; a kept window may waste no more than that.
 const WINDOW_BITS: u8 = 11;
 const LEADING_BITS: u32 = 5;
 const LEADING_MAX: u8 = 31;

@@ -1,4 +1,4 @@
-//! The samples that values in the log are differences to.
+//! The base samples for delta-encoded values in the log.
 
 use batch::{BaseSamples, BatchSample, SeriesSlot};
 use model::{SampleValue, SeriesRef, TimestampMs};

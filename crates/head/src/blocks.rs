@@ -1,6 +1,6 @@
-//! A list that only grows, whose clones share memory: one that is written to copies the block concerned, and no other.
+//! An append-only list whose clones share memory: a write copies only the affected block.
 //!
-//! So a list of any length can be frozen at once, and what that costs its owner later comes in small pieces.
+//! So a list of any length can be frozen at once, and its owner pays for the copies later, in small pieces.
 
 use std::sync::Arc;
 

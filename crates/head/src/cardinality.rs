@@ -1,4 +1,4 @@
-//! Counts the head's series by label name and value, for people who look for what takes memory.
+//! Counts the head's series by label name and value, to show which series use the memory.
 
 use model::cardinality::{DistinctValues, LabelCount, NameCount, sort_counts};
 use model::labels::METRIC_NAME;
@@ -14,7 +14,7 @@ use crate::state::HeadState;
 const SLICE_SERIES: u32 = 4096;
 /// How many hashes of values one answer holds; labels with few values come first.
 const ANSWER_HASHES_MAX: usize = 1 << 18;
-/// The most label names of one answer.
+/// Maximum number of label names of one answer.
 const LABELS_MAX: usize = 10_000;
 
 impl Head {
@@ -52,7 +52,7 @@ impl Head {
     }
 }
 
-/// A pair, after the number of its series.
+/// A pair's number of series, and its id.
 pub(crate) type PairCount = (u64, u32);
 
 /// Counts all but chunks; labels come in no order.

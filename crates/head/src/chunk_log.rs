@@ -1,8 +1,8 @@
-//! The sealed chunks of one series, in time order and without overlap: where each lies in the spool, and what must be known
-//! of it without reading it.
+//! The sealed chunks of one series, in time order and without overlap: the location of each in the spool, and
+//! the metadata needed without reading it.
 //!
-//! In a snapshot it is a table with a row for each chunk: first timestamp (i64), span in ms (u32), size (u32: length in
-//! bytes times 256, and the number of samples), segment (u32) and place in it (u32), little endian.
+//! In a snapshot it is a table with a row for each chunk: first timestamp (i64), span in ms (u32), size (u32:
+//! length in bytes times 256, and the number of samples), segment (u32) and offset in it (u32), little endian.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use model::{SampleValue, Samples, TimestampMs};
 
 use crate::spool::{ChunkSpool, SpoolPlace};
 
-/// The most samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
+/// Maximum number of samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
 pub(crate) const CHUNK_SAMPLES: usize = 120;
 
 /// The length of a row in a snapshot.
@@ -67,7 +67,7 @@ impl SealedChunk {
     }
 }
 
-/// Sealed chunks' bytes, and what is needed to make and to read them.
+/// The bytes of sealed chunks, and the buffers to encode and decode them.
 #[derive(Debug)]
 pub(crate) struct ChunkStore {
     pub(crate) spool: ChunkSpool,
@@ -166,7 +166,7 @@ impl ChunkLog {
         self.0.get(at).copied().filter(|chunk| chunk.start_ms <= time_ms)
     }
 
-    /// Forgets the chunks that end before a time; returns how many samples they held.
+    /// Drops the chunks that end before a time; returns how many samples they held.
     pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let count = self.0.partition_point(|chunk| chunk.end_ms() < end_ms);
         if count == 0 {
@@ -177,7 +177,7 @@ impl ChunkLog {
         samples
     }
 
-    /// Adds samples that may lie anywhere, none of them at a time that a chunk already holds.
+    /// Adds samples at arbitrary times, none of which a chunk already holds.
     ///
     /// Chunks that they overlap are opened and sealed again, and so is the one before them when it has room.
     pub(crate) fn insert(&mut self, samples: &Samples, spool: &mut ChunkSpool) {
@@ -215,7 +215,8 @@ impl ChunkLog {
         }
     }
 
-    /// Restores the chunks of a table, which must be in the spool already; `None` when it is malformed or one does not.
+    /// Restores the chunks of a table, which must be in the spool already; `None` when it is malformed or a chunk is
+    /// missing.
     pub(crate) fn restore(table: &[u8], spool: &mut ChunkSpool) -> Option<Self> {
         let mut chunks: Vec<SealedChunk> = Vec::with_capacity(table.len() / ROW_BYTES);
         for row in rows(table)? {
@@ -234,13 +235,13 @@ impl ChunkLog {
     }
 }
 
-/// Gives a chunk's bytes up; returns how many samples it held.
+/// Releases a chunk's bytes; returns how many samples it held.
 fn release(chunk: &SealedChunk, spool: &mut ChunkSpool) -> u64 {
     spool.release(chunk.place);
     u64::from(chunk.samples())
 }
 
-/// Reads a table that [`ChunkLog::write_table`] wrote; `None` when it ends within a row, or within the end of time.
+/// Reads a table that [`ChunkLog::write_table`] wrote; `None` when it ends within a row, or when a time overflows.
 pub(crate) fn rows(table: &[u8]) -> Option<impl Iterator<Item = SealedChunk>> {
     let (rows, rest) = table.as_chunks::<ROW_BYTES>();
     let read = |row: &[u8; ROW_BYTES]| {

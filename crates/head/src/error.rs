@@ -13,27 +13,27 @@ pub enum HeadError {
         "samples before {dropped_until_ms} ms are no longer in the head, but the request starts at {from_ms} ms"
     )]
     Stale {
-        /// From what time the caller wants samples from the head.
+        /// The time from which the caller wants samples.
         from_ms: TimestampMs,
-        /// From what time the head has them.
+        /// The time from which the head has samples.
         dropped_until_ms: TimestampMs,
     },
     /// More results than allowed.
     #[error("more than {limit} results in one head")]
     LimitExceeded {
-        /// The most results of one request.
+        /// Maximum number of results of one request.
         limit: usize,
     },
     /// A selection matches more series than allowed.
     #[error("the query matches more than {limit} series in one head")]
     TooManySeries {
-        /// The most series of one selection.
+        /// Maximum number of series of one selection.
         limit: usize,
     },
     /// More deleted ranges than allowed.
     #[error("more than {limit} deleted ranges in one head: try again when its window is published")]
     TooManyDeletes {
-        /// The most deleted ranges that a head keeps.
+        /// Maximum number of deleted ranges that a head keeps.
         limit: usize,
     },
     /// A chunk that must be decoded is damaged.
@@ -71,7 +71,7 @@ pub enum HeadError {
         #[source]
         source: io::Error,
     },
-    /// The snapshot was written by a later program.
+    /// The snapshot was written by a newer version.
     #[error("head snapshot has version {version}, this program reads version {known}")]
     UnknownSnapshotVersion {
         /// The version that the snapshot was written with.

@@ -1,10 +1,10 @@
-//! The exemplars of one head: a ring in which the oldest make room for new ones, whatever series they are of.
+//! The exemplars of one head: a ring in which new ones evict the oldest, of any series.
 //!
 //! Exemplars of one series are linked in the order in which they came, which is that of their times. A series is known here
 //! as long as it has an exemplar, also when it has left the head. Like everything in the head, the content is a function of
 //! the batches applied; the rules are those of Prometheus (`tsdb/exemplar.go`).
 //!
-//! Not here: blocks. An exemplar is gone once it has made room.
+//! Not here: blocks. An exemplar is gone once it is evicted.
 
 use std::collections::HashMap;
 
@@ -23,20 +23,20 @@ pub struct ExemplarStats {
     pub held: u64,
     /// Series that have one now.
     pub series: u64,
-    /// The most exemplars that the head holds.
+    /// Maximum number of exemplars that the head holds.
     pub max: u64,
 }
 
-/// One place of the ring.
+/// One entry of the ring.
 #[derive(Clone, Debug)]
 struct ExemplarSlot {
     series: LabelSet,
     exemplar: Exemplar,
-    /// The place of the next one of the same series.
+    /// The position of the next exemplar of the same series.
     next: Option<u32>,
 }
 
-/// The exemplars of one series: places in the ring.
+/// The exemplars of one series: positions in the ring.
 #[derive(Clone, Copy, Debug)]
 struct ExemplarChain {
     oldest: u32,
@@ -46,7 +46,7 @@ struct ExemplarChain {
 /// The exemplars alone; a clone keeps them as they are and costs next to nothing.
 #[derive(Clone, Debug)]
 pub(crate) struct ExemplarRing {
-    /// Grows until it has as many places as allowed; then the place at `at` is the oldest.
+    /// Grows to the maximum number of entries; then the entry at `at` is the oldest.
     places: SharedBlocks<ExemplarSlot>,
     at: u32,
 }
@@ -78,7 +78,7 @@ impl ExemplarStore {
         Self { max, ring, by_series: HashMap::new(), appended: 0, out_of_order: 0 }
     }
 
-    /// Takes an exemplar in, unless its labels are too long, it is there already, or its series has a later one.
+    /// Stores an exemplar, unless its labels are too long, it is there already, or its series has a later one.
     pub(crate) fn push(&mut self, series: &LabelSet, exemplar: &Exemplar) {
         if self.max == 0 || !exemplar.has_short_labels() {
             return;
@@ -88,7 +88,7 @@ impl ExemplarStore {
             if newest == exemplar {
                 return;
             }
-            // Several of one time are those of the buckets of one histogram; they come sorted.
+            // Exemplars with equal times belong to the buckets of one histogram; they arrive sorted.
             let order = (newest.time_ms.cmp(&exemplar.time_ms))
                 .then(newest.value.total_cmp(&exemplar.value))
                 .then_with(|| newest.labels.cmp(&exemplar.labels));
@@ -122,7 +122,7 @@ impl ExemplarStore {
         }
     }
 
-    /// Takes the exemplar at a place, the oldest of all and so of its series, out of its series.
+    /// Unlinks the exemplar at a position from its series. It is the oldest of all, and so of its series.
     fn forget(&mut self, at: u32) {
         let ExemplarSlot { series, next, .. } = self.ring.places.get(at as usize).expect("the ring is full");
         match *next {
@@ -157,7 +157,7 @@ impl ExemplarStore {
         &self.ring
     }
 
-    /// Puts back what a snapshot holds, after all others.
+    /// Appends an exemplar from a snapshot.
     pub(crate) fn restore(&mut self, series: LabelSet, exemplar: Exemplar) {
         if self.max > 0 {
             self.put(ExemplarSlot { series, exemplar, next: None });

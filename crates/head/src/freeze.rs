@@ -1,13 +1,14 @@
 //! Writes the state of a head at one moment to a stream while the head keeps changing.
 //!
-//! Nothing is copied up front. The snapshot's writer copies slot after slot, under the reader's lock, in short steps; a
-//! change to a series that was not copied yet copies it first. Both go to the same stream, so memory does not grow with
-//! the number of series that change during the snapshot. Sealed chunks are not copied: they lie in segments that do not
-//! change, and that a frozen head keeps.
+//! Nothing is copied up front. The snapshot's writer copies slot after slot, under the reader's lock, in short
+//! steps; a change to a series that was not copied yet copies it first. Both go to the same stream, so memory
+//! does not grow with the number of series that change during the snapshot. Sealed chunks are not copied: they
+//! are stored in segments that do not change, and that a frozen head keeps.
 //!
 //! 1. [`Head::freeze`] notes how many slots there are, and copies bounds and the segment that is being filled;
 //! 2. [`HeadFreeze::step`] copies slots, and at the end what was frozen by sharing it: metadata, deletes, exemplars;
-//! 3. the stream then holds a snapshot of the moment of the freeze, and [`HeadFreeze::files`] are what it refers to.
+//! 3. the stream then holds a snapshot of the moment of the freeze, and [`HeadFreeze::files`] are the files that it
+//!    refers to.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -31,13 +32,13 @@ const WRITE_BYTES: usize = 1 << 20;
 /// At this many gathered bytes, a change of the head writes them itself: the snapshot's writer is too slow.
 const GATHERED_BYTES_MAX: usize = 16 << 20;
 
-/// What a head remembers of a freeze until all slots are copied.
+/// The state that a head keeps for a freeze until all slots are copied.
 #[derive(Debug)]
 pub(crate) struct FreezeState {
     stream: Arc<FreezeStream>,
     /// How many slots there were.
     slots: u32,
-    /// One bit a slot: copied before its turn.
+    /// One bit per slot: set if the slot was copied early.
     copied: Vec<u64>,
 }
 
@@ -49,7 +50,7 @@ struct FreezeStream {
 
 struct FreezeBuffer {
     writer: SnapshotWriter,
-    /// The slot whose turn is next.
+    /// The next slot to copy.
     next: u32,
 }
 
@@ -68,7 +69,7 @@ impl std::fmt::Debug for FreezeStream {
 }
 
 impl FreezeStream {
-    /// Passes on what is gathered, if it is that much.
+    /// Writes the gathered bytes, if there are at least `bytes_min`.
     fn write(&self, bytes_min: usize) {
         let mut out = self.out.lock();
         let spare = std::mem::take(&mut out.spare);
@@ -125,7 +126,7 @@ impl FreezeState {
     }
 }
 
-/// The state of a head at one moment, on its way to a stream. Dropping it gives the snapshot up.
+/// The state of a head at one moment, being written to a stream. Dropping it abandons the snapshot.
 #[derive(Debug)]
 pub struct HeadFreeze {
     head: Arc<Head>,
@@ -138,11 +139,11 @@ pub struct HeadFreeze {
 }
 
 impl Head {
-    /// Freezes what it holds now, to be written to `out` by [`HeadFreeze::step`]. Only the thread that changes the head
-    /// may call this.
+    /// Freezes the current state, to be written to `out` by [`HeadFreeze::step`]. Only the thread that changes
+    /// the head may call this.
     ///
-    /// Takes well under a millisecond: it copies the segment that is being filled, at most 1 MiB, and nothing that grows with
-    /// the number of series, but for a bit for each of them and 4 bytes for each label pair.
+    /// Takes well under a millisecond: it copies the segment that is being filled, at most 1 MiB, and nothing
+    /// that grows with the number of series, except one bit per series and 4 bytes per label pair.
     pub fn freeze(self: &Arc<Self>, out: Box<dyn Write + Send>) -> HeadFreeze {
         let mut state = self.state.write();
         let full = state.store.spool.full();
@@ -187,7 +188,7 @@ impl HeadFreeze {
     /// Writes a little more; returns whether there is more to write. Locks the head for a part of that, briefly.
     ///
     /// # Errors
-    /// Those of the stream. What was written before is not a complete snapshot.
+    /// Returns the stream's errors. The bytes written until then are not a complete snapshot.
     pub fn step(&mut self) -> io::Result<bool> {
         let goes_on = {
             let state = self.head.state.read();

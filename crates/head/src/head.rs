@@ -28,20 +28,20 @@ pub struct HeadConfig {
     pub exemplars_max: u32,
 }
 
-/// What a head holds.
+/// Statistics of a head's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadStats {
     /// Series held, those without a sample included.
     pub series: u64,
-    /// Samples held, those included that were dropped but share a chunk with later ones.
+    /// Samples held, including dropped ones that share a chunk with later ones.
     pub samples: u64,
-    /// No sample held that is not published is older; `None` when there is none.
+    /// A lower bound for the times of unpublished samples; `None` when there is none.
     pub min_ms: Option<TimestampMs>,
     /// The newest sample; `None` when there is none.
     pub max_ms: Option<TimestampMs>,
     /// Roughly how much memory it takes, without files.
     pub bytes: u64,
-    /// How many bytes of sealed chunks lie in local files.
+    /// How many bytes of sealed chunks are stored in local files.
     pub spooled_bytes: u64,
     /// How many files could not be written, so that their chunks stay in memory.
     pub spool_failures: u64,
@@ -51,14 +51,14 @@ pub struct HeadStats {
     pub dropped_until_ms: TimestampMs,
 }
 
-/// What a head takes, by part, roughly and in bytes.
+/// Approximate memory use of a head, by part, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadMemory {
-    /// One struct a series, free ones included.
+    /// One struct per series, free ones included.
     pub series: u64,
     /// Label pairs, names, postings, and the pairs of each series.
     pub index: u64,
-    /// Open chunks, out-of-order samples, and where sealed chunks lie.
+    /// Open chunks, out-of-order samples, and the locations of sealed chunks.
     pub chunks: u64,
     /// Sealed chunks that are in memory.
     pub spool: u64,
@@ -85,8 +85,8 @@ impl Head {
         Self { state: RwLock::new(HeadState::new(config, ChunkSpool::new(Some(directory.to_owned())))) }
     }
 
-    /// Applies a batch and returns what became of each of its samples. Deterministic: `stamp_ms` is the leader's clock
-    /// as the log entry has it.
+    /// Applies a batch and returns the outcome of each of its samples. Deterministic: `stamp_ms` is the
+    /// leader's clock as recorded in the log entry.
     ///
     /// A sample later than its series' newest is appended. Else one that is already there is a duplicate, one whose time
     /// is taken by other bits, or by the other kind of sample, is conflicting, and any other is accepted within the
@@ -110,9 +110,9 @@ impl Head {
         outcome
     }
 
-    /// Deletes the samples that it holds in a closed range, of the series that satisfy all matchers of one of the selectors and
-    /// that `accepts` does not refuse, where it is given. Returns how many series are concerned. What comes later is kept,
-    /// and so is what comes to a time after its series' newest sample. Deterministic.
+    /// Deletes the samples that it holds in a closed range, of the series that satisfy all matchers of one of the
+    /// selectors and that `accepts` does not refuse, where it is given. Returns how many series are affected. Series
+    /// that are added later are not affected, nor are samples after a series' current newest sample. Deterministic.
     ///
     /// # Errors
     /// [`HeadError::TooManyDeletes`]; then nothing is deleted.
@@ -131,7 +131,7 @@ impl Head {
         self.state.write().limits = limits;
     }
 
-    /// Returns what became of exemplars since this head was made.
+    /// Returns the exemplar counts since this head was created.
     pub fn exemplar_stats(&self) -> ExemplarStats {
         self.state.read().exemplars.stats()
     }
@@ -141,14 +141,14 @@ impl Head {
         self.state.write().cut(window_end_ms);
     }
 
-    /// Forgets samples before a time, which blocks now hold: [`Head::drop_published`] that keeps none of them.
+    /// Drops samples before a time, which blocks now hold: [`Head::drop_published`] that keeps none of them.
     pub fn drop_before(&self, end_ms: TimestampMs) {
         self.drop_published(end_ms, end_ms);
     }
 
-    /// Takes note that blocks now hold everything before `end_ms`; implies [`Head::cut`]. Forgets what is older than `keep_from_ms`,
-    /// and series that have no other samples. What lies between the two can still be read here. A removed series' ref is never
-    /// used again. Idempotent; never goes back.
+    /// Records that blocks now hold everything before `end_ms`; implies [`Head::cut`]. Drops samples older than
+    /// `keep_from_ms`, and series that have no other samples. Samples between the two times can still be read
+    /// here. A removed series' ref is never used again. Idempotent; never goes back.
     ///
     /// Linear in the number of series; more so while a snapshot is written, of which it copies the rest.
     pub fn drop_published(&self, end_ms: TimestampMs, keep_from_ms: TimestampMs) {
@@ -161,12 +161,12 @@ impl Head {
         self.state.read().sealed_until_ms
     }
 
-    /// Returns the time before which samples have been forgotten, `TimestampMs::MIN` at first.
+    /// Returns the time before which samples have been dropped, `TimestampMs::MIN` at first.
     pub fn dropped_until_ms(&self) -> TimestampMs {
         self.state.read().dropped_until_ms
     }
 
-    /// Returns what it takes. Constant time.
+    /// Returns its memory use. Constant time.
     pub fn memory(&self) -> HeadMemory {
         let state = self.state.read();
         HeadMemory {
@@ -178,7 +178,7 @@ impl Head {
         }
     }
 
-    /// Returns how much memory its series take, those of deleted ones not counted that wait for new ones. Constant time.
+    /// Returns the memory use of its series, without the free slots of removed series. Constant time.
     pub fn held_bytes(&self) -> u64 {
         let state = self.state.read();
         let series = state.slots.series_bytes(state.index.all().len());
@@ -186,7 +186,7 @@ impl Head {
         (series + chunks + state.index.size_bytes()) as u64
     }
 
-    /// Returns what it holds. Constant time.
+    /// Returns statistics of its content. Constant time.
     pub fn stats(&self) -> HeadStats {
         let state = self.state.read();
         let has_samples = state.samples > 0;

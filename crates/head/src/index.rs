@@ -43,8 +43,8 @@ pub(crate) struct HeadIndex {
     frees: u64,
 }
 
-/// What a pair costs besides its text and its postings: itself, its place in the table and its place in its name's
-/// list.
+/// The cost of a pair besides its text and postings: its own struct, and its entries in the table and in its
+/// name's list.
 const PAIR_BYTES: usize = size_of::<PairEntry>() + 5 + 4;
 
 /// Returns how many bytes a text takes within a label set: a varint for its length, and itself.
@@ -78,7 +78,8 @@ impl HeadIndex {
         pairs_of(labels).map(|(name, bytes)| self.intern_pair(name, bytes)).collect()
     }
 
-    /// Returns the id of a pair, given as a label set of its own; a new one is added. `None` when it is none.
+    /// Returns the id of a pair, given as a label set of its own; a new one is added. `None` if the bytes are not a
+    /// pair.
     pub(crate) fn intern_bytes(&mut self, bytes: &[u8]) -> Option<u32> {
         let labels = LabelSet::from_bytes(bytes).ok()?;
         let mut pairs = labels.iter();

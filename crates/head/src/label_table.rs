@@ -10,7 +10,7 @@ use crate::index::HeadIndex;
 
 /// How many bits the packed part of a sort key has.
 const KEY_BITS: u32 = u128::BITS;
-/// The most labels of a packed key: more are not worth the packing.
+/// Maximum number of labels of a packed key: more are not worth the packing.
 const PACKED_MAX: usize = 16;
 
 /// The label pairs of the series in a table.
@@ -41,7 +41,7 @@ impl SymbolTable {
         &self.bytes[start..self.ends[symbol]]
     }
 
-    /// Returns each symbol's place in the order of labels, from 1; equal pairs have the same.
+    /// Returns each symbol's rank in the order of labels, from 1; equal pairs have the same.
     fn ranks(&self) -> Vec<u32> {
         let mut scratch = Vec::new();
         let set = |symbol| (LabelSet::from_parts([self.bytes(symbol)], &mut scratch), symbol);
@@ -88,7 +88,7 @@ impl LabelTable {
         self.ends.len()
     }
 
-    /// Returns the label set of a series, by its place.
+    /// Returns the label set of a series, by its position.
     pub(crate) fn label_set(&mut self, place: usize) -> LabelSet {
         let mut scratch = std::mem::take(&mut self.scratch);
         let parts = self.symbols_of(place).iter().map(|symbol| self.symbols.bytes(*symbol));
@@ -102,8 +102,8 @@ impl LabelTable {
         &self.labels[start..self.ends[place]]
     }
 
-    /// Returns the places of the series in the order of their labels. The ranks of the first labels are packed into one
-    /// number, which is all that most comparisons need.
+    /// Returns the positions of the series in the order of their labels. The ranks of the first labels are
+    /// packed into one number, which is all that most comparisons need.
     pub(crate) fn order(&self) -> Vec<u32> {
         let ranks = self.symbols.ranks();
         let rank = |symbol: &u32| ranks[*symbol as usize];

@@ -71,7 +71,7 @@ impl LateSamples {
         self.waiting.is_empty() && self.log.is_empty()
     }
 
-    /// Forgets samples before a time, as far as chunks end before it; returns how many.
+    /// Drops samples before a time, as far as chunks end before it; returns how many.
     pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let old = self.waiting.timestamps.partition_point(|t| *t < end_ms);
         self.waiting.remove(0..old);

@@ -1,16 +1,16 @@
 //! The head: the recent, mutable part of one shard, in memory.
 //!
-//! One writer applies what the shard's log holds, in log order; any number of readers look on. The head is a function of
-//! that order: replicas that applied the same entries answer alike, assign the same refs and cut the same windows, also
-//! when one of them was restored from a snapshot between two entries.
+//! One writer applies what the shard's log holds, in log order; any number of readers read concurrently. The
+//! head is a function of that order: replicas that applied the same entries answer alike, assign the same refs
+//! and cut the same windows, also when one of them was restored from a snapshot between two entries.
 //!
-//! Life cycle of a window: 1. [`Head::apply`] fills it; 2. [`Head::cut`] freezes it; 3. [`Head::window`] returns its
-//! series, from which the block is written; 4. [`Head::drop_published`] forgets it, or all but its end, once the block is published. All but 3
-//! are log entries, and so are [`Head::delete`] and [`Head::set_limits`].
+//! Life cycle of a window: 1. [`Head::apply`] fills it; 2. [`Head::cut`] freezes it; 3. [`Head::window`] returns
+//! its series, from which the block is written; 4. [`Head::drop_published`] drops it, or all but its end, once the
+//! block is published. All but 3 are log entries, and so are [`Head::delete`] and [`Head::set_limits`].
 //!
-//! Readers hold a lock for short steps, of which resolving matchers and copying chunks take many, and never while they
-//! decode: the writer waits for one step at most. So a query may see a batch half applied, as it may see a scrape half
-//! written; it never sees a sample twice, and never misses one that was applied before it began.
+//! Readers hold a lock for short steps (resolving matchers and copying chunks take many of them), and never while
+//! they decode: the writer waits for one step at most. So a query may see a batch half applied, as it may see a
+//! scrape half written; it never sees a sample twice, and never misses one that was applied before it began.
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!

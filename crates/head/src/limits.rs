@@ -1,6 +1,6 @@
-//! Which new series a head takes: limits of all of them, and of those with one value of a label.
+//! Limits on new series in a head: in total, and per value of one label.
 //!
-//! Only what would add a series is asked about: those that exist go on, whatever the limits become.
+//! Limits apply only to new series: existing series keep accepting samples, however the limits change.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ const REPORTS: [&str; 5] = [
     "scrape_series_added",
 ];
 
-/// Limits of one head; 0 is none. All replicas of a shard must have the same, from the same place of the log on.
+/// Limits of one head; 0 is none. All replicas of a shard must have the same, from the same log index on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeadLimits {
     /// The label whose values have limits; empty when none has.
     pub label: String,
-    /// How many series a value may have that `overrides` does not name.
+    /// The series limit for values that `overrides` does not name.
     pub series_max: u64,
-    /// How many series values may have, by value.
+    /// Series limits for specific values.
     pub overrides: BTreeMap<String, u64>,
     /// How many series there may be.
     pub total_max: u64,
@@ -41,7 +41,7 @@ impl HeadLimits {
         self.overrides.get(value).copied().unwrap_or(self.series_max)
     }
 
-    /// Makes sure that one more series may be added.
+    /// Checks that one more series may be added.
     pub(crate) fn check(&self, index: &HeadIndex, labels: &LabelSet) -> Result<(), RefusalKind> {
         if self.is_full {
             return Err(RefusalKind::HeadsFull);
@@ -61,12 +61,12 @@ impl HeadLimits {
     }
 }
 
-/// Why series of a batch were not added, by their place among what it declares.
+/// Why series of a batch were not added, by their index among the batch's declared series.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesRefusals(Vec<(u32, RefusalKind)>);
 
 impl SeriesRefusals {
-    /// Adds one. They come in the order of declaration.
+    /// Records a refusal. Refusals arrive in the order of declaration.
     pub(crate) fn add(&mut self, index: u32, kind: RefusalKind) {
         self.0.push((index, kind));
     }

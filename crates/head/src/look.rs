@@ -1,8 +1,8 @@
 //! Reads the head in small steps under the lock, with a pause after each that lets the writer in.
 //!
-//! The writer waits for at most one step of each reader, whatever a selector has to scan. Between two steps series may
-//! be added, which a query may see or not, and may be removed. After a removal, slots and pair ids may mean other
-//! series, so the read starts again: that happens once a window.
+//! The writer waits for at most one step of each reader, whatever a selector has to scan. Between two steps
+//! series may be added, which a query may see or not, and may be removed. After a removal, slots and pair ids
+//! may mean other series, so the read starts again: that happens once per window.
 
 use parking_lot::RwLockReadGuard;
 
@@ -14,19 +14,19 @@ pub(crate) const STEP_ITEMS: usize = 256;
 /// After this many restarts, a read runs to its end in one step.
 const RESTARTS_MAX: usize = 8;
 
-/// Series were removed since the look began.
+/// Series were removed since the read began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ViewInvalidated;
 
-/// Something to look at in steps.
+/// A view of the head that is read in steps.
 pub(crate) trait SteppedView {
-    /// Returns what is looked at, as it is in this step.
+    /// Returns the head's state in this step.
     fn state(&self) -> &HeadState;
 
     /// Ends a step.
     ///
     /// # Errors
-    /// [`ViewInvalidated`] when what was found until now may mean something else.
+    /// [`ViewInvalidated`] when the slots and pair ids found so far may be invalid.
     fn pause(&mut self) -> Result<(), ViewInvalidated>;
 }
 
@@ -62,7 +62,7 @@ impl SteppedView for HeadView<'_> {
 }
 
 impl Head {
-    /// Looks at the head in steps. `look` may be called several times; its last result is returned.
+    /// Reads the head in steps. `look` may be called several times; its last result is returned.
     pub(crate) fn look<T>(&self, mut look: impl FnMut(&mut HeadView<'_>) -> Result<T, ViewInvalidated>) -> T {
         let mut restarts = 0;
         loop {

@@ -10,7 +10,7 @@ use crate::Head;
 use crate::cardinality::{count_name, keep_largest, named};
 use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
 
-/// How many series of a value are looked at: enough to find what makes up a hundredth of them.
+/// Maximum number of series examined per value: enough to find anything that makes up 1 % of them.
 const SERIES_MAX: u64 = 8192;
 /// How many metrics and labels are named.
 const NAMES_MAX: usize = 5;
@@ -22,11 +22,12 @@ pub struct SeriesBreakdown {
     pub series: u64,
     /// The metrics with the most series; estimated from a part of them when there are many.
     pub metrics: Vec<NameCount>,
-    /// The labels with the most values among the looked-at series of the first metric, and how many values they have there.
+    /// The labels with the most values among the sampled series of the first metric, and how many values they have
+    /// there.
     pub labels: Vec<NameCount>,
 }
 
-/// The pairs of some series, one list a series.
+/// The pairs of some series, one list per series.
 type Sample = Vec<Box<[u32]>>;
 
 impl Head {

@@ -1,4 +1,4 @@
-//! A local file in the address space: the crate's only unsafe code.
+//! Memory-maps a local file: the crate's only unsafe code.
 //!
 //! A file that the head writes keeps its name as long as it is mapped, so that a snapshot can link it; the next process
 //! that opens the directory removes what a killed one left. A file of a snapshot is only read.
@@ -20,7 +20,7 @@ const PREFIX: &str = "segment-";
 #[derive(Debug)]
 pub(crate) struct MappedFile {
     map: Mmap,
-    /// Its name, which goes with this value; none when the file belongs to a snapshot.
+    /// Its name, which is removed when this value is dropped; none when the file belongs to a snapshot.
     path: Option<TempPath>,
 }
 
@@ -59,9 +59,9 @@ impl AsRef<[u8]> for MappedFile {
 }
 
 fn map(file: &File) -> io::Result<Mmap> {
-    // SAFETY: a mapped file must not be changed or shortened. These files lie in directories that one process locks and
-    // owns, this one; it writes each of them once, as a whole, before anybody maps it, and only ever links and removes
-    // them after. So no page lies after the end of its file.
+    // SAFETY: a mapped file must not be changed or shortened. These files are in directories that this process
+    // locks and owns; it writes each of them once, as a whole, before mapping it, and only ever links and
+    // removes them after. So no page is past the end of its file.
     unsafe { Mmap::map(file) }
 }
 

@@ -4,8 +4,9 @@
 //! series that have the label with any other value, so that series without the label stay, as in Prometheus. Values known
 //! beforehand are looked up; other patterns run over the label's values, or over the series left when those are fewer.
 //!
-//! All of it goes in steps, so that a reader's view can let the writer in between. A series that comes on the way may be
-//! found or not, but never against a matcher: what is to be removed is looked for after what it is removed from.
+//! All matching runs in steps, so that a reader's view can let the writer in between. A series added meanwhile may or
+//! may not be found, but never if it fails a matcher: the series to remove are looked up after the set that they are
+//! removed from.
 
 use model::Matcher;
 use roaring::RoaringBitmap;
@@ -27,7 +28,7 @@ enum MatchStep<'a> {
 /// Returns the slots of the series that satisfy all matchers; all series when there is none.
 ///
 /// # Errors
-/// Those of the view.
+/// Returns the view's errors.
 pub(crate) fn select(
     view: &mut impl SteppedView,
     matchers: &[Matcher],
@@ -123,7 +124,7 @@ fn scan(
 ) -> Result<(), ViewInvalidated> {
     let keeps = !matcher.matches_empty();
     if !keeps {
-        // Before the values are gone through: what comes after has values of its own to be gone through.
+        // Fix the candidates before scanning the values: a series added later may have a value that the scan misses.
         found.get_or_insert_with(|| view.state().index.all().clone());
     }
     let Some(name) = view.state().index.name_id(&matcher.name) else {
@@ -132,7 +133,7 @@ fn scan(
         }
         return Ok(());
     };
-    // Values that come later are of series that came later: without an end here, a scan might never come to its own.
+    // Values added later belong to series added later; without this bound the scan might never end.
     let values = view.state().index.pairs_of_name(name).len();
     if let Some(found) = found.as_mut().filter(|found| found.len() < values as u64) {
         return scan_series(view, matcher, name, found);

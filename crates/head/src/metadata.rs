@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use model::MetricMetadata;
 
-/// The most families that are remembered.
+/// Maximum number of families that are remembered.
 const FAMILIES_MAX: usize = 65_536;
-/// The most entries of one family that are remembered.
+/// Maximum number of entries of one family that are remembered.
 const FAMILY_ENTRIES_MAX: usize = 4;
 /// The longest entry that is remembered, its texts together. With the limits above, hostile input can take 1 GiB.
 const ENTRY_BYTES_MAX: usize = 4096;

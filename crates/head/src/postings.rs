@@ -1,10 +1,11 @@
-//! The slots of the series that have one label pair: in place while they are few, a sorted list while short, a bitmap when long.
+//! The slots of the series that have one label pair: inline while they are few, a sorted list while short, a bitmap
+//! when long.
 //!
 //! Most pairs belong to few series: an allocation costs more than those few numbers, and a bitmap's containers more than a list.
 
 use roaring::RoaringBitmap;
 
-/// What fits into the memory that a list's and a bitmap's own fields take.
+/// The number of slots that fit inline, in the space of a list's or a bitmap's own fields.
 const FEW_LEN_MAX: usize = 5;
 /// From this length on a bitmap is smaller than a list, unless its numbers are very scattered.
 const LIST_LEN_MAX: usize = 128;
@@ -112,7 +113,7 @@ impl Postings {
         }
     }
 
-    /// Keeps of a set what is here too.
+    /// Keeps only the slots of a set that are also here.
     pub(crate) fn intersect(&self, set: &mut RoaringBitmap) {
         match self.as_list() {
             Ok(list) => *set = list.iter().copied().filter(|slot| set.contains(*slot)).collect(),

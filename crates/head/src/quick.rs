@@ -1,14 +1,14 @@
-//! Which reads are so small that an async thread may do them itself: waking another thread takes longer.
+//! Decides which reads are small enough to run on an async thread: waking another thread takes longer.
 //!
-//! No answer here waits for the lock. While the writer has it, nothing is quick.
+//! No check here waits for the lock. While the writer holds it, no read is quick.
 
 use model::{MatchOp, Matcher};
 
 use crate::Head;
 
-/// The most series that a quick read looks at.
+/// Maximum number of series that a quick read looks at.
 const SERIES_MAX: u64 = 256;
-/// The most label names or values that a quick read lists.
+/// Maximum number of label names or values that a quick read lists.
 const TEXTS_MAX: usize = 2048;
 
 impl Head {

@@ -9,7 +9,7 @@ use crate::postings::Postings;
 use crate::state::HeadState;
 use crate::{Head, HeadError, matching};
 
-/// The most label names, values or label sets that one call returns.
+/// Maximum number of label names, values or label sets that one call returns.
 pub const RESULTS_MAX: usize = 5_000_000;
 
 impl Head {
@@ -142,8 +142,8 @@ impl Head {
     }
 }
 
-/// Refuses a caller whose blocks end before what has been dropped here. As long as they do not, a series that is removed
-/// while a query runs had no sample for it.
+/// Refuses a caller whose blocks end before the end of the dropped range. As long as they do not, a series that
+/// is removed while a query runs had no sample for it.
 pub(crate) fn check_fresh(state: &HeadState, from_ms: TimestampMs) -> Result<(), HeadError> {
     let dropped_until_ms = state.dropped_until_ms;
     if from_ms < dropped_until_ms { Err(HeadError::Stale { from_ms, dropped_until_ms }) } else { Ok(()) }
@@ -173,7 +173,7 @@ fn names_of_series(state: &HeadState, slots: &RoaringBitmap) -> Vec<String> {
     names.iter().map(|name| state.index.name_text(name).to_owned()).collect()
 }
 
-/// Returns whether a series that is looked for has a label name.
+/// Returns whether any matched series has a label name.
 fn any_of_name(
     view: &mut impl SteppedView,
     found: &MatchedSeries,
@@ -212,7 +212,7 @@ fn find(
     keep_in_range(view, found, range).map(MatchedSeries::Some)
 }
 
-/// Removes series that have no sample in the range, as far as their first and last and what is deleted tell.
+/// Removes series that have no sample in the range, judging by their first and last sample and the deleted ranges.
 fn keep_in_range(
     view: &mut impl SteppedView,
     found: RoaringBitmap,
@@ -233,7 +233,7 @@ fn keep_in_range(
     Ok(kept)
 }
 
-/// Sorts results, cuts them at the caller's limit, and refuses to return more than the crate's.
+/// Sorts results, cuts them at the caller's limit, and refuses to return more than the crate's limit.
 fn bounded(mut results: Vec<String>, limit: Option<usize>) -> Result<Vec<String>, HeadError> {
     results.sort_unstable();
     results.dedup();

@@ -54,7 +54,7 @@ struct SliceSeries {
 pub struct HeadSelection {
     table: LabelTable,
     refs: Vec<SeriesRef>,
-    /// Places in `refs` and in the table that are still to be handed out, the next one last.
+    /// Positions in `refs` and in the table that are still to be returned, the next one last.
     places: Vec<u32>,
     range: TimeRange,
     from_ms: TimestampMs,
@@ -114,8 +114,8 @@ impl Head {
 }
 
 impl HeadSelection {
-    /// Returns the same selection for a caller to whom the newest sample of each series in the range suffices. It still gets
-    /// whole chunks of series whose newest sample of all lies after the range.
+    /// Returns the same selection for a caller that needs only the newest sample of each series in the range.
+    /// It still gets whole chunks of series whose newest sample overall is after the range.
     pub fn newest_only(self) -> Self {
         Self { newest_only: true, ..self }
     }
@@ -123,7 +123,7 @@ impl HeadSelection {
     /// Returns all series at once.
     ///
     /// # Errors
-    /// As [`Head::select`].
+    /// Fails like [`Head::select`].
     pub fn all(mut self, head: &Head, series_limit: usize) -> Result<Vec<HeadSeries>, HeadError> {
         let mut selected = Vec::new();
         while let Some(slice) = self.next_slice(head)? {
@@ -170,7 +170,7 @@ impl HeadSelection {
                     found.push(SliceSeries { place, end: copies.len(), deleted: deleted.cloned() });
                 }
             }
-            // When nothing was dropped until now, no series had gone that was looked for.
+            // If nothing has been dropped by now, none of the selected series was removed.
             check_fresh(&state, self.from_ms)?;
         }
         let mut chunks = copies.into_chunks().map(|chunk| chunk.visible_from(self.from_ms));

@@ -1,7 +1,7 @@
 //! One series of the head: its labels as pair ids, its open chunk, its sealed chunks, its out-of-order samples.
 //!
-//! Life cycle of a sample: 1. appended to the open chunk; 2. sealed with 119 others when the next one comes; 3. dropped
-//! with its chunk once the chunk lies wholly in published blocks.
+//! Life cycle of a sample: 1. appended to the open chunk; 2. sealed with 119 others when the next one comes; 3.
+//! dropped with its chunk once the chunk is entirely covered by published blocks.
 //!
 //! Invariants: the open chunk is empty only when the series has no sample, so the newest sample is always its last;
 //! out-of-order samples are older than that; no timestamp occurs twice.
@@ -28,8 +28,8 @@ pub(crate) struct MemSeries {
     late: Option<Box<LateSamples>>,
 }
 
-/// Chunks on their way to a reader. Filled under the lock: sealed chunks are shared, others copied into one buffer. Made
-/// into [`EncodedChunk`]s after.
+/// Chunks copied for a reader. Filled under the lock: sealed chunks are shared, others copied into one buffer.
+/// Converted to [`EncodedChunk`]s afterwards.
 #[derive(Default)]
 pub(crate) struct ChunkCopies {
     buffer: Vec<u8>,
@@ -45,12 +45,12 @@ struct ChunkCopy {
 
 enum CopiedData {
     Shared(Bytes),
-    /// In the buffer, after the one before, up to here.
+    /// Stored in the buffer, from the end of the previous chunk to this offset.
     Copied(usize),
 }
 
 impl ChunkCopies {
-    /// Takes what was appended to the buffer as a chunk.
+    /// Records the bytes appended to the buffer as one chunk.
     fn end_chunk(&mut self, start_ms: TimestampMs, end_ms: TimestampMs, samples: u32) {
         let data = CopiedData::Copied(self.buffer.len());
         self.chunks.push(ChunkCopy { start_ms, end_ms, samples, data });
@@ -108,7 +108,7 @@ impl MemSeries {
         Some(late.map_or(in_order, |late| late.min(in_order)))
     }
 
-    /// Returns a time that none of its samples from `from_ms` on is older than; `None` without any.
+    /// Returns a lower bound for the times of its samples from `from_ms` on; `None` without any.
     pub(crate) fn first_ms_from(&self, from_ms: TimestampMs) -> Option<TimestampMs> {
         let in_order = self.sealed.first_ms_from(from_ms);
         let open = self.open.first_ms().filter(|_| self.open.last_ms() >= Some(from_ms));
@@ -116,7 +116,7 @@ impl MemSeries {
         in_order.into_iter().chain(open).chain(late).min().map(|first_ms| first_ms.max(from_ms))
     }
 
-    /// Returns from when to when it holds samples that are not dropped; `None` without any.
+    /// Returns the time range of its samples that are not dropped; `None` without any.
     pub(crate) fn held(&self, dropped_until_ms: TimestampMs) -> Option<TimeRange> {
         let held = TimeRange::new(self.first_ms()?.max(dropped_until_ms), self.newest_ms()?);
         (!held.is_empty()).then_some(held)
@@ -143,7 +143,7 @@ impl MemSeries {
         value: SampleValue,
         store: &mut ChunkStore,
     ) {
-        // The marker of a float after a histogram is that of a histogram, as with Prometheus, and joins its chunk.
+        // As in Prometheus, a float staleness marker after a histogram becomes a histogram marker and joins its chunk.
         let is_behind_histogram = || matches!(self.open.last_value(), Some(SampleValue::Histogram(_)));
         let value = match value {
             SampleValue::Float(float) if model::is_stale(float) && is_behind_histogram() => {
@@ -157,7 +157,8 @@ impl MemSeries {
         self.open.append(time_ms, start_ms, value);
     }
 
-    /// Appends a float without a start timestamp, later than the newest sample: [`MemSeries::append`] for what nearly all are.
+    /// Appends a float without a start timestamp, later than the newest sample: [`MemSeries::append`] for the common
+    /// case.
     pub(crate) fn append_float(&mut self, time_ms: TimestampMs, value: f64, store: &mut ChunkStore) {
         match &mut self.open {
             OpenRun::Floats(open) if open.len() < CHUNK_SAMPLES => open.append(time_ms, value),
@@ -199,8 +200,8 @@ impl MemSeries {
         store.scratch.find(time_ms)
     }
 
-    /// Copies the newest sample as a chunk of its own, if it lies in the closed range and is all that is wanted; else the
-    /// chunks that share a millisecond with the range.
+    /// Copies the newest sample as a chunk of its own, if it is in the closed range and only the newest is
+    /// wanted; else the chunks that overlap the range.
     pub(crate) fn copy_wanted(
         &self,
         newest_only: bool,
@@ -220,7 +221,7 @@ impl MemSeries {
         }
     }
 
-    /// Returns the newest sample where it is a float of which no start is known.
+    /// Returns the newest sample if it is a float without a start timestamp.
     pub(crate) fn newest_float(&self) -> Option<(TimestampMs, f64)> {
         match &self.open {
             OpenRun::Floats(chunk) => Some((chunk.last_ms()?, chunk.last_value()?)),
@@ -228,7 +229,7 @@ impl MemSeries {
         }
     }
 
-    /// Copies the chunks that share a millisecond with the range.
+    /// Copies the chunks that overlap the range.
     pub(crate) fn copy_chunks(&self, range: TimeRange, spool: &ChunkSpool, out: &mut ChunkCopies) {
         let start_ms = range.start;
         let end_ms = range.end;
@@ -254,7 +255,7 @@ impl MemSeries {
         copy_open(&self.open, start_ms, end_ms, out);
     }
 
-    /// Forgets chunks that end before a time; returns how many samples they held.
+    /// Drops chunks that end before a time; returns how many samples they held.
     pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
         let mut samples = self.sealed.drop_before(end_ms, spool);
         if let Some(late) = &mut self.late {
@@ -286,7 +287,7 @@ impl MemSeries {
         self.late.as_deref()
     }
 
-    /// Puts back what a snapshot holds. The caller has checked each part.
+    /// Restores the series from a snapshot. The caller has checked each part.
     pub(crate) fn restore(&mut self, open: OpenRun, sealed: ChunkLog, late: Option<LateSamples>) {
         (self.open, self.sealed, self.late) = (open, sealed, late.map(Box::new));
     }

@@ -1,16 +1,16 @@
-//! Where series live: slots that are used again, and refs that are not.
+//! The table of series: slots are reused, refs are not.
 //!
-//! A ref is a slot (low 32 bits) and the slot's generation (high 32 bits), which counts the series it held before. So a
-//! look-up is an index and a comparison, postings are sets of small numbers, and memory stays as large as the most
-//! series there ever were at once. The lowest free slot is taken first: a function of the state alone, so that replicas
-//! and restored snapshots assign the same refs.
+//! A ref is a slot (low 32 bits) and the slot's generation (high 32 bits), which counts the series it held
+//! before. So a look-up is an index and a comparison, postings are sets of small numbers, and memory stays at
+//! the peak number of series. The lowest free slot is taken first: a function of the state alone, so that
+//! replicas and restored snapshots assign the same refs.
 
 use model::SeriesRef;
 use roaring::RoaringBitmap;
 
 use crate::series::MemSeries;
 
-/// Slots a segment; a table grows by segments, so that it never moves.
+/// Slots per segment; a table grows by segments, so that it never moves.
 const SEGMENT_SLOTS: usize = 1024;
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl SeriesSlots {
         slot
     }
 
-    /// Puts back a slot of a snapshot. They come in any order, each once, and all of them.
+    /// Restores a slot of a snapshot. The caller restores every slot once, in any order.
     pub(crate) fn restore(&mut self, slot: u32, generation: u32, series: Option<MemSeries>) {
         let number = slot as usize / SEGMENT_SLOTS;
         let at = slot as usize % SEGMENT_SLOTS;
@@ -75,7 +75,7 @@ impl SeriesSlots {
         let entry = self.slot_mut(slot)?;
         let series = entry.series.take()?;
         entry.generation = entry.generation.saturating_add(1);
-        // A slot whose generations are used up stays empty for ever.
+        // A slot whose generations are used up stays empty forever.
         if entry.generation < u32::MAX {
             self.free.insert(slot);
         }

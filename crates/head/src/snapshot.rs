@@ -1,12 +1,12 @@
 //! A head as a stream and back. The bytes are specified in `docs/formats/head-snapshot.md`.
 //!
-//! A snapshot keeps everything that can be observed: refs, generations of free slots, chunk boundaries and bounds. A
-//! head read back goes on as if nothing had happened, so replicas may be restored at different times. Sealed chunks are
-//! not in the stream but in the files that it names. Equal heads write equal bytes when nothing is applied during the
-//! snapshot.
+//! A snapshot keeps everything that can be observed: refs, generations of free slots, chunk boundaries and
+//! bounds. A head read back continues as if nothing had happened, so replicas may be restored at different
+//! times. Sealed chunks are not in the stream but in the files that it names. Equal heads write equal bytes
+//! when nothing is applied during the snapshot.
 //!
-//! `freeze` says how a head is written while it changes; here is what is written (`frame`, `slot`, `fields`), how it is read
-//! (`read`), and how two replicas are compared (`digest`).
+//! `freeze` writes a head while it changes; this module defines what is written (`frame`, `slot`, `fields`),
+//! how it is read (`read`), and how two replicas are compared (`digest`).
 
 mod digest;
 mod fields;
@@ -97,7 +97,7 @@ impl SnapshotWriter {
         self.frames.len()
     }
 
-    /// Hands out what was written, in exchange for an empty buffer.
+    /// Returns the bytes written so far, in exchange for an empty buffer.
     pub(crate) fn take(&mut self, empty: Vec<u8>) -> Vec<u8> {
         self.frames.take(empty)
     }

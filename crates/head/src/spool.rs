@@ -1,16 +1,18 @@
-//! Where the bytes of sealed chunks lie: in segments, each full one in a mapped local file.
+//! Stores the bytes of sealed chunks in segments, each full one in a mapped local file.
 //!
 //! Sealed chunks are most of a head's bytes and hardly ever read. In files they take no memory until they are read, and
 //! the system can reclaim that memory at any time. A snapshot does not copy them: it names full segments by the hash of
 //! their bytes ("Segments" in `docs/formats/head-snapshot.md`).
 //!
-//! Life cycle of a segment: 1. filled in memory, the *tail*; 2. full, written and mapped, from then on never changed; 3. freed
-//! when its last chunk is released, which is when a window is dropped, and gone when its last reader is. Should a file not be
-//! written, since the disk is full, the segment stays in memory: no sample depends on these files.
+//! Life cycle of a segment: 1. filled in memory, the *tail*; 2. full, written and mapped, from then on never
+//! changed; 3. freed when its last chunk is released, which is when a window is dropped, and removed when its last
+//! reader finishes. If a file cannot be written because the disk is full, the segment stays in memory: no sample
+//! depends on these files.
 //!
-//! Segments are a function of what was put and released, in that order: replicas have the same, also restored ones.
+//! Segments depend only on the sequence of puts and releases, so all replicas have the same ones, restored replicas
+//! included.
 //!
-//! Readers take [`ChunkSpool::shared`] bytes with them and need neither copy nor lock.
+//! Readers keep [`ChunkSpool::shared`] bytes without a copy or a lock.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ const SEGMENT_BYTES: usize = 1 << 20;
 /// More segments than any head has; a snapshot that names a greater one is malformed.
 const SEGMENTS_MAX: usize = 1 << 24;
 
-/// Where some bytes lie.
+/// The location of some bytes in the spool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SpoolPlace {
     pub(crate) segment: u32,
@@ -45,15 +47,15 @@ pub struct SealedFile {
 }
 
 impl SealedFile {
-    /// Makes one that lies in memory.
+    /// Creates one that is stored in memory.
     pub fn in_memory(bytes: Bytes) -> Self {
         Self { hash: xxh3_128(&bytes), bytes, map: None }
     }
 
-    /// Maps a file that a snapshot refers to, and reads it once for its hash, which tells whether it is the right one.
+    /// Maps a file that a snapshot refers to, and reads it once for its hash, which shows whether it is the right one.
     ///
     /// # Errors
-    /// What the file system answers.
+    /// Returns the file system's error.
     pub fn open(path: &Path) -> std::io::Result<Self> {
         let map = MappedFile::open(path)?;
         let hash = xxh3_128(map.as_ref());
@@ -76,7 +78,7 @@ impl SealedFile {
         self.map.as_ref()?.path()
     }
 
-    /// Makes what was read of it leave the memory of the process.
+    /// Evicts its pages from the memory of the process.
     pub(crate) fn evict(&self) {
         self.map.iter().for_each(|map| map.evict());
     }
@@ -86,7 +88,7 @@ impl SealedFile {
 struct SpoolSegment {
     /// None for the tail, and for a segment that is free.
     full: Option<SealedFile>,
-    /// How many chunks lie in it.
+    /// Number of live chunks in it.
     live: u32,
 }
 
@@ -162,7 +164,7 @@ impl ChunkSpool {
         self.tail.clear();
     }
 
-    /// Moves the tail's bytes to where they stay.
+    /// Moves the tail's bytes to their final location.
     fn fill(&mut self) -> SealedFile {
         let mapped = self.directory.as_ref().map(|directory| MappedFile::of(&self.tail, directory));
         if let Some(Ok(map)) = mapped {
@@ -185,7 +187,7 @@ impl ChunkSpool {
         *self.bytes_like(&full) -= full.bytes.len();
     }
 
-    /// Returns what counts the bytes of segments that lie where this one does.
+    /// Returns the byte counter for segments stored like this one: in files or in memory.
     fn bytes_like(&mut self, full: &SealedFile) -> &mut usize {
         if full.map.is_some() { &mut self.mapped_bytes } else { &mut self.memory_bytes }
     }
@@ -197,7 +199,7 @@ impl ChunkSpool {
         &bytes[place.offset as usize..place.offset as usize + length]
     }
 
-    /// Returns bytes that were put, to be kept for as long as the caller likes; `None` while they lie in the tail.
+    /// Returns bytes that were put, to be kept for as long as the caller likes; `None` while they are in the tail.
     pub(crate) fn shared(&self, place: SpoolPlace, length: usize) -> Option<Bytes> {
         let full = self.segments[place.segment as usize].full.as_ref()?;
         Some(full.bytes.slice(place.offset as usize..place.offset as usize + length))
@@ -214,14 +216,14 @@ impl ChunkSpool {
         (self.tail_id, &self.tail)
     }
 
-    /// Puts back a full segment; `None` when its number is taken.
+    /// Restores a full segment; `None` when its number is taken.
     pub(crate) fn restore_full(&mut self, number: u32, full: SealedFile) -> Option<()> {
         *self.bytes_like(&full) += full.bytes.len();
         let segment = self.restore_segment(number)?;
         segment.full.is_none().then(|| segment.full = Some(full))
     }
 
-    /// Puts back the segment that is being filled, after all full ones.
+    /// Restores the segment that is being filled, after all full ones.
     pub(crate) fn restore_tail(&mut self, number: u32, bytes: &[u8]) -> Option<()> {
         let is_free = self.restore_segment(number)?.full.is_none();
         self.tail.reserve_exact(self.segment_bytes.max(bytes.len()));
@@ -239,7 +241,7 @@ impl ChunkSpool {
         self.segments.get_mut(number as usize)
     }
 
-    /// Counts a chunk that lies in a segment; `None` when it does not.
+    /// Counts a chunk of a segment; `None` when the segment does not contain it.
     pub(crate) fn restore_chunk(&mut self, place: SpoolPlace, length: usize) -> Option<()> {
         let segment = self.segments.get_mut(place.segment as usize)?;
         let bytes = match &segment.full {
@@ -256,7 +258,7 @@ impl ChunkSpool {
         self.segments.iter().all(|segment| segment.full.is_none() || segment.live > 0)
     }
 
-    /// Returns how many bytes lie in files, dead ones of live segments included.
+    /// Returns how many bytes are stored in files, dead ones of live segments included.
     pub(crate) fn mapped_bytes(&self) -> usize {
         self.mapped_bytes
     }

@@ -1,7 +1,7 @@
 //! Everything a head holds, and the rules by which a sample enters: the deterministic half of the crate.
 //!
-//! No clock, no randomness and no map order takes part: two states that went through the same calls in the same order
-//! are equal in everything that can be observed, also when one of them was restored from a snapshot on the way.
+//! No clock, no randomness and no map order affects it: two states that went through the same calls in the same order
+//! are equal in everything that can be observed, also when one of them was restored from a snapshot in between.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) struct HeadState {
     pub(crate) limits: HeadLimits,
     pub(crate) slots: SeriesSlots,
     pub(crate) index: HeadIndex,
-    /// Shared with freezes, as the deleted ranges are: copied when it changes before their end.
+    /// Shared with freezes, as the deleted ranges are: copied when it changes during a freeze.
     pub(crate) metadata: Arc<MetadataTable>,
     pub(crate) exemplars: ExemplarStore,
     /// Series by the hash of their label set.
@@ -46,21 +46,21 @@ pub(crate) struct HeadState {
     pub(crate) published_until_ms: TimestampMs,
     /// The newest sample there ever was.
     pub(crate) newest_ms: TimestampMs,
-    /// No sample held that is not published is older.
+    /// A lower bound for the times of unpublished samples.
     pub(crate) oldest_ms: TimestampMs,
-    /// Samples held, those included that were dropped but share a chunk with later ones.
+    /// Samples held, including dropped ones that share a chunk with later ones.
     pub(crate) samples: u64,
     /// Heap memory of the series' chunks, without those in the spool.
     pub(crate) chunk_bytes: usize,
     pub(crate) store: ChunkStore,
-    /// How often series were removed: since then slots and pair ids may mean others.
+    /// How often series were removed: after a removal, slots and pair ids may be reused.
     pub(crate) removals: u64,
     pub(crate) tombstones: Arc<HeadTombstones>,
     /// Snapshots that are being written.
     pub(crate) freezes: Vec<FreezeState>,
 }
 
-/// What became of one sample.
+/// The outcome of one sample.
 enum SampleVerdict {
     Accepted,
     Duplicate,
@@ -68,7 +68,7 @@ enum SampleVerdict {
     Refused(RefusalKind),
 }
 
-/// A sample on its way into a series: a float, or anything. Floats have a way of their own, which knows of no other kind.
+/// A sample to append: a float, or any kind. Floats have a separate code path that ignores other kinds.
 trait IncomingSample {
     fn is_same(&self, known: &SampleValue) -> bool;
     fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore);
@@ -141,7 +141,7 @@ impl HeadState {
         }
     }
 
-    /// Takes in what a batch declares, and its metadata. Returns also why some series were not added.
+    /// Adds a batch's declared series and its metadata. Also returns why some series were not added.
     pub(crate) fn declare_all(&mut self, batch: &AppendBatch) -> (BatchOutcome, SeriesRefusals) {
         for metadata in batch.metadata() {
             if !self.metadata.ignores(metadata) {
@@ -155,7 +155,7 @@ impl HeadState {
         (BatchOutcome { declared_refs, ..BatchOutcome::default() }, refusals)
     }
 
-    /// Takes in a batch's exemplars of series that are known.
+    /// Stores a batch's exemplars of known series.
     pub(crate) fn take_exemplars(&mut self, batch: &AppendBatch) {
         for BatchExemplar { series, exemplar } in batch.exemplars() {
             if self.find(series.stable_hash(), series).is_some() {
@@ -164,7 +164,7 @@ impl HeadState {
         }
     }
 
-    /// Returns the ref of a label set, a new one if need be and no limit keeps it out.
+    /// Returns the ref of a label set; adds the series if it is new and no limit refuses it.
     fn declare(&mut self, labels: &LabelSet) -> Result<SeriesRef, RefusalKind> {
         let hash = labels.stable_hash();
         if let Some(slot) = self.find(hash, labels) {
@@ -178,7 +178,7 @@ impl HeadState {
         let slot = self.slots.insert(MemSeries::new(hash, pairs));
         let series = self.slots.series_ref(slot).expect("it was just put there");
         for freeze in &mut self.freezes {
-            // It was free until now.
+            // The slot was free until now.
             freeze.keep(slot, (series.0 >> 32) as u32, None);
         }
         self.list(slot);
@@ -194,7 +194,7 @@ impl HeadState {
         self.by_hash.find(hash, is_same).copied()
     }
 
-    /// Puts back a series with its chunks. Its label set must be a new one.
+    /// Restores a series with its chunks. Its label set must be a new one.
     pub(crate) fn restore(&mut self, slot: u32, generation: u32, series: MemSeries) {
         self.chunk_bytes += series.size_bytes();
         self.samples += series.samples();
@@ -215,7 +215,7 @@ impl HeadState {
         self.by_hash.insert_unique(series.hash, slot, hash_of);
     }
 
-    /// Applies one sample of a batch whose series are declared, with what it has beyond a float.
+    /// Applies one sample of a batch whose series are declared, with its histogram and start timestamp, if any.
     pub(crate) fn apply(
         &mut self,
         stamp_ms: TimestampMs,
@@ -248,7 +248,7 @@ impl HeadState {
     /// sample that is already here is a duplicate, not only the newest, so that sending a batch again is harmless; and
     /// the bound below is the cut, not half a block before the newest sample. Returns `None` for an unknown ref.
     ///
-    /// Start timestamps do not take part: of two samples that differ in nothing else the first one stays.
+    /// Start timestamps are not compared: of two samples that differ in nothing else the first one stays.
     fn append(
         &mut self,
         stamp_ms: TimestampMs,
@@ -266,7 +266,7 @@ impl HeadState {
         if is_late && time_ms >= self.dropped_until_ms {
             match series.find(time_ms, &mut self.store) {
                 Some(known) if sample.is_same(&known) => return Some(SampleVerdict::Duplicate),
-                // Prometheus looks only at the newest sample, where it takes nothing that is late.
+                // Without an out-of-order window, Prometheus compares only with the newest sample.
                 Some(_) if is_in_order_only && series.newest_ms() > Some(time_ms) => {
                     return Some(SampleVerdict::Refused(RefusalKind::OutOfOrder));
                 }
@@ -346,7 +346,7 @@ impl HeadState {
         }
     }
 
-    /// Returns the times between which all samples held lie.
+    /// Returns the time range that contains all samples held.
     pub(crate) fn held(&self) -> TimeRange {
         let keeps_published = self.dropped_until_ms < self.published_until_ms;
         let oldest_ms = if keeps_published { self.dropped_until_ms } else { self.oldest_ms };

@@ -1,5 +1,5 @@
-//! Deleted samples: for each series the times at which what it held was deleted. The samples stay where they are, and
-//! readers skip them; the window's block is written without those that were deleted before its cut.
+//! Deleted samples: the deleted time ranges of each series. The samples stay where they are, and readers skip
+//! them; the window's block is written without those that were deleted before its cut.
 //!
 //! The rules are Prometheus's (`tsdb/head.go`, `Delete`): a delete reaches from a series' first to its newest sample at most,
 //! so whatever comes later is kept. A sample that comes late, to a time that was deleted, is a duplicate, conflicting or
@@ -21,9 +21,9 @@ type BySeries = HashMap<SeriesRef, TimeRanges>;
 /// The deleted ranges of a head's series.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeadTombstones {
-    /// What readers leave out.
+    /// The ranges that readers skip.
     all: BySeries,
-    /// What was there at the last cut, before its end.
+    /// The ranges as of the last cut, before the end of its window.
     at_cut: BySeries,
     /// Ranges of `all`.
     ranges: usize,
@@ -47,7 +47,7 @@ impl HeadTombstones {
         Ok(())
     }
 
-    /// Keeps what was deleted before `end_ms` as it is now, for the frozen window.
+    /// Saves the current deleted ranges before `end_ms`, for the frozen window.
     pub(crate) fn cut(&mut self, end_ms: TimestampMs) {
         let frozen = |(series, ranges): (&SeriesRef, &TimeRanges)| {
             let before = TimeRange::new(TimestampMs::MIN, end_ms.saturating_sub(1));
@@ -57,7 +57,7 @@ impl HeadTombstones {
         self.at_cut = self.all.iter().filter_map(frozen).collect();
     }
 
-    /// Forgets what was deleted before a time: the samples are gone.
+    /// Drops deleted ranges before a time: the samples are gone.
     pub(crate) fn drop_before(&mut self, end_ms: TimestampMs) {
         for by_series in [&mut self.all, &mut self.at_cut] {
             by_series.retain(|_, ranges| {
@@ -68,18 +68,18 @@ impl HeadTombstones {
         self.ranges = self.all.values().map(|ranges| ranges.as_slice().len()).sum();
     }
 
-    /// Returns what readers leave out of a series.
+    /// Returns the ranges of a series that readers skip.
     pub(crate) fn of(&self, series: SeriesRef) -> Option<&TimeRanges> {
         // Nearly always there is none at all.
         if self.all.is_empty() { None } else { self.all.get(&series) }
     }
 
-    /// Returns what is left out of a series of the frozen window.
+    /// Returns the ranges of a series that the frozen window's block omits.
     pub(crate) fn at_cut(&self, series: SeriesRef) -> Option<&TimeRanges> {
         if self.at_cut.is_empty() { None } else { self.at_cut.get(&series) }
     }
 
-    /// Returns series with their ranges, those of readers and those at the cut, in the order of slots.
+    /// Returns series with their current ranges and their ranges at the cut, in slot order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SeriesRef, &TimeRanges, Option<&TimeRanges>)> {
         let mut all: Vec<_> = self.all.iter().map(|(series, ranges)| (*series, ranges)).collect();
         all.sort_unstable_by_key(|(series, _)| series.0 as u32);

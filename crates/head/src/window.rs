@@ -1,7 +1,7 @@
 //! Returns a frozen window of the head, series by series, so that its block can be written.
 //!
-//! The chunks of a slice of series are copied under the lock at a time and given up once they are read, so that a window
-//! is never held a second time, neither encoded nor decoded.
+//! The chunks of a slice of series are copied under the lock at a time and freed once they are read, so that a
+//! window is never held a second time, neither encoded nor decoded.
 
 use model::{BlockRange, SeriesRef, TimeRange, TimeRanges};
 use parking_lot::RwLockReadGuard;
@@ -11,8 +11,8 @@ use crate::selection::{COPY_SLICE_SERIES, COPY_STEP_SERIES};
 use crate::series::ChunkCopies;
 use crate::{Head, HeadSeries};
 
-/// After how many slices the pages that were read of the head's files are given back: a window is read once, and should not
-/// be in memory as a whole after that.
+/// Evict the pages of the head's files after this many slices: a window is read once, and should not stay in
+/// memory as a whole.
 const EVICT_AFTER_SLICES: usize = 16;
 
 /// Iterates over the series of a window; see [`Head::window`].
@@ -21,15 +21,15 @@ struct WindowSeries<'a> {
     range: TimeRange,
     /// The series that are still to be copied.
     refs: std::vec::IntoIter<SeriesRef>,
-    /// Those that are copied and still to be handed out.
+    /// Series that are copied but not yet returned.
     slice: std::vec::IntoIter<HeadSeries>,
     slices: usize,
 }
 
 impl Head {
-    /// Returns the series that may have samples in a window, in no order, with the chunks that hold them: about 1.5 bytes a
-    /// sample. Between [`Head::cut`] at its end and [`Head::drop_before`] beyond its start, their samples are the same on
-    /// all replicas, however often they are read.
+    /// Returns the series that may have samples in a window, in no order, with the chunks that hold them: about
+    /// 1.5 bytes per sample. Between [`Head::cut`] at its end and [`Head::drop_before`] beyond its start, their
+    /// samples are the same on all replicas, however often they are read.
     ///
     /// The chunks also hold samples around the window: read them with [`chunk::read_merged`] over its range, which may leave
     /// nothing. The iterator locks the head for a slice of the series at a time.
@@ -70,7 +70,7 @@ impl WindowSeries<'_> {
         files.iter().for_each(|(_, file)| file.evict());
     }
 
-    /// Copies the series of a slice that have chunks in the range, without what was deleted before the cut.
+    /// Copies the series of a slice that have chunks in the range, without the samples deleted before the cut.
     fn copy(&self, refs: &[SeriesRef]) -> Vec<HeadSeries> {
         let mut table = LabelTable::default();
         let mut copies = ChunkCopies::default();

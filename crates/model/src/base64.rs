@@ -1,4 +1,4 @@
-//! Bytes as text of 64 characters (RFC 4648).
+//! Base64 encoding and decoding (RFC 4648).
 
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 

@@ -58,7 +58,7 @@ pub struct DistinctValues {
 }
 
 impl DistinctValues {
-    /// Takes a set's size and some hashes of its values, of each value once.
+    /// Creates it from a set's size and some hashes of its values, at most one per value.
     pub fn new(count: u64, hashes: impl IntoIterator<Item = u64>) -> Self {
         let mut hashes: Vec<u64> = hashes.into_iter().collect();
         if hashes.len() > HASHES_MAX {
@@ -80,7 +80,7 @@ impl DistinctValues {
         &self.hashes
     }
 
-    /// Forgets the hashes to save room: a union is then only known to have as many values as its largest part.
+    /// Drops the hashes to save space: a union is then only known to have as many values as its largest part.
     pub fn forget_hashes(&mut self) {
         self.hashes = Vec::new();
     }
@@ -98,7 +98,7 @@ impl DistinctValues {
         }
         self.hashes.extend(other.hashes);
         self.hashes.sort_unstable();
-        // Values that both have must not take the places of others.
+        // Values in both sets must not displace other values.
         self.hashes.dedup();
         self.hashes.truncate(HASHES_MAX);
         let kept = self.hashes.len();
@@ -114,7 +114,7 @@ impl DistinctValues {
 }
 
 impl SeriesCardinality {
-    /// Adds another shard's.
+    /// Adds the statistics of another shard.
     pub fn merge(&mut self, other: Self) {
         self.series += other.series;
         self.chunks += other.chunks;

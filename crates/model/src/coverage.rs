@@ -1,4 +1,4 @@
-//! What of a block's times and series other blocks hold: pure arithmetic of ranges.
+//! Computes which times and series of a block other blocks cover: pure range arithmetic.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub fn uncovered(range: TimeRange, series: &SortRange, others: &[(BlockRange, So
     pieces.filter(is_left).collect()
 }
 
-/// Returns whether ranges of the order of series together hold all of one.
+/// Returns whether `ranges` together cover all of `series`.
 fn covers(mut ranges: Vec<&SortRange>, series: &SortRange) -> bool {
     ranges.sort_by(|a, b| a.start.cmp(&b.start));
     // `None` is the start of the order here, as it is the least of all starts.

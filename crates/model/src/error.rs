@@ -1,13 +1,13 @@
 //! What a caller can do about an error: the few kinds that every crate's error type maps to.
 //!
-//! The one table from kind to gRPC code, HTTP status, Prometheus `errorType` and retry stands in `proto`.
+//! The one table from kind to gRPC code, HTTP status, Prometheus `errorType` and retry is in `proto`.
 
 /// The prescriptive kinds of error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
     /// The request itself is wrong: the caller must change it.
     Invalid,
-    /// What was asked for does not exist.
+    /// The requested resource does not exist.
     NotFound,
     /// A named limit was reached: ask for less, or raise the limit.
     LimitExceeded,
@@ -15,7 +15,7 @@ pub enum ErrorKind {
     TooManySeries,
     /// A query cannot be evaluated over this data, as with duplicate matches in a join: the caller must change it.
     Evaluation,
-    /// Somebody else was first, or the caller's view is out of date: refresh, then decide again.
+    /// Another writer was first, or the caller's view is out of date: refresh, then decide again.
     Conflict,
     /// This node does not lead the group: go to the leader.
     NotLeader,
@@ -25,8 +25,8 @@ pub enum ErrorKind {
     Timeout,
     /// The caller went away.
     Cancelled,
-    /// Stored bytes are damaged; the message names the place.
+    /// Stored bytes are damaged; the message names the location.
     Corrupt,
-    /// A fault of ours.
+    /// A bug in Norn.
     Internal,
 }

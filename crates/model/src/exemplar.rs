@@ -8,11 +8,11 @@ pub const LABEL_CHARS_MAX: usize = 128;
 /// One measurement behind a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
-    /// What identifies the measurement; may be empty.
+    /// Labels that identify the measurement; may be empty.
     pub labels: LabelSet,
-    /// What was measured.
+    /// The measured value.
     pub value: f64,
-    /// When, ms since the epoch.
+    /// Time of the measurement, ms since the epoch.
     pub time_ms: TimestampMs,
 }
 

@@ -11,7 +11,7 @@ pub fn format_plain(value: f64) -> String {
     }
 }
 
-/// The exponent from which on [`format_general`] shows one.
+/// The smallest exponent that [`format_general`] prints.
 const GENERAL_EXPONENT_MIN: i32 = 6;
 
 /// Prints like Go's `%g` and `%v`: shortest digits, with an exponent for values below 1e-4 and from 1e6 on.
@@ -43,7 +43,7 @@ pub fn format_general_digits(value: f64, digits: usize) -> String {
     with_exponent(shown, exponent)
 }
 
-/// Prints as OpenMetrics wants bounds and quantiles: like [`format_general`], with a `.0` behind whole numbers.
+/// Prints as OpenMetrics requires for bounds and quantiles: like [`format_general`], with a `.0` after whole numbers.
 pub fn format_open_metrics(value: f64) -> String {
     let mut text = format_general(value);
     if value.is_finite() && !text.contains(['.', 'e']) {

@@ -1,9 +1,9 @@
 //! The native histogram as queries see it: float counts, exponential or custom buckets.
 //!
-//! A histogram counts observations in buckets. Exponential buckets lie on both sides of a zero bucket and their bounds are
-//! powers of 2^(2^-schema); custom buckets have bounds of their own and no zero bucket. Populated buckets are stored as runs
-//! ([`HistogramSpan`]) with one count each. Arithmetic brings two layouts together first: the coarser schema, the wider zero bucket,
-//! the bounds that both have (Prometheus `model/histogram/float_histogram.go`).
+//! A histogram counts observations in buckets. Exponential buckets are on both sides of a zero bucket and their bounds
+//! are powers of 2^(2^-schema); custom buckets have bounds of their own and no zero bucket. Populated buckets are
+//! stored as runs ([`HistogramSpan`]) with one count each. Arithmetic first reconciles the two layouts: the coarser
+//! schema, the wider zero bucket, the bounds that both have (Prometheus `model/histogram/float_histogram.go`).
 //!
 //! Read in this order: `bounds`, `layout`, `buckets`, `side`, `combine`, `reconcile`, `compact`, `reset`, `trim`, `text`,
 //! `validate`, `sent`, `bytes`, `error`. Operations never panic, whatever the layout; they are meaningful for histograms that pass
@@ -65,14 +65,14 @@ pub const EXPONENTIAL_SCHEMA_MIN: i32 = -4;
 /// The finest exponential schema: 256 buckets for each power of two.
 pub const EXPONENTIAL_SCHEMA_MAX: i32 = 8;
 
-/// A native histogram with absolute float counts a bucket (Prometheus `model/histogram/float_histogram.go`).
+/// A native histogram with absolute float counts per bucket (Prometheus `model/histogram/float_histogram.go`).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FloatHistogram {
     /// Whether the histogram follows a counter reset.
     pub reset_hint: CounterResetHint,
     /// -4 to 8: bucket bounds are powers of 2^(2^-schema); or [`CUSTOM_BUCKETS_SCHEMA`].
     pub schema: i32,
-    /// Observations with an absolute value up to this count into `zero_count`.
+    /// Observations with an absolute value up to this threshold are counted in `zero_count`.
     pub zero_threshold: f64,
     /// Observations in the zero bucket.
     pub zero_count: f64,
@@ -133,7 +133,7 @@ impl FloatHistogram {
         self.negative_buckets.iter_mut().for_each(change);
     }
 
-    /// Returns the memory it takes, in bytes, with everything it owns; limits count a histogram as a sixteenth of it samples.
+    /// Returns its size in bytes, with everything it owns; limits count a histogram as one sample per 16 bytes.
     pub fn size_bytes(&self) -> usize {
         let spans = self.positive_spans.len() + self.negative_spans.len();
         let floats = self.positive_buckets.len() + self.negative_buckets.len() + self.custom_bounds.len();
@@ -158,7 +158,7 @@ impl FloatHistogram {
     }
 }
 
-/// What a histogram without buckets takes, as Prometheus counts it (8 bytes for the pointer, 160 for the fields).
+/// The size of a histogram without buckets, as Prometheus counts it (8 bytes for the pointer, 160 for the fields).
 const SIZE_BYTES_FIXED: usize = 168;
 
 fn same_bits(a: &[f64], b: &[f64]) -> bool {

@@ -20,7 +20,7 @@ pub const METRIC_NAME: &str = "__name__";
 
 /// How many bytes the length of a text may take in stored bytes: enough for 4 GiB.
 const LENGTH_BYTES_MAX: usize = 5;
-/// What a shared allocation takes beside its bytes: two counts.
+/// The overhead of a shared allocation: two reference counts.
 const ARC_HEADER_BYTES: usize = 16;
 
 /// An immutable set of labels, the identity of a series.
@@ -44,7 +44,7 @@ pub enum LabelError {
         /// The later of the two names.
         name: String,
     },
-    /// A name or value that must not be empty is.
+    /// A name or value is empty.
     #[error("label name or value is empty after {name:?}")]
     Empty {
         /// The name before the gap, or the name whose value is empty.
@@ -62,7 +62,7 @@ impl LabelSet {
     pub fn from_pairs<N: Into<String>, V: Into<String>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         let mut labels: Vec<(String, String)> =
             pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        // Pairs of one name stay in their order, so that the last of them can be told.
+        // The sort is stable, so the last pair of each name stays last.
         labels.sort_by(|a, b| a.0.cmp(&b.0));
         let is_last = |at: usize| labels.get(at + 1).is_none_or(|next| next.0 != labels[at].0);
         let labels = labels.iter().enumerate().filter(|(at, _)| is_last(*at));
@@ -87,7 +87,7 @@ impl LabelSet {
         Ok(Self(bytes.into()))
     }
 
-    /// Takes bytes in the stored form, as [`LabelSet::as_bytes`] returns them.
+    /// Creates a set from bytes in the stored form, as [`LabelSet::as_bytes`] returns them.
     ///
     /// # Errors
     /// [`LabelError`] when the bytes are not a valid set; wire and disk readers rely on this check.
@@ -115,8 +115,8 @@ impl LabelSet {
         Self(scratch.as_slice().into())
     }
 
-    /// Appends to `out` the stored form of the labels whose name is kept by a predicate; what [`LabelSet::filtered`] would
-    /// have, without making a set.
+    /// Appends to `out` the stored form of the labels whose name is kept by a predicate; like
+    /// [`LabelSet::filtered`], but without creating a set.
     pub fn filter_into(&self, keep: impl Fn(&str) -> bool, out: &mut Vec<u8>) {
         let mut labels = self.iter();
         loop {
@@ -128,7 +128,7 @@ impl LabelSet {
         }
     }
 
-    /// Returns how many bytes are freed when this clone goes: none while another clone shares them.
+    /// Returns how many bytes are freed when this clone is dropped: none while another clone shares them.
     pub fn unshared_bytes(&self) -> usize {
         if Arc::strong_count(&self.0) > 1 { 0 } else { self.0.len() + ARC_HEADER_BYTES }
     }
@@ -190,7 +190,7 @@ impl LabelSet {
         LabelSetBuilder { labels: self.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect() }
     }
 
-    /// Returns the set with those of `defaults` added whose names it lacks.
+    /// Returns the set plus the labels of `defaults` whose names it lacks.
     pub fn with_defaults(&self, defaults: &Self) -> Self {
         let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
         let mut rest = self.as_bytes();

@@ -2,8 +2,9 @@
 //!
 //! Every crate imports this one, so it holds data and pure functions only: no I/O, no async, no wire types.
 //!
-//! Read in this order: [`labels`], [`matcher`], [`regexp`], [`timestamp`], [`time`], [`time_ranges`], [`coverage`], [`sample`], [`samples`], [`histogram`], [`ids`]. [`varint`] is what stored bytes are made of, [`protobuf`] what
-//! others send.
+//! Read in this order: [`labels`], [`matcher`], [`regexp`], [`timestamp`], [`time`], [`time_ranges`], [`coverage`],
+//! [`sample`], [`samples`], [`histogram`], [`ids`]. [`varint`] encodes stored bytes; [`protobuf`] reads incoming
+//! messages.
 
 pub mod aggregate;
 pub mod base64;

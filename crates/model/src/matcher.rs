@@ -1,7 +1,7 @@
 //! Matchers: one label name, one of four operators, one value.
 //!
-//! Patterns are those of [`crate::regexp`], for the whole value. Indexes ask a matcher for its literal values or their
-//! beginning, so that they can look values up instead of scanning.
+//! Patterns are those of [`crate::regexp`], for the whole value. Indexes ask a matcher for its literal values
+//! or their prefix, so that they can look values up instead of scanning.
 
 use std::fmt;
 use std::sync::Arc;
@@ -67,10 +67,10 @@ impl Matcher {
         Ok(Self { name, op, value, pattern })
     }
 
-    /// Makes the matchers of a selector that somebody sent.
+    /// Creates the matchers of a selector from a request.
     ///
     /// # Errors
-    /// As for [`Matcher::new`]; also when the patterns are too large together.
+    /// Fails like [`Matcher::new`]; also when the patterns are too large together.
     pub fn selector<'a>(
         parts: impl IntoIterator<Item = (MatchOp, &'a str, &'a str)>,
     ) -> Result<Vec<Self>, RegexpError> {
@@ -124,7 +124,8 @@ impl Matcher {
 
     /// Returns the values that the positive form of this matcher can match, when they are few and known.
     ///
-    /// For `=` and `!=` that is the value itself; for patterns what [`Regexp::set_matches`] says. Sorted, each once.
+    /// For `=` and `!=` that is the value itself; for patterns the result of [`Regexp::set_matches`]. Sorted, each
+    /// once.
     pub fn literal_values(&self) -> Option<Vec<&str>> {
         match &self.pattern {
             None => Some(vec![&self.value]),
@@ -132,7 +133,7 @@ impl Matcher {
         }
     }
 
-    /// Returns what every value begins with that the positive form of this matcher matches; may be empty.
+    /// Returns the prefix of every value that the positive form of this matcher matches; may be empty.
     pub fn literal_prefix(&self) -> &str {
         self.pattern.as_ref().map_or(&self.value, Regexp::prefix)
     }

@@ -1,4 +1,4 @@
-//! What a metric family says of itself: type, help and unit.
+//! Metadata of a metric family: type, help and unit.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,11 +1,11 @@
 //! Reads protobuf messages field by field, without copying. Source: the protobuf encoding reference.
 //!
-//! For messages that come by the million: remote write and what targets expose. It knows no message; readers ask for field
+//! For high-volume messages: remote write and scrape responses. It has no schema; readers ask for field
 //! numbers. Generated code would allocate for each label.
 
 use crate::varint::unzigzag;
 
-/// Bytes that are no message of the kind that was read.
+/// The bytes are not a valid message of the expected type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message} has {what}, {bytes_left} bytes before its end")]
 pub struct FieldError {
@@ -47,7 +47,7 @@ impl<'a> MessageFields<'a> {
     /// Returns the next field, its number first; `None` at the end.
     ///
     /// # Errors
-    /// When the bytes are no field.
+    /// When the bytes are not a valid field.
     #[inline]
     #[expect(clippy::should_implement_trait, reason = "an iterator of results would go on after an error")]
     pub fn next(&mut self) -> Result<Option<(u32, FieldValue<'a>)>, FieldError> {
@@ -79,7 +79,7 @@ impl<'a> MessageFields<'a> {
         Ok(Some((number, value)))
     }
 
-    /// Takes a message that stands with its length before it, outside of any field; `None` at the end.
+    /// Reads a length-prefixed message outside of any field; `None` at the end.
     ///
     /// # Errors
     /// When it is longer than what is left.
@@ -97,10 +97,10 @@ impl<'a> MessageFields<'a> {
         self.rest.len()
     }
 
-    /// Takes the fields of one number and of wire type 2 that come first, and returns them as they stand.
+    /// Reads the leading fields that have one number and wire type 2, and returns their raw bytes.
     ///
     /// # Errors
-    /// As [`MessageFields::next`].
+    /// Fails like [`MessageFields::next`].
     pub fn run_of(&mut self, number: u32) -> Result<&'a [u8], FieldError> {
         let whole = self.rest;
         // One byte: numbers below 16.
@@ -153,7 +153,7 @@ impl<'a> MessageFields<'a> {
         self.fault("a field of the wrong wire type")
     }
 
-    /// Makes an error at the present place.
+    /// Creates an error at the current position.
     pub fn fault(&self, what: &'static str) -> FieldError {
         FieldError { message: self.message, what, bytes_left: self.rest.len() }
     }
@@ -196,7 +196,7 @@ impl<'a> MessageFields<'a> {
 /// Reads a label as remote write and exposition formats send it: name and value, which need not be text.
 ///
 /// # Errors
-/// When the bytes are no such message.
+/// When the bytes are not such a message.
 pub fn read_label(message: &[u8]) -> Result<(&[u8], &[u8]), FieldError> {
     let mut fields = MessageFields::new("a label", message);
     let mut pair: (&[u8], &[u8]) = (&[], &[]);

@@ -1,11 +1,12 @@
 //! Regular expressions in the dialect of Go's `regexp` (RE2): for a whole text, `^(?s:PATTERN)$`, or within one ([`SearchPattern`]).
 //!
-//! 1. `parse` reads the pattern, refuses what Go refuses, in Go's words, and gives the syntax that Rust's engine compiles.
-//! 2. `shape` sees what needs no engine: a few literals, and literals with anything between.
+//! 1. `parse` reads the pattern, refuses what Go refuses, with Go's messages, and gives the syntax that Rust's engine
+//!    compiles.
+//! 2. `shape` recognises patterns that need no engine: a few literals, and literals with anything between.
 //! 3. `regex-automata` compiles the rest. Matching is linear in the text; the compiled form has a limit.
 //!
-//! What differs from Go: classes of many characters count for what they take here, so a pattern of thousands of `\pL` is
-//! too large; and the tables are those of a newer Unicode.
+//! Differences from Go: large character classes count with their size in this engine, so a pattern of thousands
+//! of `\pL` is too large; and the tables are those of a newer Unicode.
 
 mod class;
 mod error;
@@ -31,7 +32,7 @@ pub use self::template::RegexpMatch;
 
 /// How much memory one compiled pattern may take; a larger one is refused as too large.
 const COMPILED_BYTES_MAX: usize = 10 << 20;
-/// How much memory one thread may keep of a pattern's automaton while it is built as texts come.
+/// Maximum memory per thread for a pattern's lazily built automaton.
 const CACHE_BYTES_MAX: usize = 2 << 20;
 
 /// Returns a pattern that matches this text and nothing else.
@@ -58,7 +59,7 @@ impl Regexp {
     /// Compiles a pattern whose groups may be asked for.
     ///
     /// # Errors
-    /// [`RegexpError`], in Go's words.
+    /// [`RegexpError`] with Go's message.
     pub fn new(pattern: &str) -> Result<Self, RegexpError> {
         Self::build(pattern, true)
     }
@@ -66,7 +67,7 @@ impl Regexp {
     /// Compiles a pattern that is only to be matched; [`Regexp::captures`] finds nothing.
     ///
     /// # Errors
-    /// [`RegexpError`], in Go's words.
+    /// [`RegexpError`] with Go's message.
     pub fn for_matching(pattern: &str) -> Result<Self, RegexpError> {
         Self::build(pattern, false)
     }
@@ -127,7 +128,7 @@ impl Regexp {
         size_of::<RegexpInner>() + self.0.source.len() + self.0.prefix.len() + texts.sum::<usize>() + program
     }
 
-    /// Returns what every match begins with; may be empty.
+    /// Returns the prefix of every match; may be empty.
     pub fn prefix(&self) -> &str {
         &self.0.prefix
     }
@@ -138,7 +139,7 @@ fn compile(hir: &Hir) -> Option<Regex> {
         .nfa_size_limit(Some(COMPILED_BYTES_MAX))
         .hybrid_cache_capacity(CACHE_BYTES_MAX)
         .utf8_empty(true);
-    // Nothing but its size can be wrong with a syntax that was parsed.
+    // A parsed pattern can only fail to compile because of its size.
     Regex::builder().configure(config).build_from_hir(hir).ok()
 }
 

@@ -50,7 +50,7 @@ pub struct Samples {
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
     /// Start of counting for each sample (ms), 0 if unknown. Empty if unknown for all.
     pub start_timestamps: Vec<TimestampMs>,
-    /// What each sample represents besides itself, depending on the requested aggregate: other samples of its slot, or
+    /// The hidden count of each sample, depending on the requested aggregate: other samples of its slot, or
     /// invisible counter resets. Empty if all represent only themselves, like raw samples.
     pub hidden: Vec<u32>,
 }
@@ -110,12 +110,12 @@ impl Samples {
         Some(&self.histograms[at].1)
     }
 
-    /// Returns since when the sample at a position has been counting; 0 for unknown.
+    /// Returns the start timestamp of the sample at a position; 0 if unknown.
     pub fn start(&self, position: usize) -> TimestampMs {
         self.start_timestamps.get(position).copied().unwrap_or(TimestampMs::ZERO)
     }
 
-    /// Sets what the last sample represents besides itself.
+    /// Sets the hidden count of the last sample.
     ///
     /// # Panics
     /// When there is no sample.
@@ -126,7 +126,7 @@ impl Samples {
         }
     }
 
-    /// Returns what a sample represents besides itself.
+    /// Returns the hidden count of a sample.
     pub fn hidden(&self, position: usize) -> u32 {
         self.hidden.get(position).copied().unwrap_or(0)
     }
@@ -208,7 +208,7 @@ impl Samples {
             + histograms.sum::<usize>()
     }
 
-    /// Forgets the samples from a position on.
+    /// Drops the samples from a position on.
     pub fn truncate(&mut self, len: usize) {
         self.timestamps.truncate(len);
         self.floats.truncate(len);
@@ -218,7 +218,7 @@ impl Samples {
         self.histograms.truncate(kept);
     }
 
-    /// Forgets the samples at some positions.
+    /// Drops the samples at some positions.
     ///
     /// # Panics
     /// When the range is not one of positions.

@@ -44,7 +44,7 @@ impl SortRange {
         *self == Self::ALL
     }
 
-    /// Returns whether a series lies within. `hash` is called only when the metric's name does not decide.
+    /// Returns whether a series is in the range. `hash` is called only when the metric's name does not decide.
     pub fn contains(&self, metric: &str, hash: impl Fn() -> u64) -> bool {
         let is_before = |key: &SortKey| match metric.cmp(&*key.metric) {
             std::cmp::Ordering::Equal => key.hash > 0 && hash() < key.hash,
@@ -53,7 +53,7 @@ impl SortRange {
         !self.start.as_ref().is_some_and(is_before) && self.end.as_ref().is_none_or(is_before)
     }
 
-    /// Returns whether both ranges have a place in common. Neither is empty.
+    /// Returns whether both ranges have a position in common. Neither is empty.
     pub fn overlaps(&self, other: &Self) -> bool {
         let is_apart = |before: &Self, after: &Self| match (&before.end, &after.start) {
             (Some(end), Some(start)) => end <= start,
@@ -70,7 +70,7 @@ impl SortRange {
         Self { start, end }
     }
 
-    /// Returns what both ranges hold, given that they overlap.
+    /// Returns the intersection of two ranges, which must overlap.
     #[must_use]
     pub fn intersect(&self, other: &Self) -> Self {
         let start = self.start.iter().chain(&other.start).max().cloned();
@@ -100,7 +100,7 @@ impl SortRange {
         !ends_before && !starts_behind
     }
 
-    /// Returns whether any series of a metric may lie within.
+    /// Returns whether any series of a metric may be in the range.
     fn may_hold(&self, metric: &str) -> bool {
         self.start.as_ref().is_none_or(|start| *start.metric <= *metric)
             && self.end.as_ref().is_none_or(|end| (metric, 0) < (&*end.metric, end.hash))

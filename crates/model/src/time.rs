@@ -22,22 +22,22 @@ impl TimeRange {
         Self { start, end }
     }
 
-    /// Like [`Self::new`], from plain milliseconds as messages and files have them.
+    /// Like [`Self::new`], from plain milliseconds as messages and files store them.
     pub fn from_ms(start_ms: i64, end_ms: i64) -> Self {
         Self { start: TimestampMs(start_ms), end: TimestampMs(end_ms) }
     }
 
-    /// Returns whether a time lies within.
+    /// Returns whether a time is in the range.
     pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.start <= time_ms && time_ms <= self.end
     }
 
-    /// Returns what both ranges share; may be empty.
+    /// Returns the intersection of two ranges; may be empty.
     pub fn intersect(&self, other: &Self) -> Self {
         Self { start: self.start.max(other.start), end: self.end.min(other.end) }
     }
 
-    /// Returns the slots of `slot_ms`, aligned to the epoch, that lie wholly within; may be empty.
+    /// Returns the slots of `slot_ms`, aligned to the epoch, that are entirely in the range; may be empty.
     ///
     /// # Panics
     /// When `slot_ms` is not positive.
@@ -47,7 +47,7 @@ impl TimeRange {
         Self::new(start, self.end.saturating_add(1).align_down(slot_ms).saturating_sub(1))
     }
 
-    /// Returns whether nothing lies within.
+    /// Returns whether the range is empty.
     pub fn is_empty(&self) -> bool {
         self.start > self.end
     }
@@ -68,7 +68,7 @@ impl BlockRange {
         Self { start, end }
     }
 
-    /// Like [`Self::new`], from plain milliseconds as messages and files have them.
+    /// Like [`Self::new`], from plain milliseconds as messages and files store them.
     pub fn from_ms(start_ms: i64, end_ms: i64) -> Self {
         Self { start: TimestampMs(start_ms), end: TimestampMs(end_ms) }
     }
@@ -83,12 +83,12 @@ impl BlockRange {
         Self::new(start, start.saturating_add(duration_ms))
     }
 
-    /// Returns whether a time lies within.
+    /// Returns whether a time is in the range.
     pub fn contains(&self, time_ms: TimestampMs) -> bool {
         self.start <= time_ms && time_ms < self.end
     }
 
-    /// Returns whether a closed range shares a millisecond with this one.
+    /// Returns whether a closed range overlaps this one.
     pub fn overlaps(&self, range: &TimeRange) -> bool {
         self.start <= range.end && range.start < self.end && self.start < self.end && !range.is_empty()
     }
@@ -109,7 +109,7 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1),
 ];
 
-/// Why a text is not a duration, in Prometheus's words.
+/// Why a text is not a duration, worded as in Prometheus.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseDurationError {
     /// The text is empty.

@@ -1,4 +1,4 @@
-//! A set of times: closed ranges that ascend and lie apart.
+//! A set of times, stored as ascending, disjoint closed ranges.
 
 use crate::{TimeRange, TimestampMs};
 
@@ -12,7 +12,7 @@ impl TimeRanges {
         if range.is_empty() {
             return;
         }
-        // Those that overlap it or touch it: ends and starts are whole milliseconds.
+        // Find the ranges that overlap or touch it: ends and starts are whole milliseconds.
         let from = self.0.partition_point(|known| known.end < range.start.saturating_sub(1));
         let to = self.0.partition_point(|known| known.start <= range.end.saturating_add(1));
         let joined = self.0[from..to].iter().fold(range, |joined, known| TimeRange {
@@ -22,7 +22,7 @@ impl TimeRanges {
         self.0.splice(from..to, [joined]);
     }
 
-    /// Forgets the times before `start_ms`.
+    /// Drops the times before `start_ms`.
     pub fn forget_before(&mut self, start_ms: TimestampMs) {
         self.0.retain(|range| range.end >= start_ms);
         if let Some(first) = self.0.first_mut() {

@@ -23,7 +23,7 @@ impl TimestampMs {
     /// The Unix epoch. Prometheus's formats use it for "not set", as in the start timestamp of a sample.
     pub const ZERO: Self = Self(0);
 
-    /// Returns the wall clock of this machine. Everything that goes by wall clocks reads it here.
+    /// Returns the wall clock of this machine. All code reads the wall clock here.
     #[expect(clippy::disallowed_methods, reason = "this is the one place")]
     pub fn now() -> Self {
         let signed = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
@@ -88,7 +88,7 @@ impl TimestampMs {
         Self(self.0.div_euclid(period_ms).saturating_mul(period_ms))
     }
 
-    /// Returns how many milliseconds of its period lie before this time; periods are aligned to the epoch.
+    /// Returns the offset of this time in its period, in ms; periods are aligned to the epoch.
     ///
     /// # Panics
     /// When `period_ms` is zero.

@@ -1,4 +1,4 @@
-//! Which characters are of which kind, as Go's `unicode` and `strconv` have it.
+//! Character categories, as Go's `unicode` and `strconv` define them.
 
 use std::sync::LazyLock;
 
@@ -35,7 +35,7 @@ pub fn is_letter_or_digit(c: char) -> bool {
     if c.is_ascii() { c.is_ascii_alphanumeric() } else { TABLE.has(c) }
 }
 
-/// Returns whether a character shows: letters, marks, numbers, punctuation, symbols and the ASCII space.
+/// Returns whether a character is printable: letters, marks, numbers, punctuation, symbols and the ASCII space.
 pub fn is_printable(c: char) -> bool {
     static TABLE: LazyLock<CharTable> = LazyLock::new(|| CharTable::new(r"[\p{L}\p{M}\p{N}\p{P}\p{S}]"));
     if c.is_ascii() { (' '..='~').contains(&c) } else { TABLE.has(c) }

@@ -1,9 +1,9 @@
 //! Little-endian base-128 numbers (LEB128), and a cursor that reads them without ever leaving its bytes.
 //!
-//! A number is 7 bits a byte, lowest first, the high bit set on all bytes but the last: one to ten bytes. Label sets,
-//! batches, chunks and the sections of a block are made of these; what they put together stands in `docs/formats`.
+//! A number is 7 bits per byte, lowest first, the high bit set on all bytes but the last: one to ten bytes. Label sets,
+//! batches, chunks and the sections of a block are made of these; their formats are specified in `docs/formats`.
 //!
-//! Writers write the shortest form. Readers take longer ones too, and refuse numbers of more than 64 bits.
+//! Writers write the shortest form. Readers accept longer ones too, and refuse numbers of more than 64 bits.
 //!
 //! Not here: protobuf's varints, whose readers drop what exceeds 64 bits.
 
@@ -60,7 +60,7 @@ pub fn push_signed(out: &mut Vec<u8>, value: i64) {
     push_unsigned(out, zigzag(value));
 }
 
-/// Appends a length and as many bytes.
+/// Appends a length and that many bytes.
 #[inline]
 pub fn push_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     push_unsigned(out, bytes.len() as u64);
@@ -100,7 +100,7 @@ impl<'a> ByteCursor<'a> {
         self.remaining() == 0
     }
 
-    /// Returns an error that names the present place.
+    /// Returns an error that names the current position.
     #[inline]
     pub fn malformed(&self, what: &'static str) -> ReadError {
         ReadError::Malformed { offset: self.offset, what }
@@ -120,7 +120,8 @@ impl<'a> ByteCursor<'a> {
         Ok(taken)
     }
 
-    /// Takes the next `count` bytes as a cursor of their own, whose offsets still count from the first byte of all.
+    /// Takes the next `count` bytes as a cursor of their own, whose offsets still count from the start of the whole
+    /// input.
     ///
     /// # Errors
     /// [`ReadError::Truncated`] when fewer are left.
@@ -181,7 +182,7 @@ impl<'a> ByteCursor<'a> {
     /// Reads a signed number from its [`zigzag`] code.
     ///
     /// # Errors
-    /// As [`ByteCursor::unsigned`].
+    /// Fails like [`ByteCursor::unsigned`].
     #[inline]
     pub fn signed(&mut self) -> Result<i64, ReadError> {
         self.unsigned().map(unzigzag)
@@ -190,17 +191,17 @@ impl<'a> ByteCursor<'a> {
     /// Reads a number of at most 32 bits.
     ///
     /// # Errors
-    /// [`ReadError`] when it is none.
+    /// [`ReadError`] when it is malformed or too large.
     #[inline]
     pub fn u32(&mut self) -> Result<u32, ReadError> {
         let number = self.unsigned()?;
         u32::try_from(number).map_err(|_| self.malformed("a number has more than 32 bits"))
     }
 
-    /// Reads a count of things that take at least `bytes_each` (not 0) of what remains, which bounds it.
+    /// Reads a count of items, each at least `bytes_each` (not 0) long; the remaining bytes bound the count.
     ///
     /// # Errors
-    /// [`ReadError`] when it is no number, or larger than that.
+    /// [`ReadError`] when it is not a valid number, or larger than that.
     #[inline]
     pub fn count(&mut self, bytes_each: usize) -> Result<usize, ReadError> {
         let count = self.unsigned()?;
@@ -208,7 +209,7 @@ impl<'a> ByteCursor<'a> {
         fits.ok_or_else(|| self.malformed("a count is larger than what follows"))
     }
 
-    /// Reads a length and as many bytes.
+    /// Reads a length and that many bytes.
     ///
     /// # Errors
     /// [`ReadError`] when they are not there.
@@ -218,10 +219,10 @@ impl<'a> ByteCursor<'a> {
         self.take(length)
     }
 
-    /// Reads a length and as many bytes of UTF-8.
+    /// Reads a length and that many bytes of UTF-8.
     ///
     /// # Errors
-    /// [`ReadError`] when they are not there, or no UTF-8.
+    /// [`ReadError`] when they are not there, or not UTF-8.
     #[inline]
     pub fn text(&mut self) -> Result<&'a str, ReadError> {
         let bytes = self.bytes()?;

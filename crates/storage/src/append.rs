@@ -1,4 +1,4 @@
-//! The writing port.
+//! The port for writes: requests, outcomes and the appender trait.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ pub struct WriteRequest {
 /// How many values of a limited label are named in one outcome.
 pub const LIMIT_REFUSALS_MAX: usize = 100;
 
-/// Why series were refused that have one value of a label.
+/// Why series with one value of a label were refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitRefusal {
     /// The limited label; empty where a limit of all series was reached.
@@ -95,7 +95,7 @@ pub struct AppendOutcome {
 }
 
 impl AppendOutcome {
-    /// Returns how many samples were refused for good: sending them again cannot help.
+    /// Returns how many samples were refused permanently: sending them again cannot help.
     pub fn refused(&self) -> u64 {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
     }
@@ -121,7 +121,7 @@ impl AppendOutcome {
     }
 }
 
-/// Where writes go.
+/// A destination for writes.
 #[async_trait]
 pub trait Appender: Send + Sync {
     /// Writes durably and returns exact counts; refused samples are not an error.

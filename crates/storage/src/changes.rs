@@ -1,10 +1,10 @@
-//! What has changed in a view's samples since an earlier view, so that finished results can be used again.
+//! Tracks changes to a view's samples since an earlier view, so that cached results can be reused.
 
 use std::collections::BTreeMap;
 
 use model::{ShardId, TimestampMs};
 
-/// A moment in the history of all samples, as those who hold them count it.
+/// A moment in the history of all samples, as the replicas count it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataMark {
     /// Stands for everything that changes samples of any time at once. Marks that differ in it have nothing in common.
@@ -16,13 +16,13 @@ pub struct DataMark {
 /// How far one replica had counted the changes of its shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardMark {
-    /// The replica's memory: no other one knows what the count means.
+    /// Identifies the replica's in-memory state: the count has no meaning for any other.
     pub memory: u64,
     /// How many changes there were.
     pub count: u64,
 }
 
-/// What has changed since a mark.
+/// The changes since a mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataChanges {
     /// The moment of the answer. Whatever is read through the view later shows all changes up to it.

@@ -2,7 +2,7 @@
 
 use model::ErrorKind;
 
-/// What went wrong behind a port: a kind that says what the caller can do, and a sentence that names the place.
+/// An error from a port: a kind that says what the caller can do, and a message that names the location.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct StorageError {
@@ -10,7 +10,7 @@ pub struct StorageError {
     pub kind: ErrorKind,
     /// What happened, where, and what was expected.
     pub message: String,
-    /// The error beneath, if there is one.
+    /// The underlying error, if there is one.
     #[source]
     pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
 }
@@ -28,7 +28,7 @@ impl StorageError {
         Self::new(ErrorKind::TooManySeries, message)
     }
 
-    /// Creates an error that keeps what caused it.
+    /// Creates an error that keeps its source.
     pub fn with_source(
         kind: ErrorKind,
         message: impl Into<String>,

@@ -1,9 +1,9 @@
 //! The ports between the engine and the data.
 //!
-//! [`Queryable`] is what a query reads from and [`Appender`] what a write goes to; heads, blocks, gateways and whole
-//! clusters stand behind them. The engine resolves labels first: a [`SeriesSet`] holds the label sets of all matching
-//! series, and each series' samples stay encoded until a worker reads them through [`SampleSource`] into its own buffer.
-//! Where data lies with processes that can evaluate, [`Queryable::divisions`] names them.
+//! [`Queryable`] is what a query reads from and [`Appender`] what a write goes to; heads, blocks, gateways and
+//! whole clusters implement them. The engine resolves labels first: a [`SeriesSet`] holds the label sets of all
+//! matching series, and each series' samples stay encoded until a worker reads them through [`SampleSource`] into
+//! its own buffer. If the processes that store the data can evaluate queries, [`Queryable::divisions`] names them.
 //!
 //! Not here: encodings, wire types, and any knowledge of which process answers.
 

@@ -1,9 +1,9 @@
-//! Memory of queries, counted in bytes: a pool for the process, a budget for each query, and guards for what is taken.
+//! Memory of queries, counted in bytes: a pool for the process, a budget for each query, and guards for reserved bytes.
 //!
-//! What a query is about to allocate it reserves first; a refused reservation fails that query and no other. A
-//! [`MemoryReservation`] gives back what it holds when it is dropped, whatever way the query took. Counted is what grows with
-//! data: labels, encoded chunks, decoded samples, rows, histograms, states and results. Not counted: what a query takes
-//! whatever it reads, and the few buffers of the transport.
+//! A query reserves memory before it allocates; a refused reservation fails that query and no other. A
+//! [`MemoryReservation`] releases its bytes when it is dropped, however the query ends. Counted: everything
+//! that grows with data (labels, encoded chunks, decoded samples, rows, histograms, states and results). Not
+//! counted: the fixed cost of a query, and the few buffers of the transport.
 //!
 //! The last part of the pool (`SMALL_QUERY_SHARE`) is for queries that hold little, so that a few big ones cannot make
 //! every small one fail.
@@ -157,7 +157,7 @@ fn take(used: &AtomicU64, bytes: u64, max: u64) -> Option<u64> {
     used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, sum).ok().map(|before| before + bytes)
 }
 
-/// Bytes that a query holds; given back when dropped.
+/// Bytes that a query holds; released when dropped.
 #[derive(Debug)]
 pub struct MemoryReservation {
     memory: QueryMemory,
@@ -179,7 +179,7 @@ impl MemoryReservation {
     /// Reserves bytes for the same query, held by a guard of their own.
     ///
     /// # Errors
-    /// As [`QueryMemory::reserve`].
+    /// Fails like [`QueryMemory::reserve`].
     pub fn beside(&self, bytes: u64) -> Result<Self, MemoryError> {
         self.memory.reserve(bytes)
     }
@@ -187,7 +187,7 @@ impl MemoryReservation {
     /// Reserves more.
     ///
     /// # Errors
-    /// As [`QueryMemory::reserve`]; what was held stays held.
+    /// Fails like [`QueryMemory::reserve`]; what was held stays held.
     pub fn grow(&mut self, bytes: u64) -> Result<(), MemoryError> {
         self.memory.take(bytes)?;
         self.bytes += bytes;
@@ -195,7 +195,7 @@ impl MemoryReservation {
         Ok(())
     }
 
-    /// Gives back this many bytes, or all when fewer are held.
+    /// Releases this many bytes, or all when fewer are held.
     pub fn shrink(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
         self.memory.give_back(bytes);
@@ -205,7 +205,7 @@ impl MemoryReservation {
     /// Holds exactly this many bytes from now on.
     ///
     /// # Errors
-    /// As [`QueryMemory::reserve`]; what was held stays held.
+    /// Fails like [`QueryMemory::reserve`]; what was held stays held.
     pub fn resize(&mut self, bytes: u64) -> Result<(), MemoryError> {
         match bytes.checked_sub(self.bytes) {
             // Workers ask for each series, and the counters are shared between them.
@@ -228,7 +228,7 @@ impl MemoryReservation {
     /// Makes room for more elements in a vector: reserved first, then allocated, in amounts that double.
     ///
     /// # Errors
-    /// As [`QueryMemory::reserve`]; the vector is as it was.
+    /// Fails like [`QueryMemory::reserve`]; the vector is as it was.
     pub fn make_room<T>(&mut self, vector: &mut Vec<T>, additional: usize) -> Result<(), MemoryError> {
         let len = vector.len();
         let capacity = vector.capacity();

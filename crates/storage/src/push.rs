@@ -1,8 +1,8 @@
 //! The pushdown port: evaluators close to the data that can evaluate parts of a query.
 //!
-//! A fragment is a part of a query in the engine's own encoding, and so are the frames that answer it; ports carry both
-//! as bytes and look into neither. What makes pushing correct stands in [`SeriesPartition`]: at any step, one evaluator has all
-//! samples of a series, and no other has any of them.
+//! A fragment is a part of a query in the engine's own encoding, and so are the frames that answer it; ports
+//! carry both as bytes and look into neither. Pushdown is correct because of the invariant of
+//! [`SeriesPartition`]: at any step, one evaluator has all samples of a series, and no other has any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use model::{TimeRange, TimestampMs};
 
 use crate::{MemoryReservation, QueryMemory, Queryable, StorageError};
 
-/// Where the samples of a partition begin to lie elsewhere. Two evaluators may both have those of the time around it.
+/// The time at which a partition's samples pass from one evaluator to the next. Both may have the samples around it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seam {
     /// The evaluator before it has all samples before this time, ms.
     pub end_ms: TimestampMs,
-    /// The evaluator behind it has all samples from this time on, ms. Not later than `end_ms`.
+    /// The evaluator after it has all samples from this time on, ms. Not later than `end_ms`.
     pub begin_ms: TimestampMs,
 }
 
@@ -31,12 +31,12 @@ impl Seam {
 
 /// A part of all series. The divisions of one view have no series in common, and together they have all.
 pub struct SeriesPartition {
-    /// Where samples begin to lie elsewhere, ascending.
+    /// The boundaries between evaluators, ascending.
     pub seams: Vec<Seam>,
     /// The evaluators of all samples before the first seam, then from each seam up to the next one: one more than
     /// seams.
     pub spans: Vec<Arc<dyn FragmentEvaluator>>,
-    /// The same samples, for what lies across a seam or is not evaluated by others.
+    /// The same samples as raw data, for steps that cross a seam or are not pushed down.
     pub raw: Arc<dyn Queryable>,
     /// For a division that is a whole cluster, or several: the values that its series have of external labels, an empty one where
     /// there is no such label. Its evaluators evaluate whatever they are asked, whole queries too. `None` for shards.
@@ -63,11 +63,11 @@ pub trait FragmentEvaluator: Send + Sync {
     /// Returns the evaluator's name, for reports.
     fn name(&self) -> String;
 
-    /// Evaluates a fragment that needs samples of `needed` (closed) only. `Ok(None)` when the evaluator does not know how:
-    /// the caller then does it itself. What it receives is reserved from `memory` as it comes. Cancel-safe.
+    /// Evaluates a fragment that needs samples of `needed` (closed) only. `Ok(None)` when the evaluator does not
+    /// support it: the caller then evaluates it. Received data is reserved from `memory` as it arrives. Cancel-safe.
     ///
     /// # Errors
-    /// As those of [`Queryable`].
+    /// Fails like the methods of [`Queryable`].
     async fn evaluate(
         &self,
         fragment: Bytes,

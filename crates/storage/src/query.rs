@@ -1,4 +1,4 @@
-//! The reading port.
+//! The port for reads: requests, results and the queryable trait.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub trait SampleSource: Send + Sync {
     /// CPU-bound: call it from a worker, not from an async task.
     ///
     /// # Errors
-    /// Kind `Corrupt` with the place when bytes are damaged.
+    /// Kind `Corrupt` with the location when bytes are damaged.
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError>;
 
     /// Returns an upper bound of how many samples [`SampleSource::read`] can yield, for limits checked before decoding.
@@ -36,12 +36,12 @@ pub struct QuerySeries {
     pub samples: Arc<dyn SampleSource>,
 }
 
-/// What a selector selected: sorted by labels, each label set once.
+/// The series that a selector matched: sorted by labels, each label set once.
 #[derive(Clone, Default)]
 pub struct SeriesSet {
     /// The series that matched.
     pub series: Vec<QuerySeries>,
-    /// What is missing, by name, when partial results were allowed.
+    /// Warnings that name the missing parts, when partial results were allowed.
     pub warnings: Vec<String>,
     /// The memory that labels and encoded samples take, where the port counts it.
     pub memory: Option<Arc<MemoryReservation>>,
@@ -52,7 +52,7 @@ pub struct SeriesSet {
 /// The part of a selection that comes from downsampled blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownsampledSpan {
-    /// The length of the longest of them, ms.
+    /// The length of the longest slot, ms.
     pub resolution_ms: i64,
     /// All slots end before it, ms.
     pub until_ms: TimestampMs,
@@ -78,17 +78,17 @@ impl Default for ResolutionRange {
 /// Which samples of its range a selector looks at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WantedSamples {
-    /// All of them.
+    /// All samples in the range.
     #[default]
     All,
     /// The newest one of each series, as at one step of an instant selector. More may be returned.
     Newest,
 }
 
-/// What a selector asks for.
+/// The request of one selector.
 #[derive(Clone, Debug)]
 pub struct SelectRequest {
-    /// All must match. At least one must not match the empty string; the parser sees to that.
+    /// All must match. At least one must not match the empty string; the parser checks that.
     pub matchers: Vec<Matcher>,
     /// Samples needed, closed; series without a sample in it may be left out.
     pub range: TimeRange,
@@ -102,7 +102,7 @@ pub struct SelectRequest {
     pub series_limit: Option<usize>,
 }
 
-/// What a metadata query asks for.
+/// The request of a metadata query.
 #[derive(Clone, Debug)]
 pub struct LabelRequest {
     /// Union of selectors; empty means everything.
@@ -118,7 +118,7 @@ pub struct LabelRequest {
 pub struct LabelResponse<T> {
     /// Sorted, each once.
     pub values: Vec<T>,
-    /// What is missing, by name; and a notice when `limit` cut the result.
+    /// Warnings that name the missing parts, and a notice when `limit` cut the result.
     pub warnings: Vec<String>,
 }
 
@@ -128,7 +128,7 @@ pub struct LabelResponse<T> {
 /// the query again; with kind `Unavailable` naming the shard, gateway or cluster that did not answer. Cancel-safe.
 #[async_trait]
 pub trait Queryable: Send + Sync {
-    /// Returns the series that match, with their samples. What it receives is reserved from `memory` as it comes.
+    /// Returns the series that match, with their samples. Received data is reserved from `memory` as it arrives.
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError>;
 
     /// Returns label names.
@@ -147,8 +147,8 @@ pub trait Queryable: Send + Sync {
     /// Returns metadata, of one family or of all; a family may have several entries when targets disagree.
     async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError>;
 
-    /// Returns how the series of the recent, mutable part are spread over names and values, at most `entries_max` metrics and
-    /// pairs; nothing where no such part is.
+    /// Returns how the series of the recent, mutable part are spread over names and values, at most
+    /// `entries_max` metrics and pairs; empty if there is no such part.
     async fn cardinality(&self, _entries_max: usize) -> Result<SeriesCardinality, StorageError> {
         Ok(SeriesCardinality::default())
     }
@@ -170,7 +170,7 @@ pub trait Queryable: Send + Sync {
         Vec::new()
     }
 
-    /// Returns those divisions that may have something of what a query selects; all of them where that is not known.
+    /// Returns the divisions that may hold series that a query selects; all of them if that is unknown.
     fn divisions_of(&self, _selects: &[SelectRequest]) -> Vec<SeriesPartition> {
         self.divisions()
     }
@@ -181,14 +181,14 @@ pub trait Queryable: Send + Sync {
         Vec::new()
     }
 
-    /// Returns what has changed since a mark, for a query that selects this; to be asked before the query reads anything.
-    /// `None` where nobody knows, and where a step's result may depend on which other steps are evaluated with it, as over
-    /// downsampled data.
+    /// Returns the changes since a mark that affect these selectors; call it before the query reads anything.
+    /// Returns `None` if changes are not tracked, or if a step's result may depend on which other steps are
+    /// evaluated with it, as over downsampled data.
     async fn changes(&self, _since: &DataMark, _selects: &[SelectRequest]) -> Option<DataChanges> {
         None
     }
 
-    /// Returns what each cluster had to do with a query over this view, given what it selects; nothing where there is one.
+    /// Returns each cluster's part in a query with these selectors; empty if there is only one cluster.
     fn cluster_reads(&self, _selects: &[SelectRequest]) -> Vec<ClusterRead> {
         Vec::new()
     }

@@ -1,5 +1,5 @@
-//! How the recent part of a shard was read: from which replica, and how much of it may be missing; and what
-//! each cluster had to do with a query.
+//! How the recent part of a shard was read: from which replica, and how much of it may be missing; and each
+//! cluster's part in a query.
 
 use std::time::Duration;
 
@@ -61,19 +61,19 @@ impl ShardRead {
     }
 }
 
-/// What one cluster had to do with a query.
+/// One cluster's part in a query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterRead {
-    /// What the configuration calls it.
+    /// The cluster's name in the configuration.
     pub name: String,
-    /// What [`crate::FragmentEvaluator::name`] says of whoever evaluates there.
+    /// The [`crate::FragmentEvaluator::name`] of the cluster's evaluator.
     pub evaluator: String,
     /// Why it was not asked; `None` when it was.
     pub left_out: Option<String>,
-    /// What the answer lacks of it, when that was allowed.
+    /// The cluster's data that is missing from the result, when partial results were allowed.
     pub missing: Option<String>,
-    /// Bytes that came from there, compressed.
+    /// Bytes received from the cluster, compressed.
     pub bytes: u64,
-    /// From the first question to the last answer.
+    /// Time from the first request to the last response.
     pub took: Duration,
 }

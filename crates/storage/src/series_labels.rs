@@ -1,4 +1,4 @@
-//! The labels of a series on their way in: a label set, or the bytes a sender sent, decoded when needed.
+//! The labels of a series in a write: a label set, or the bytes a sender sent, decoded when needed.
 //!
 //! Most writes are of series whose ref the writer knows already. It recognises the bytes, so the labels of such a
 //! series are not checked, sorted and copied again. The receiver of the bytes knows how to decode them
@@ -12,14 +12,14 @@ use model::LabelSet;
 pub enum SeriesLabels {
     /// A label set.
     Set(LabelSet),
-    /// Labels as they were sent, not looked at yet.
+    /// Labels as they were sent, not decoded yet.
     Sent(SentLabels),
 }
 
 /// Labels as they were sent.
 #[derive(Clone, Debug)]
 pub struct SentLabels {
-    /// What was sent. Equal bytes are equal labels; the reverse need not hold.
+    /// The bytes as sent. Equal bytes are equal labels; the reverse need not hold.
     pub bytes: Bytes,
     /// Decodes the bytes. The error is the reason, in words for the sender, why the series cannot be stored.
     pub decode: fn(&[u8]) -> Result<LabelSet, String>,
@@ -49,7 +49,7 @@ impl SeriesLabels {
     /// Returns the label set; decodes sent labels each time.
     ///
     /// # Errors
-    /// The reason, in words for the sender, why sent labels are none that can be stored.
+    /// Returns the reason, worded for the sender, why the sent labels cannot be stored.
     pub fn decode(&self) -> Result<LabelSet, String> {
         match self {
             Self::Set(labels) => Ok(labels.clone()),

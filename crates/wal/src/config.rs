@@ -5,15 +5,15 @@ use crate::{ExecutionMode, WalError};
 /// The smallest segment that makes sense: some batches and the state of all groups must fit.
 const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 
-/// What headers and padding add to an entry, and more.
+/// An upper bound for the headers and padding of an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
 
-/// What the log engine may use.
+/// The configuration of the log engine.
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
     /// The size of a segment file in bytes. An entry may take a quarter of it.
     pub segment_bytes: u64,
-    /// How many bytes of appends may wait to be written; more answer [`WalError::QueueFull`].
+    /// How many bytes of appends may wait to be written; further appends return [`WalError::QueueFull`].
     pub queue_bytes_max: u64,
     /// How many bytes one sync may cover before the next begins.
     pub batch_bytes_max: u64,
@@ -40,7 +40,7 @@ impl Default for WalConfig {
 }
 
 impl WalConfig {
-    /// Returns how many empty segments stand ready, so that whatever the queue accepted fits without creating one.
+    /// Returns how many empty segments are kept ready, so that everything the queue accepted fits without creating one.
     ///
     /// A segment wastes at most a quarter, since no record is larger; one more is the reserve for votes.
     pub(crate) fn spares_min(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The disk as the log engine uses it, and others that keep files next to the log: files in directories.
+//! The disk abstraction for the log engine and for code that keeps files next to the log: files in directories.
 //!
 //! [`LockedDirectory`] is the real one; [`crate::memory::MemoryDisk`] keeps its files in memory and can lose what was not
 //! synced. It is not a file system: no paths, no permissions, no order of names.
@@ -25,20 +25,20 @@ pub trait DiskFile: Send + Sync {
     /// Fills the buffer from the offset; returns how many bytes there were, fewer only at the end of the file.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes all bytes at the offset; a file that ends before grows. They may be lost, wholly or in part and in any
+    /// Writes all bytes at the offset; a shorter file grows. They may be lost, wholly or in part and in any
     /// order, until [`Self::sync`].
     ///
     /// # Errors
-    /// What the disk answers. The contents are then undefined.
+    /// Returns the disk's I/O error. The contents are then undefined.
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes everything written so far durable.
     ///
     /// # Errors
-    /// What the disk answers. What was written is then lost or not, and trying again proves nothing.
+    /// Returns the disk's I/O error. The written bytes may or may not be lost, and a retry proves nothing.
     fn sync(&self) -> io::Result<()>;
 
     /// Returns how long to sleep before the next sync: a simulated disk is slow without holding up its thread.
@@ -49,7 +49,7 @@ pub trait DiskFile: Send + Sync {
     /// Returns the length in bytes.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn length(&self) -> io::Result<u64>;
 }
 
@@ -58,20 +58,21 @@ pub trait Disk: Send + Sync {
     /// Lists the names of all files, in no order, without directories.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Creates a file of that many zero bytes, all of them allocated and durable, in place of a file that has the name.
+    /// Creates a file of that many zero bytes, all of them allocated and durable. Replaces an existing file of that
+    /// name.
     ///
     /// # Errors
     /// [`io::ErrorKind::StorageFull`] when it does not fit; nothing is left behind then.
     fn create(&self, name: &str, length: u64) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Creates a file as [`Self::create`] does, but without waiting until zeros are written: the first writes to each of its
-    /// places may take longer instead.
+    /// Creates a file as [`Self::create`] does, but without waiting until zeros are written: the first write to
+    /// each of its blocks may take longer instead.
     ///
     /// # Errors
-    /// As [`Self::create`].
+    /// Fails like [`Self::create`].
     fn allocate(&self, name: &str, length: u64) -> io::Result<Arc<dyn DiskFile>> {
         self.create(name, length)
     }
@@ -79,28 +80,28 @@ pub trait Disk: Send + Sync {
     /// Opens a file.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Gives a file another name, in place of a file that has it already. Durable on return.
+    /// Renames a file, replacing any file of the new name. Durable on return.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file. Durable on return.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Opens a directory in this one, which is created if it is not there.
     ///
     /// # Errors
-    /// What the disk answers.
+    /// Returns the disk's I/O error.
     fn directory(&self, name: &str) -> io::Result<Arc<dyn Disk>>;
 
-    /// Returns where the directory lies in the file system, if it does: there files can be linked and mapped.
+    /// Returns the directory's path in the file system, if it has one: files there can be linked and mapped.
     fn path(&self) -> Option<&Path> {
         None
     }
@@ -214,12 +215,13 @@ fn fill_with_zeros(file: &File, length: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Has the file system set the space aside. It reads as zeros; each sync after the first write to a place also writes metadata.
+/// Asks the file system to reserve the space. It reads as zeros; each sync after the first write to a block also writes
+/// metadata.
 fn reserve(file: &File, length: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length) {
         Ok(()) => file.sync_all(),
         Err(full @ (Errno::NOSPC | Errno::DQUOT)) => Err(full.into()),
-        // Not every file system can.
+        // Not every file system supports this.
         Err(_) => fill_with_zeros(file, length),
     }
 }

@@ -3,19 +3,19 @@
 use std::io;
 use std::sync::Arc;
 
-/// What went wrong in the log engine, and where.
+/// An error of the log engine, with its location.
 ///
-/// It can be cloned, since one failure of the disk answers many waiting commands.
+/// It can be cloned, since one failure of the disk fails many waiting commands.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    /// The disk did not do what was asked.
+    /// A disk operation failed.
     #[error("cannot {action} {name}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// The file it was tried on.
+        /// The name of the file.
         name: String,
-        /// What the disk answered.
+        /// The disk's I/O error.
         #[source]
         source: Arc<io::Error>,
     },
@@ -24,12 +24,12 @@ pub enum WalError {
     Corrupt {
         /// The file name of the segment.
         segment: String,
-        /// The byte in it.
+        /// The byte offset in the segment.
         offset: u64,
         /// What was expected and what was found.
         reason: String,
     },
-    /// Another process has the directory.
+    /// Another process has locked the directory.
     #[error("{directory} is used by another process")]
     Locked {
         /// The path of the directory.
@@ -41,7 +41,7 @@ pub enum WalError {
     /// Too much is waiting to be written: wait for room ([`crate::Wal::room`]), then try again.
     #[error("WAL queue is full")]
     QueueFull,
-    /// An entry or append is larger than the log takes.
+    /// An entry or append is larger than the log accepts.
     #[error("entry of {bytes} bytes exceeds the WAL's limit of {bytes_max} bytes")]
     TooLarge {
         /// The size asked for.
@@ -56,10 +56,10 @@ pub enum WalError {
         group: u32,
         /// The index given.
         index: u64,
-        /// The index that was due.
+        /// The index that was expected.
         expected: u64,
     },
-    /// A write or sync failed earlier; the log takes nothing any more and the process should end.
+    /// A write or sync failed earlier; the log accepts no more commands and the process should end.
     #[error("WAL has failed and accepts no more writes: {reason}")]
     Failed {
         /// The failure that came first.
@@ -71,13 +71,13 @@ pub enum WalError {
     /// The configuration contradicts itself.
     #[error("invalid WAL configuration: {reason}")]
     Config {
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: &'static str,
     },
 }
 
 impl WalError {
-    /// Returns what makes an error of the disk one of the log, given what was tried on which file.
+    /// Returns a function that wraps an I/O error with the operation and the file name.
     pub fn io(action: &'static str, name: &str) -> impl FnOnce(io::Error) -> Self {
         let name = name.to_owned();
         move |source| Self::Io { action, name, source: Arc::new(source) }

@@ -19,7 +19,7 @@ pub enum ExecutionMode {
     Threads,
     /// On tasks of the current runtime, without ever leaving its thread.
     InPlace {
-        /// What all random numbers follow from.
+        /// The seed of all random numbers.
         seed: u64,
     },
 }
@@ -34,7 +34,7 @@ impl ExecutionMode {
     /// Starts background work. If it gets a thread, that has the given name and a runtime with a clock.
     ///
     /// # Errors
-    /// What the system answers when it has no thread to give.
+    /// Returns the system's error when it cannot start a thread.
     ///
     /// # Panics
     /// In place, when there is no current runtime.

@@ -9,10 +9,10 @@
 //!            payload, zeros to a multiple of 8
 //! ```
 //!
-//! A segment file is used again and again, so what follows the last batch may be batches of an earlier life. Each
-//! life has its epoch (counted, part of the file name) and a random salt; every checksum starts from both, so bytes
-//! of another life, or bytes that a client chose, are never taken for a batch. A batch has a sequence number (LSN)
-//! without gaps, and names the last LSN that was durable when it was written: a damaged batch at or below that was
+//! A segment file is reused, so what follows the last batch may be batches of an earlier life. Each life has its
+//! epoch (counted, part of the file name) and a random salt; every checksum starts from both, so bytes of another
+//! life, or bytes that a client chose, are never mistaken for a batch. A batch has a sequence number (LSN) without
+//! gaps, and names the last LSN that was durable when it was written: a damaged batch at or below that was
 //! acknowledged. The crc of a batch covers its header; each record has its own, over everything else in it.
 
 use crate::types::LogId;
@@ -40,14 +40,14 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("the range is eight bytes"))
 }
 
-/// What stands at the start of a segment. Written and synced before the file gets its name.
+/// The header of a segment. Written and synced before the file gets its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) epoch: u64,
     pub(crate) salt: u64,
     /// The LSN of the first batch here; the segment before ends with the one before.
     pub(crate) first_lsn: u64,
-    /// Where the segment before ends, exclusive; 0 when this is the first of all.
+    /// Where the previous segment ends, exclusive; 0 for the first segment.
     pub(crate) previous_end: u64,
 }
 
@@ -79,7 +79,7 @@ impl SegmentHeader {
     }
 }
 
-/// What stands before the records that were written together.
+/// The header of a batch: records that were written together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     pub(crate) epoch: u64,
@@ -91,7 +91,7 @@ pub(crate) struct BatchHeader {
     pub(crate) headers_crc: u32,
 }
 
-/// Takes the header of the next record of a batch into the checksum of all of them, which starts at 0.
+/// Adds the header of a batch's next record to the checksum of all its headers, which starts at 0.
 pub(crate) fn add_header_checksum(checksum: u32, record: &[u8]) -> u32 {
     crc32c::crc32c_append(checksum, &record[..RECORD_HEADER_BYTES])
 }
@@ -111,7 +111,7 @@ impl BatchHeader {
         bytes
     }
 
-    /// Returns nothing unless an undamaged header of this life of the segment stands there.
+    /// Returns `None` unless the bytes begin with an undamaged header of this life of the segment.
     pub(crate) fn decode(bytes: &[u8], epoch: u64, seed: u32) -> Option<Self> {
         let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
         if u32_at(bytes, 0) != BATCH_MAGIC || u64_at(bytes, 8) != epoch {
@@ -131,7 +131,7 @@ impl BatchHeader {
     }
 }
 
-/// What a record says. The numbers are part of the format.
+/// The type of a record. The numbers are part of the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordKind {
     /// The entry `id` with the payload; everything at or after its index is gone.
@@ -148,7 +148,7 @@ pub(crate) enum RecordKind {
     Create = 6,
     /// The group is gone with all it had.
     Destroy = 7,
-    /// The entry `id` stands here now as well; nothing else changes.
+    /// A copy of the entry `id` at a new location; nothing else changes.
     Rewrite = 8,
 }
 

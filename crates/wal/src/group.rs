@@ -17,11 +17,11 @@ use crate::queue::{CommandQueue, LogOperation};
 use crate::segment::RecordPlace;
 use crate::types::{Done, GroupId, LogEntry, LogId, LogState, SavedVote};
 
-/// What the writer and the handles of a group share.
+/// The state that the writer and the handles of a group share.
 pub(crate) struct GroupState {
     pub(crate) id: GroupId,
     pub(crate) index: Mutex<GroupIndex>,
-    /// Of all groups of the node.
+    /// Cached bytes of all groups of the node.
     pub(crate) cached_bytes: Arc<AtomicU64>,
 }
 
@@ -168,7 +168,7 @@ impl GroupLog {
 
     /// Removes the entries after an index, or all of them, without waiting for it to be durable.
     ///
-    /// The caller never takes back what was committed.
+    /// The caller never truncates committed entries.
     ///
     /// # Errors
     /// [`WalError::Failed`], [`WalError::Closed`].
@@ -186,7 +186,7 @@ impl GroupLog {
         self.change(LogOperation::Purge(upto), None, |index| index.purge(upto))
     }
 
-    /// Plans to read the entries whose index lies in the half-open range, from the first on, as many as fit into
+    /// Plans to read the entries whose index is in the half-open range, from the first on, as many as fit into
     /// that many payload bytes, and at least one if there is one.
     pub fn read(&self, range: Range<u64>, payload_bytes_max: u64) -> ReadPlan {
         let index = self.group.index.lock();

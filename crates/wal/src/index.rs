@@ -1,4 +1,4 @@
-//! The log of one group as memory knows it: where each entry stands, and its payload while that is cached.
+//! The in-memory index of one group's log: the location of each entry, and its payload while that is cached.
 //!
 //! It is ahead of the disk: it changes when a command is accepted, not when it is written. A slot therefore remembers
 //! the command that made it, so that a late report of the writer about a truncated entry is not applied to its
@@ -17,11 +17,11 @@ use crate::types::{LogId, LogState, SavedVote};
 pub(crate) struct EntrySlot {
     pub(crate) id: LogId,
     pub(crate) payload_bytes: u32,
-    /// The command that brought it; 0 when recovery found it.
+    /// The command that appended it; 0 when recovery found it.
     pub(crate) command: u64,
-    /// Where it stands on disk; none until it is durable.
+    /// Its location on disk; `None` until it is durable.
     pub(crate) place: Option<RecordPlace>,
-    /// Never gone before `place` is there.
+    /// Never evicted before `place` is set.
     pub(crate) payload: Option<Bytes>,
 }
 
@@ -72,7 +72,7 @@ impl GroupIndex {
         self.slots.get_mut(position).filter(|slot| slot.command == command)
     }
 
-    /// Forgets entries after the index, or all of them; returns how many cached bytes that released.
+    /// Drops entries after the index, or all of them; returns how many cached bytes that released.
     pub(crate) fn truncate_after(&mut self, last_kept: Option<u64>) -> u64 {
         let kept = match (last_kept, self.slots.front()) {
             (Some(last), Some(first)) if last >= first.id.index => (last - first.id.index + 1) as usize,
@@ -81,7 +81,7 @@ impl GroupIndex {
         self.slots.drain(kept.min(self.slots.len())..).map(|slot| slot.cached_bytes()).sum()
     }
 
-    /// Forgets entries up to the position, inclusive; returns how many cached bytes that released.
+    /// Drops entries up to the position, inclusive; returns how many cached bytes that released.
     pub(crate) fn purge(&mut self, upto: LogId) -> u64 {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return 0;
@@ -91,7 +91,7 @@ impl GroupIndex {
         self.slots.drain(..gone).map(|slot| slot.cached_bytes()).sum()
     }
 
-    /// Notes where an entry stands, unless it is gone by now.
+    /// Records the location of an entry, unless it has been removed.
     pub(crate) fn placed(&mut self, index: u64, command: u64, place: RecordPlace) {
         if let Some(slot) = self.slot_mut(index, command) {
             slot.place = Some(place);
@@ -108,20 +108,20 @@ impl GroupIndex {
         released
     }
 
-    /// Returns the slots whose index lies in the range.
+    /// Returns the slots whose index is in the range.
     pub(crate) fn range(&self, range: Range<u64>) -> impl Iterator<Item = &EntrySlot> {
         let start = self.slots.partition_point(|slot| slot.id.index < range.start);
         self.slots.range(start..).take_while(move |slot| slot.id.index < range.end)
     }
 
-    /// Returns the slots that stand in a segment.
+    /// Returns the slots whose records are in a segment.
     pub(crate) fn in_segment(&self, segment: &Arc<LogSegment>) -> impl Iterator<Item = &EntrySlot> {
         let stands_there =
             |slot: &&EntrySlot| slot.place.as_ref().is_some_and(|place| Arc::ptr_eq(&place.segment, segment));
         self.slots.iter().filter(stands_there)
     }
 
-    /// Forgets everything; returns how many cached bytes that released.
+    /// Drops everything; returns how many cached bytes that released.
     pub(crate) fn destroy(&mut self) -> u64 {
         let released = self.slots.iter().map(EntrySlot::cached_bytes).sum();
         *self = Self { destroyed: true, ..Self::default() };

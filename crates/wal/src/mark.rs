@@ -1,8 +1,9 @@
 //! The mark: a small file that says up to which LSN everything was durable, and which segment is the oldest.
 //!
-//! Without it, damage to the last batch of the log could not be told from a write that a crash interrupted. It is
-//! written after each sync of the log (so it survives the death of the process exactly) and synced itself about once
-//! a second (so it survives the death of the machine nearly). It may lag behind the truth, never lead it.
+//! Without it, damage to the last batch of the log could not be distinguished from a write that a crash interrupted. It
+//! is written after each sync of the log (so it survives the death of the process exactly) and synced itself about once
+//! per second (so it survives the death of the machine nearly). It may lag behind the durable LSN, but is never ahead
+//! of it.
 //!
 //! ```text
 //! file = slot (64 bytes) at 0, slot at 2048; slot = magic 8, generation u64, durable_upto u64, oldest_epoch u64, zeros 28, crc u32
@@ -29,7 +30,7 @@ pub(crate) struct DurableMark {
 }
 
 impl DurableMark {
-    /// Opens the mark, or creates one that knows nothing.
+    /// Opens the mark, or creates an empty one.
     pub(crate) fn open(disk: &dyn Disk) -> io::Result<Self> {
         if !disk.list()?.iter().any(|name| name == MARK_NAME) {
             disk.create(MARK_NAME, MARK_BYTES)?;

@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::disk::{Disk, DiskFile};
 
-/// What a power failure keeps or loses as a whole.
+/// The unit that a power failure keeps or loses as a whole.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,12 +27,12 @@ struct DiskFaults {
 /// Files in memory; clones share them.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
-    /// What the names of this directory's files begin with; empty for the disk itself.
+    /// The prefix of this directory's file names; empty for the disk itself.
     prefix: String,
     files: Arc<Mutex<BTreeMap<String, Arc<MemoryFile>>>>,
     faults: Arc<Mutex<DiskFaults>>,
-    /// Whether there is power. Held shared by whatever changes something, and alone by a power failure, which is one
-    /// moment for all files.
+    /// Whether there is power. Every change takes the read lock; a power failure takes the write lock, so it
+    /// hits all files at the same moment.
     power: Arc<RwLock<PowerState>>,
     fuse: Arc<PowerFuse>,
 }
@@ -54,7 +54,7 @@ impl Default for PowerFuse {
 }
 
 impl PowerFuse {
-    /// Lets a change happen, or not.
+    /// Counts a change; fails if the power is off.
     fn spend(&self) -> io::Result<()> {
         let spent = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
             u64::MAX => Some(u64::MAX),
@@ -89,13 +89,13 @@ impl MemoryDisk {
         self.faults.lock().sync_fails = true;
     }
 
-    /// Refuses new and growing files, or takes them again.
+    /// Refuses new and growing files, or accepts them again.
     pub fn set_full(&self, full: bool) {
         self.faults.lock().full = full;
     }
 
-    /// Makes the disk do that many more changes (writes, syncs, new, renamed and removed files) and then none: the power
-    /// fails between any two. [`Self::after_power_failure`] then tells what is left.
+    /// Makes the disk do that many more changes (writes, syncs, new, renamed and removed files) and then none:
+    /// the power fails between any two. [`Self::after_power_failure`] then returns what is left.
     pub fn fail_power_after(&self, changes: u64) {
         self.fuse.0.store(changes, Ordering::SeqCst);
     }
@@ -131,7 +131,7 @@ impl MemoryDisk {
         self.files.lock().get(&self.name(name)).map(|file| file.contents.lock().seen.clone())
     }
 
-    /// Puts a file of those bytes, all durable, in place of whatever had the name.
+    /// Creates or replaces a file with these bytes, all durable.
     pub fn insert(&self, name: &str, bytes: Vec<u8>) {
         self.files.lock().insert(self.name(name), Arc::new(MemoryFile::new(self, bytes)));
     }

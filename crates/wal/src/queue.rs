@@ -1,8 +1,7 @@
-//! The queue between the groups and the writer: ordered, bounded in bytes, and the place where appends are
-//! refused.
+//! The queue between the groups and the writer: ordered and bounded in bytes. It decides which appends are refused.
 //!
-//! Only appends count against the bound and need spare segments; votes, truncations and purges are small and always
-//! taken, since elections and the freeing of space must work on a full disk.
+//! Only appends count against the bound and need spare segments; votes, truncations and purges are small and
+//! always accepted, since elections and the freeing of space must work on a full disk.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -38,13 +37,13 @@ pub(crate) struct QueuedCommand {
     pub(crate) bytes: u64,
 }
 
-/// Whether appends are taken.
+/// Whether appends are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AppendAdmission {
     /// Appends are accepted.
     Open,
-    /// Appends are accepted, but the disk is full: the room left is for what was promised already, so callers should
-    /// promise no more.
+    /// Appends are accepted, but the disk is full: the room left is for appends that were already promised, so
+    /// callers should promise no more.
     Reserve,
     /// Appends wait until the writer has made another spare segment.
     Preparing,
@@ -64,7 +63,7 @@ fn append_bytes(entries: &[LogEntry]) -> u64 {
 
 struct QueueState {
     commands: VecDeque<QueuedCommand>,
-    /// Of the appends that are queued or being written.
+    /// Bytes of the appends that are queued or being written.
     bytes: u64,
     last_number: u64,
     admission: AppendAdmission,
@@ -144,7 +143,7 @@ impl CommandQueue {
         Ok(number)
     }
 
-    /// Takes commands up to about that many bytes, waiting for the first one; for ever when no time is given.
+    /// Takes commands up to about that many bytes, waiting for the first one; forever when no time is given.
     ///
     /// Returns no commands when the time is over or the writer was nudged, and nothing when the queue is closed and empty.
     pub(crate) async fn take(&self, bytes_max: u64, wait: Option<Duration>) -> Option<Vec<QueuedCommand>> {
@@ -170,19 +169,19 @@ impl CommandQueue {
         }
     }
 
-    /// Wakes the writer, which then looks after its segments.
+    /// Wakes the writer, which then maintains its segments.
     pub(crate) fn nudge(&self) {
         self.inner.lock().nudged = true;
         self.filled.notify_one();
     }
 
-    /// Gives back the room of commands that are written.
+    /// Releases the queue space of commands that were written.
     pub(crate) fn finished(&self, bytes: u64) {
         self.inner.lock().bytes -= bytes;
         self.room.notify_waiters();
     }
 
-    /// Changes whether appends are taken; failure and closing are final.
+    /// Changes whether appends are accepted; failure and closing are final.
     pub(crate) fn set_admission(&self, admission: AppendAdmission) {
         let mut inner = self.inner.lock();
         let is_failure = matches!(admission, AppendAdmission::Failed(_));
@@ -225,7 +224,7 @@ impl CommandQueue {
         }
     }
 
-    /// Returns once an append of that many bytes may be taken, or no append ever will.
+    /// Returns once an append of that many bytes may be accepted, or no append ever will.
     pub(crate) async fn room(&self, bytes: u64) {
         loop {
             let mut changed = pin!(self.room.notified());

@@ -1,16 +1,16 @@
 //! Reading the log back: which batches count, where the log ends, and whether anything acknowledged is damaged.
 //!
 //! A batch that cannot be read is one of two things. A torn tail: the last sync never returned, nothing was
-//! acknowledged, and the batch may be cut. Or damage to something that was acknowledged: then this replica must not
-//! continue, and opening fails. What decides is the highest LSN known to have been durable, from the mark, from every
-//! batch read, and from batches found after the bad one.
+//! acknowledged, and the batch may be cut. Or damage to something that was acknowledged: then this replica must
+//! not continue, and opening fails. The highest LSN known to have been durable decides; it comes from the mark,
+//! from every batch read, and from batches found after the bad one.
 //!
 //! 1. Segments are read oldest first; each but the last must end exactly where its successor says it does.
 //! 2. In the last one, the first batch that cannot be read ends the log.
 //! 3. A torn tail is overwritten with zeros, so that nothing of it can ever be read as the continuation of a batch
 //!    written later.
-//! 4. What was not known to be durable is written once more and synced: the bytes seen may have been in the page
-//!    cache only.
+//! 4. Batches not known to be durable are written once more and synced: the bytes seen may have been in the
+//!    page cache only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ struct ScanStop {
     next_lsn: u64,
     /// The highest LSN that the batches call durable.
     durable_upto: u64,
-    /// Where the first batch stands that was not known to be durable beforehand.
+    /// The offset of the first batch that was not known to be durable beforehand.
     unsure_from: usize,
 }
 
@@ -219,7 +219,7 @@ fn check_seam(previous: &SegmentScan, stop: &ScanStop, next: &SegmentHeader) -> 
     Err(previous.corrupt(stop.offset, reason))
 }
 
-/// Decides what the end of the last segment is, and makes it a clean end.
+/// Decides whether the last segment ends in a torn tail or in damage, and cleans up a torn tail.
 fn end_log(scan: &SegmentScan, stop: &ScanStop, durable_upto: u64) -> Result<(), WalError> {
     let (torn, durable_behind) = scan.look_behind(stop.offset);
     let durable = durable_upto.max(stop.durable_upto).max(durable_behind);

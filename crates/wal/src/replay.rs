@@ -1,4 +1,4 @@
-//! What the records say when they are read in order: the state of every group.
+//! Replays records in order to rebuild the state of every group.
 //!
 //! While the records of a log whose oldest segments are gone are replayed, a group may have holes, which rewritten
 //! entries fill later. Only the end state must have none.
@@ -25,7 +25,7 @@ struct ReplayedGroup {
 }
 
 impl LogReplay {
-    /// Takes in the next record.
+    /// Applies the next record.
     pub(crate) fn apply(&mut self, record: &RecordHeader, payload_bytes: usize, place: RecordPlace) {
         if record.kind == RecordKind::Destroy {
             self.groups.remove(&record.group);
@@ -95,7 +95,7 @@ impl ReplayedGroup {
         let committed = self.committed;
         let purged = self.purged;
         let mut index = GroupIndex { vote, committed, purged, slots: slots.collect(), destroyed: false };
-        // What was cut cannot stay committed: another entry may take its index.
+        // A truncated entry cannot stay committed: another entry may take its index.
         index.committed = index.state().committed;
         Ok(index)
     }

@@ -1,7 +1,7 @@
 //! One segment file in one life: reading records from it, writing batches to it.
 //!
-//! Every place in an index holds its segment, so a segment that only the writer's table holds has no live entry and no
-//! reader, and can be recycled.
+//! Every record location in an index holds its segment, so a segment that only the writer's table holds has no
+//! live entry and no reader, and can be recycled.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) struct LogSegment {
     pub(crate) file: Arc<dyn DiskFile>,
 }
 
-/// Where an entry's record stands.
+/// The location of an entry's record.
 #[derive(Clone)]
 pub(crate) struct RecordPlace {
     pub(crate) segment: Arc<LogSegment>,
@@ -49,7 +49,7 @@ impl LogSegment {
 }
 
 impl RecordPlace {
-    /// Reads the payload of the entry that stands here.
+    /// Reads the payload of the entry at this location.
     pub(crate) fn read(&self, payload_bytes: u32, index: u64) -> Result<Bytes, WalError> {
         let name = self.segment.name();
         let mut bytes = vec![0; record_bytes(payload_bytes as usize)];

@@ -1,7 +1,7 @@
 //! Empty segment files for later use: created ahead as zeros, or recycled from old segments.
 //!
-//! The log takes a spare whenever it rolls; it never creates a file while a batch waits, so a full disk shows here,
-//! before anything was promised.
+//! The log takes a spare whenever it rolls; it never creates a file while a batch waits, so a full disk shows
+//! here, before any append is accepted.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::disk::{Disk, DiskFile};
 
 const SPARE_PREFIX: &str = "spare-";
 
-/// How many spares beyond the minimum stand ready, so that a full disk shows before an append is refused.
+/// How many spares beyond the minimum are kept ready, so that a full disk shows before an append is refused.
 const RESERVE: usize = 1;
 
 /// How many spares beyond those are kept for reuse; further ones are removed to give back the space.
@@ -30,7 +30,7 @@ pub(crate) struct SpareSegments {
     names: Vec<String>,
     next_number: u64,
     wanted: usize,
-    /// Tells the name of the file that is being created.
+    /// Receives the name of the file that is being created.
     creation: Option<oneshot::Receiver<io::Result<String>>>,
 }
 
@@ -62,17 +62,17 @@ impl SpareSegments {
         Ok(spares)
     }
 
-    /// Returns how many stand ready.
+    /// Returns the number of spares.
     pub(crate) fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// Returns whether as many stand ready as there should be.
+    /// Returns whether the target number of spares is ready.
     pub(crate) fn enough(&self) -> bool {
         self.names.len() >= self.wanted + RESERVE
     }
 
-    /// Returns whether as many stand ready as the queue's promise needs.
+    /// Returns whether there are enough spares for everything the queue may accept.
     pub(crate) fn cover_queue(&self) -> bool {
         self.names.len() >= self.wanted
     }
@@ -90,7 +90,8 @@ impl SpareSegments {
         Ok(())
     }
 
-    /// Creates the first segment of a new log and all its spares at once, so that it takes appends from the beginning.
+    /// Creates the first segment of a new log and all its spares at once, so that it accepts appends from the
+    /// beginning.
     ///
     /// Spares that are created later are handed out first, so of these files usually only the first is ever written to.
     pub(crate) fn equip_new_log(&mut self) -> io::Result<()> {
@@ -127,7 +128,7 @@ impl SpareSegments {
         execution.spawn("wal-spare", create).map(drop)
     }
 
-    /// Takes in the file that was being created, if it is there.
+    /// Adds the file that was being created, if it is ready.
     pub(crate) fn finish_creation(&mut self) -> io::Result<()> {
         let Some(created) = &mut self.creation else { return Ok(()) };
         let outcome = match created.try_recv() {
@@ -143,7 +144,7 @@ impl SpareSegments {
     /// Returns once nothing is being created any more.
     pub(crate) async fn settle(&mut self) {
         if let Some(created) = self.creation.take() {
-            // The next start finds the file, or what there is of it.
+            // The next start finds the file, complete or not.
             let _ = created.await;
         }
     }
@@ -157,7 +158,7 @@ impl SpareSegments {
         Ok(Some((name, file)))
     }
 
-    /// Takes the file of a segment that is needed no more. It has lost its old name on return.
+    /// Turns the file of an unused segment into a spare. The file is renamed before this returns.
     pub(crate) fn recycle(&mut self, segment_name: &str, capacity: u64) -> io::Result<()> {
         let name = self.fresh_name();
         self.disk.rename(segment_name, &name)?;

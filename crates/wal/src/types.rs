@@ -21,11 +21,11 @@ pub struct LogId {
     pub term: u64,
     /// The leader's node.
     pub node: u64,
-    /// The place in the log; the first entry has index 0.
+    /// The position in the log; the first entry has index 0.
     pub index: u64,
 }
 
-/// What a replica promised: whom it voted for in which term, and whether a majority agreed.
+/// A replica's vote: which node it voted for in which term, and whether a majority agreed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedVote {
     /// The term voted in.
@@ -41,11 +41,11 @@ pub struct SavedVote {
 pub struct LogEntry {
     /// Term and index of the entry.
     pub id: LogId,
-    /// What it says; opaque here.
+    /// The content; the log does not interpret it.
     pub payload: Bytes,
 }
 
-/// Where a group's log begins and ends, and what it promised.
+/// Where a group's log begins and ends, and its vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
     /// The last vote saved.

@@ -1,8 +1,8 @@
 //! Upkeep of the writer: spare segments are refilled, the oldest segment is emptied and freed.
 //!
-//! A segment is freed when no index points into it and every command accepted up to that observation is durable: a
-//! purge that is only in memory frees nothing. Segments go oldest first, and the mark says so before the file loses
-//! its name, so that a missing segment is always noticed.
+//! A segment is freed when no index points into it and every command accepted up to that observation is
+//! durable: a purge that is only in memory frees nothing. Segments are freed oldest first, and the mark says so
+//! before the file loses its name, so that a missing segment is always noticed.
 
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 }
 
 impl LogWriter {
-    /// Does what is due before the next cycle.
+    /// Runs the upkeep that is due before the next cycle.
     pub(crate) fn keep_up(&mut self) -> Result<(), WalError> {
         self.rewrite_oldest()?;
         self.free_oldest()?;
@@ -114,7 +114,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Returns the entries that stand in a segment.
+    /// Returns the entries that are stored in a segment.
     fn live_in(&self, segment: &Arc<LogSegment>) -> Vec<(LogId, PlacedEntry)> {
         let mut live = Vec::new();
         for group in self.groups.all() {

@@ -2,8 +2,8 @@
 //!
 //! 1. [`Wal::open`] recovers what is on the disk and starts the writer.
 //! 2. [`Wal::create_group`] and [`Wal::group`] hand out the logs of groups.
-//! 3. [`Wal::close`], or dropping it, writes what was accepted and ends the writer. Handles then answer
-//!    [`WalError::Closed`], and still read.
+//! 3. [`Wal::close`], or dropping it, writes what was accepted and ends the writer. Handles then return
+//!    [`WalError::Closed`], but can still read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -51,7 +51,7 @@ pub(crate) struct StatCounters {
     pub(crate) spares: AtomicU64,
 }
 
-/// Figures of the log since it was opened.
+/// Statistics of the log since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalStats {
     /// How many batches were written.
@@ -64,7 +64,7 @@ pub struct WalStats {
     pub durable_lsn: u64,
     /// Segments in use.
     pub segments: u64,
-    /// Empty segments that stand ready.
+    /// Empty segments that are ready for use.
     pub spares: u64,
     /// Bytes of appends that wait to be written.
     pub queued_bytes: u64,
@@ -72,7 +72,7 @@ pub struct WalStats {
     pub cached_bytes: u64,
 }
 
-/// What the log can do at the moment.
+/// The operations that the log currently supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalHealth {
     /// Reads, votes and appends all work.
@@ -110,7 +110,7 @@ impl Wal {
     /// Opens the log on a disk.
     ///
     /// # Errors
-    /// As for [`Self::open`].
+    /// Fails like [`Self::open`].
     pub fn open_on(disk: Arc<dyn Disk>, config: WalConfig) -> Result<Self, WalError> {
         config.validate()?;
         let names = disk.list().map_err(WalError::io("list", "the directory of the log"))?;
@@ -121,7 +121,7 @@ impl Wal {
                 .map_err(WalError::io("open", "the spare segments"))?;
         let mut segments = VecDeque::from(recovered.segments.clone());
         if segments.is_empty() {
-            // Without space for all of them, the writer says so and goes on trying.
+            // Without space for all of them, the writer reports it and keeps trying.
             if let Err(error) = spares.equip_new_log()
                 && !is_full(&error)
             {
@@ -214,7 +214,7 @@ impl Wal {
         Arc::new(GroupState { id, index: Mutex::new(GroupIndex::default()), cached_bytes })
     }
 
-    /// Returns the log of a group, which comes into being if it does not exist.
+    /// Returns the log of a group, creating it if it does not exist.
     ///
     /// # Errors
     /// [`WalError::Failed`], [`WalError::Closed`].
@@ -229,8 +229,8 @@ impl Wal {
         Ok(self.handle(&group))
     }
 
-    /// Forgets a group and all it had. Handles to it answer [`WalError::Closed`] from now on; `done` is called when that
-    /// is durable.
+    /// Deletes a group and all its data. Handles to it return [`WalError::Closed`] from now on; `done` is
+    /// called when that is durable.
     ///
     /// # Errors
     /// [`WalError::Failed`], [`WalError::Closed`]; `done` is not called then.
@@ -246,19 +246,19 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns once an append of that many bytes finds room, or the log takes none any more.
+    /// Returns once an append of that many bytes finds room, or the log accepts no more appends.
     ///
     /// For use after [`WalError::QueueFull`] or [`WalError::DiskFull`].
     pub async fn room(&self, bytes: u64) {
         self.queue.room(bytes).await;
     }
 
-    /// Returns what the log can do at the moment.
+    /// Returns which operations the log currently supports.
     pub fn health(&self) -> WalHealth {
         self.queue.admission().into()
     }
 
-    /// Returns where the log was told to run.
+    /// Returns the configured execution mode.
     pub fn execution(&self) -> ExecutionMode {
         self.config.execution
     }
@@ -268,7 +268,7 @@ impl Wal {
         self.config.entry_bytes_max()
     }
 
-    /// Returns figures for metrics.
+    /// Returns statistics for metrics.
     pub fn stats(&self) -> WalStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         WalStats {
@@ -283,7 +283,7 @@ impl Wal {
         }
     }
 
-    /// Takes nothing more, and returns once everything accepted is written and the writer has ended.
+    /// Stops accepting commands, and returns once everything accepted is written and the writer has ended.
     pub async fn close(&self) {
         self.queue.set_admission(AppendAdmission::Closed);
         self.writer.ended().await;

@@ -4,7 +4,7 @@
 //! One cycle:
 //! 1. Take what is queued, up to the batch limit. Encode it; roll to a spare segment when the present one is full.
 //! 2. Sync once, if any caller waits for durability.
-//! 3. Note where the entries stand; call back; drop the oldest cached payloads beyond the limit.
+//! 3. Record the entries' locations; call back; drop the oldest cached payloads beyond the limit.
 //! 4. Create and free segments (`upkeep`).
 //!
 //! Each segment begins with the state (vote, committed, purged) of every group, so only entries ever hold an old
@@ -40,7 +40,7 @@ pub(crate) const IDLE_SYNC: Duration = Duration::from_secs(1);
 /// alone would not bound that.
 const CACHED_ENTRIES_MAX: usize = 1 << 16;
 
-/// What the writer last wrote about a group that is not an entry.
+/// The last vote, committed and purged positions written for a group.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct GroupMeta {
     pub(crate) vote: Option<SavedVote>,
@@ -48,12 +48,12 @@ pub(crate) struct GroupMeta {
     pub(crate) purged: Option<LogId>,
 }
 
-/// An entry that was written: its group, index and command, and where.
+/// An entry that was written: its group, index and command, and its location.
 pub(crate) struct PlacedEntry {
     pub(crate) group: Arc<GroupState>,
     pub(crate) index: u64,
     pub(crate) command: u64,
-    /// Of the payload, when it goes into the cache.
+    /// Size of the payload, when it goes into the cache.
     pub(crate) bytes: u64,
     pub(crate) place: RecordPlace,
 }
@@ -81,7 +81,7 @@ pub(crate) struct LogWriter {
     /// The last command written, and the last one durable.
     pub(crate) written_command: u64,
     pub(crate) durable_command: u64,
-    /// Set when nothing points into the oldest segment: it goes once this command is durable.
+    /// Set when nothing points into the oldest segment: it is freed once this command is durable.
     pub(crate) free_after: Option<u64>,
     pub(crate) cached: VecDeque<(Arc<GroupState>, u64, u64)>,
     pub(crate) mark_is_dirty: bool,
@@ -134,7 +134,7 @@ impl LogWriter {
         }
     }
 
-    /// Gives an empty segment the state it must begin with, when a crash came between its creation and that.
+    /// Writes the initial state of an empty segment, if a crash happened between its creation and that write.
     fn finish_roll(&mut self) -> Result<(), WalError> {
         if self.offset == SEGMENT_HEADER_BYTES as u64 {
             self.put_state()?;
@@ -238,7 +238,7 @@ impl LogWriter {
         self.segments.back().expect("there is always a segment to write to")
     }
 
-    /// Adds a record to the batch, going on to the next segment when it does not fit; returns where it will stand.
+    /// Adds a record to the batch, rolling to the next segment when it does not fit; returns its location.
     pub(crate) fn put(&mut self, header: &RecordHeader, payload: &[u8]) -> Result<RecordPlace, WalError> {
         let needed = record_bytes(payload.len()) as u64;
         let batch_bytes = self.batch.len().max(BATCH_HEADER_BYTES) as u64;
@@ -314,7 +314,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Goes on to the next segment, which begins with the state of every group.
+    /// Rolls to the next segment, which begins with the state of every group.
     fn roll(&mut self) -> Result<(), WalError> {
         self.sync()?;
         let epoch = self.head().epoch + 1;
@@ -356,7 +356,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Notes where durable entries stand, and drops the oldest payloads that the cache has no room for.
+    /// Records the locations of durable entries, and drops the oldest payloads that the cache has no room for.
     pub(crate) fn publish(&mut self, placed: Vec<PlacedEntry>) {
         for entry in placed {
             entry.group.index.lock().placed(entry.index, entry.command, entry.place);
@@ -373,7 +373,7 @@ impl LogWriter {
         }
     }
 
-    /// Answers everyone who waits, now and later, with the failure.
+    /// Fails all waiting and future commands with the error.
     fn fail(&mut self, commands: Vec<QueuedCommand>, error: &WalError) {
         let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
         let reason = format!("{error}{cause}");

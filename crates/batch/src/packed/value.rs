@@ -5,7 +5,7 @@
 
 use model::varint::{ByteCursor, ReadError};
 
-/// What digits are divided by; the high three bits of a tag choose one.
+/// The divisors of digits; the high three bits of a tag choose one.
 const DIVISORS: [f64; 6] = [1.0, 1e1, 1e2, 1e3, 1e6, 1e9];
 const DIVISOR_SHIFT: u32 = 5;
 /// In place of a divisor: the number is the difference between the floats' bits.

@@ -31,14 +31,14 @@ pub struct OpenWide {
     last: SampleValue,
 }
 
-/// What the coding of a sample depends on, alike in writer and reader.
+/// The state that the coding of a sample depends on, identical in writer and reader.
 #[derive(Clone, Debug)]
 struct CodingState {
     time_ms: TimestampMs,
     delta_ms: i64,
     start_ms: TimestampMs,
     mark: u8,
-    /// One a count; for floats, one.
+    /// One per count; a single one for floats.
     fields: Vec<FieldState>,
 }
 
@@ -56,7 +56,7 @@ impl CodingState {
 }
 
 impl OpenWide {
-    /// Returns an empty chunk that takes the value's kind, and its layout.
+    /// Returns an empty chunk for values of this kind and layout.
     ///
     /// # Panics
     /// When it is a histogram that is not [`FloatHistogram::is_storable`].
@@ -90,7 +90,7 @@ impl OpenWide {
     /// Appends a sample.
     ///
     /// # Panics
-    /// When `time_ms` is not later than the last one, or [`OpenWide::takes`] denies the value.
+    /// When `time_ms` is not later than the last one, or [`OpenWide::takes`] refuses the value.
     pub fn append(&mut self, time_ms: TimestampMs, start_ms: TimestampMs, value: SampleValue) {
         assert!(self.takes(&value), "the caller has asked");
         self.push_time(time_ms);
@@ -218,7 +218,7 @@ impl OpenWide {
     /// Restores a chunk whose container has been decoded.
     ///
     /// # Errors
-    /// [`ChunkError`] when the body is none of an open wide chunk.
+    /// [`ChunkError`] when the body is not that of an open wide chunk.
     pub(crate) fn restore(body: &[u8], samples: &Samples) -> Result<Self, ChunkError> {
         let mut cursor = ByteCursor::new(body);
         let _ = cursor.byte()?;

@@ -1,7 +1,7 @@
 //! The sealed wide encoding: a stream for each bucket, across time.
 //!
-//! A bucket of a counter changes by little from sample to sample, so that its stream takes a few bits a sample, and a bucket
-//! that does not change takes three bytes for all of them.
+//! A bucket of a counter changes by little from sample to sample, so that its stream takes a few bits per
+//! sample, and a bucket that does not change takes three bytes for all of them.
 
 use std::ops::Range;
 use std::sync::Arc;

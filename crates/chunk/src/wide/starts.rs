@@ -1,7 +1,7 @@
 //! The column of start timestamps in a sealed chunk: as they are, or from the time of the sample before.
 //!
-//! A cumulative series keeps its start for long, which is a constant. In a delta series each sample starts where the one
-//! before ended, jitter included, which is a constant only as the difference to that.
+//! A cumulative series keeps its start for a long time, so the column is constant. In a delta series each sample starts
+//! where the one before ended, jitter included, so the column is constant only as the difference from that time.
 
 use model::TimestampMs;
 use model::varint::ByteCursor;
@@ -32,7 +32,7 @@ pub(super) fn write(timestamps: &[TimestampMs], starts: &[TimestampMs], out: &mu
     form << SHIFT
 }
 
-/// Returns what starts are relative to: the time of the sample before; for the first one its own.
+/// Returns the times that starts are relative to: the time of the sample before; for the first one its own.
 fn bases(timestamps: &[TimestampMs]) -> impl Iterator<Item = TimestampMs> + '_ {
     timestamps.first().copied().into_iter().chain(timestamps.iter().copied())
 }

@@ -1,4 +1,4 @@
-//! What a head holds, as one number: equal on replicas that applied the same entries, however their chunks lie.
+//! A head's content as one number: equal on replicas that applied the same entries, however their chunks are laid out.
 //!
 //! It covers refs, labels, every sample with its bits, deletes and bounds, and is taken from a snapshot, so it also proves that
 //! the snapshot and its files can be read. Metadata and exemplars, which no sample depends on, do not count.
@@ -22,15 +22,15 @@ use crate::spool::SealedFile;
 /// The digest of a head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadDigest {
-    /// The sum of the hashes of all series and all that is deleted of them, modulo 2^128.
+    /// The sum of the hashes of all series and their deleted ranges, modulo 2^128.
     pub hash: u128,
     /// How many series the head holds.
     pub series: u64,
-    /// Samples that readers may see, those included that are deleted.
+    /// Samples that readers may see, including deleted ones.
     pub samples: u64,
 }
 
-/// What is needed to read the chunks of a snapshot.
+/// The state needed to read the chunks of a snapshot.
 struct SnapshotDigester {
     digest: HeadDigest,
     /// Sealed chunks' bytes, by segment.
@@ -42,7 +42,7 @@ struct SnapshotDigester {
     content: Vec<u8>,
 }
 
-/// Memory, or a file of which pages are given back at the end.
+/// A segment in memory, or a file whose pages are evicted at the end.
 enum SegmentBytes {
     Full(SealedFile),
     Tail(Bytes),
@@ -69,7 +69,7 @@ impl HeadDigest {
     /// Reads a snapshot; see [`crate::Head::read_snapshot`] for `files`. Decodes every sample: some nanoseconds each.
     ///
     /// # Errors
-    /// As there.
+    /// The same errors as `Head::read_snapshot`.
     pub fn of_snapshot(
         input: &mut dyn Read,
         files: &dyn Fn(u128) -> io::Result<SealedFile>,
@@ -108,12 +108,12 @@ impl HeadDigest {
 }
 
 impl SnapshotDigester {
-    /// Counts what the content's bytes stand for.
+    /// Adds the hash of the content buffer to the digest.
     fn add(&mut self) {
         self.digest.hash = self.digest.hash.wrapping_add(xxh3_128(&self.content));
     }
 
-    /// Begins with a mark of what the content is about.
+    /// Starts a new content buffer with a tag for its kind.
     fn begin(&mut self, kind: FrameKind) {
         self.content.clear();
         self.content.push(kind as u8);

@@ -10,12 +10,12 @@ pub(super) fn push_i64(out: &mut Vec<u8>, value: i64) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-/// Appends a length (u32) and as many bytes.
+/// Appends a length (u32) and that many bytes.
 pub(super) fn push_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     push_field(out, |out| out.extend_from_slice(bytes));
 }
 
-/// Appends what a closure appends, after its length (u32).
+/// Appends the bytes that a closure writes, prefixed with their length (u32).
 ///
 /// # Panics
 /// When that is 4 GiB or more: everything in a head is bounded far below.

@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 5;
 /// Records are gathered into frames of about this size.
 const FRAME_BYTES_TARGET: usize = 256 << 10;
 
-/// What a frame's records are. Frames come in this order, and each kind may fill any number of frames.
+/// The kind of a frame's records. Frames come in this order, and each kind may fill any number of frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum FrameKind {
@@ -55,7 +55,7 @@ impl FrameKind {
 #[derive(Debug)]
 pub(super) struct FrameWriter {
     bytes: Vec<u8>,
-    /// The frame that takes records: its kind, and where it begins.
+    /// The frame that is being filled: its kind, and where it begins.
     open: Option<(FrameKind, usize)>,
 }
 
@@ -83,7 +83,7 @@ impl FrameWriter {
         self.bytes.len()
     }
 
-    /// Ends the frame that takes records.
+    /// Ends the frame that is being filled.
     ///
     /// # Panics
     /// When its records are larger than 4 GiB: each is bounded far below.
@@ -96,7 +96,7 @@ impl FrameWriter {
         self.bytes.extend_from_slice(&checksum.to_le_bytes());
     }
 
-    /// Hands out what is gathered, whole frames, in exchange for an empty buffer.
+    /// Returns the gathered bytes, whole frames only, in exchange for an empty buffer.
     pub(super) fn take(&mut self, empty: Vec<u8>) -> Vec<u8> {
         self.close();
         std::mem::replace(&mut self.bytes, empty)
@@ -150,7 +150,7 @@ impl<'a> FrameReader<'a> {
         Ok(array)
     }
 
-    /// Reads the next frame. Memory grows with what arrives, not with what the length promises.
+    /// Reads the next frame. Memory grows with the bytes that arrive, not with the declared length.
     pub(super) fn next(&mut self) -> Result<(FrameKind, Vec<u8>), HeadError> {
         self.frame_offset = self.offset;
         let [kind, a, b, c, d] = self.array()?;

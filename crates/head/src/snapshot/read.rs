@@ -1,7 +1,7 @@
 //! Reading a snapshot back into a head.
 //!
-//! What a checksum or a hash covers is taken for what was written: sealed chunks are not decoded, since that would take most
-//! of the time of a restart. Everything else is checked, so that no bytes make a reader of the head go wrong.
+//! Bytes that a checksum or a hash covers are trusted: sealed chunks are not decoded, since that would take
+//! most of the time of a restart. Everything else is checked, so that no input can break a reader of the head.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -24,9 +24,9 @@ use crate::{Head, HeadConfig, HeadError};
 pub(super) type FindFile<'a> = &'a dyn Fn(u128) -> io::Result<SealedFile>;
 
 impl Head {
-    /// Reads a snapshot, into a head as [`Head::in_directory`] makes it, or as [`Head::new`] without a directory. `config`
-    /// is not part of it: all replicas take theirs from the same place. `files` finds what [`crate::HeadFreeze::files`] were, by
-    /// their hashes.
+    /// Reads a snapshot, into a head as [`Head::in_directory`] makes it, or as [`Head::new`] without a
+    /// directory. `config` is not part of it: all replicas take theirs from the same place. `files` finds the
+    /// files of [`crate::HeadFreeze::files`] by their hashes.
     ///
     /// Memory stays in proportion to what `input` delivers.
     ///
@@ -80,17 +80,17 @@ pub(super) fn read_segment(
     Ok((number, file))
 }
 
-/// A head being read. Faults are named by what is wrong; the caller adds the place.
+/// A head being restored. Errors describe the problem; the caller adds the location.
 struct HeadRestore {
     state: HeadState,
     /// The snapshot's pairs, as ids of the index.
     pairs: PairTable<u32>,
-    /// Slots that came.
+    /// The slots read so far.
     seen: RoaringBitmap,
     /// Bounds and the last segment come once.
     has_bounds: bool,
     has_tail: bool,
-    /// The oldest sample that is not published, where the snapshot says it.
+    /// The oldest sample that is not published, if the snapshot records it.
     oldest_ms: Option<TimestampMs>,
     scratch: Vec<u8>,
 }
@@ -221,7 +221,7 @@ fn read_chunks(record: &SeriesRecord<'_>, series: &mut MemSeries, spool: &mut Ch
     in_order.then_some(())
 }
 
-/// Reads ranges, which must ascend and lie apart.
+/// Reads ranges, which must be ascending and disjoint.
 fn read_ranges(bytes: &[u8]) -> Option<TimeRanges> {
     let mut fields = FieldReader::new(bytes);
     let mut read = Vec::new();

@@ -1,7 +1,7 @@
 //! The record of one slot: free, or a series with its labels and its chunks.
 //!
-//! A label pair is numbered when a record first uses it, and its bytes stand there. Sealed chunks are not in the record, only
-//! where they lie.
+//! A label pair is numbered when a record first uses it, and its bytes are stored there. Sealed chunks are not
+//! in the record, only their locations.
 
 use chunk::OpenRun;
 use model::Samples;
@@ -19,15 +19,15 @@ const SLOT_SERIES: u8 = 1;
 /// Writes the records of slots, in any order.
 #[derive(Debug)]
 pub(super) struct SlotWriter {
-    /// Each pair's number plus 1 by its id in memory, 0 while it has none. An id means one pair in all series that are
-    /// written, since those that have it are written before it is freed.
+    /// Each pair's number plus 1 by its id in memory, 0 while it has none. An id means one pair in all series
+    /// that are written, since the series that have it are written before it is freed.
     numbers: Vec<u32>,
     /// How many pairs have a number.
     count: u32,
 }
 
 impl SlotWriter {
-    /// Makes one for the series that an index has now.
+    /// Creates a writer for the series that an index has now.
     pub(super) fn new(index: &HeadIndex) -> Self {
         Self { numbers: vec![0; index.pair_ids_len()], count: 0 }
     }
@@ -83,11 +83,11 @@ pub(super) struct SlotRecord<'a> {
 #[derive(Debug)]
 pub(super) struct SeriesRecord<'a> {
     open: &'a [u8],
-    /// Where its sealed chunks lie.
+    /// The locations of its sealed chunks.
     pub(super) sealed: &'a [u8],
-    /// Out-of-order samples that wait.
+    /// Buffered out-of-order samples.
     pub(super) waiting: &'a [u8],
-    /// Where its sealed out-of-order chunks lie.
+    /// The locations of its sealed out-of-order chunks.
     pub(super) late: &'a [u8],
 }
 
@@ -98,11 +98,11 @@ impl SeriesRecord<'_> {
     }
 }
 
-/// What a reader has made of the pairs that came so far.
+/// The reader's value for each pair read so far.
 #[derive(Debug)]
 pub(super) struct PairTable<T> {
     known: Vec<T>,
-    /// Those of the series that was read last, in label order.
+    /// The pairs of the series that was read last, in label order.
     pub(super) of_series: Vec<T>,
 }
 
@@ -111,7 +111,7 @@ impl<T: Copy> PairTable<T> {
         Self { known: Vec::new(), of_series: Vec::new() }
     }
 
-    /// Reads a record. `meet` makes something of the bytes of each new pair; `None` when anything is malformed.
+    /// Reads a record. `meet` converts the bytes of each new pair; `None` when anything is malformed.
     pub(super) fn read_slot<'a>(
         &mut self,
         fields: &mut FieldReader<'a>,

@@ -1,15 +1,15 @@
 //! Where buckets begin and end.
 //!
-//! The positive bucket of index `i` holds the values above `bound(i - 1)` up to and including `bound(i)`; the negative
-//! bucket of index `i` is its mirror image. Exponential bounds are put together from a fraction out of a table and an
-//! exponent, so that they are the very numbers that instrumentation libraries put observations into buckets by.
+//! The positive bucket of index `i` holds the values above `bound(i - 1)` up to and including `bound(i)`; the
+//! negative bucket of index `i` is its mirror image. Exponential bounds are built from a fraction in a table
+//! and an exponent, so that they are exactly the bounds that instrumentation libraries use.
 
 use super::bounds_table::FRACTIONS;
 use super::{CUSTOM_BUCKETS_SCHEMA, EXPONENTIAL_SCHEMA_MAX, FloatHistogram};
 
 /// The exponent of the first power of two that floats no longer hold.
 const EXPONENT_OVERFLOW: i64 = 1024;
-/// Exponents beyond this, in either direction, are infinity or zero: it bounds what is computed with.
+/// Exponents beyond this, in either direction, give infinity or zero; this bounds the numbers in the computation.
 const EXPONENT_FAR: i64 = 5000;
 
 impl FloatHistogram {
@@ -30,7 +30,7 @@ fn custom(index: i64, bounds: &[f64]) -> f64 {
 
 /// Returns 2^(index * 2^-schema).
 ///
-/// The last bucket of finite values ends at the largest float: infinite values have a bucket of their own behind it.
+/// The last bucket of finite values ends at the largest float: infinite values have a bucket of their own after it.
 pub(super) fn exponential(index: i64, schema: i32) -> f64 {
     let (fraction, exponent) = if schema < 0 {
         let shift = schema.unsigned_abs().min(u32::BITS - 1);
@@ -49,7 +49,7 @@ pub(super) fn exponential(index: i64, schema: i32) -> f64 {
 /// Returns `fraction` * 2^`exponent` for a fraction from one half to one, rounded once.
 fn times_power_of_two(fraction: f64, exponent: i64) -> f64 {
     let exponent = exponent.clamp(-EXPONENT_FAR, EXPONENT_FAR) as i32;
-    // Two steps, because 2^exponent itself may lie outside of what floats hold: the first is exact.
+    // Two steps, because 2^exponent itself may be out of range for a float: the first is exact.
     let near = exponent.clamp(-1000, 1000);
     let far = (exponent - near).clamp(-1000, 1000);
     fraction * power_of_two(near) * power_of_two(far)

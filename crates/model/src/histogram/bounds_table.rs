@@ -1,7 +1,7 @@
 //! The fractions of exponential bounds.
 //!
-//! They are the numbers that the instrumentation libraries and Prometheus itself use, which are up to four units in the last
-//! place off the exact powers: only with the very same ones are bounds equal, and print, the same everywhere.
+//! They are the numbers that the instrumentation libraries and Prometheus itself use, which are up to four units in the
+//! last place off the exact powers: bounds compare and print the same everywhere only with exactly these numbers.
 
 /// Position `i` holds 2^(i/256 - 1). Coarser schemas use every second, fourth, ... of them.
 pub(super) const FRACTIONS: [f64; 256] = [

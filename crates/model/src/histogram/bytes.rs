@@ -7,11 +7,11 @@ use super::{CounterResetHint, FloatHistogram, HistogramSpan};
 use crate::sample::STALE_NAN_BITS;
 use crate::varint::{ByteCursor, ReadError, push_signed, push_unsigned};
 
-/// The most buckets that a stored histogram may have, of both sides together. Exponential histograms have about 160, at the
-/// finest schema a few thousand.
+/// Maximum number of buckets that a stored histogram may have, of both sides together. Exponential histograms
+/// have about 160, at the finest schema a few thousand.
 pub const HISTOGRAM_BUCKETS_MAX: usize = 1 << 16;
 
-/// The bytes that each span and each bound takes at least.
+/// The minimum size of a span or a bound, in bytes.
 const SPAN_BYTES_MIN: usize = 2;
 const BOUND_BYTES: usize = 8;
 
@@ -45,7 +45,7 @@ impl FloatHistogram {
         Self { sum: f64::from_bits(STALE_NAN_BITS), ..Self::default() }
     }
 
-    /// Returns whether it is [`FloatHistogram::stale`] but for the hint.
+    /// Returns whether it is [`FloatHistogram::stale`] except for the hint.
     pub fn is_plain_stale(&self) -> bool {
         self.is_stale()
             && self.has_same_layout(&Self::default())
@@ -68,7 +68,7 @@ impl FloatHistogram {
         self.positive_buckets.len() + self.negative_buckets.len()
     }
 
-    /// Returns whether it can be stored: its spans are those of its buckets, and these are not too many.
+    /// Returns whether it can be stored: its spans match its buckets, and there are not too many buckets.
     pub fn is_storable(&self) -> bool {
         let fits = |spans: &[HistogramSpan], buckets: usize| {
             spans.iter().map(|span| u64::from(span.length)).sum::<u64>() == buckets as u64
@@ -96,7 +96,7 @@ impl FloatHistogram {
     /// Reads a layout; returns a histogram without counts, and how many buckets its sides have: positive, negative.
     ///
     /// # Errors
-    /// [`ReadError`] when the bytes are no layout.
+    /// [`ReadError`] when the bytes are not a valid layout.
     pub fn read_layout(cursor: &mut ByteCursor<'_>) -> Result<(Self, [usize; 2]), ReadError> {
         let fault = cursor.malformed("a schema is out of range");
         let schema = i32::try_from(cursor.signed()?).map_err(|_| fault)?;
@@ -146,7 +146,7 @@ impl FloatHistogram {
     /// Reads what [`FloatHistogram::write_to`] wrote.
     ///
     /// # Errors
-    /// [`ReadError`] when the bytes are no histogram.
+    /// [`ReadError`] when the bytes are not a valid histogram.
     pub fn read_from(cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
         let flags = cursor.byte()?;
         let reset_hint = CounterResetHint::of_code(flags);

@@ -1,7 +1,7 @@
 //! Addition and subtraction, plain and compensated.
 //!
-//! Compensation keeps what rounding took from each number (Neumaier's improvement of Kahan's summation) in a second
-//! histogram of the same layout; histogram and compensation added are the exact sum, nearly.
+//! Compensation keeps the rounding error of each number (Neumaier's improvement of Kahan's summation) in a
+//! second histogram of the same layout; histogram plus compensation is nearly the exact sum.
 
 use super::bounds::exponential;
 use super::layout::{BucketCounts, coarser, merged};
@@ -9,7 +9,7 @@ use super::reconcile::shared_index;
 use super::side::{BucketSide, accumulate};
 use super::{CounterResetHint, FloatHistogram, HistogramError, HistogramSpan};
 
-/// What the caller may want to report about an addition or subtraction.
+/// Notes about an addition or subtraction that the caller may want to report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CombineNotes {
     /// One histogram was the first after a counter reset, the other one was not.
@@ -21,7 +21,7 @@ pub struct CombineNotes {
 impl FloatHistogram {
     /// Adds another histogram after bringing both to one layout. Empty buckets may be left.
     ///
-    /// A collision of reset hints, and that of anything with an unknown hint, has an unknown hint; a gauge stays one.
+    /// If the reset hints collide or one is unknown, the result has an unknown hint; a gauge stays a gauge.
     ///
     /// # Errors
     /// [`HistogramError::MixedSchemas`]; nothing is changed then.
@@ -29,20 +29,22 @@ impl FloatHistogram {
         self.combine(other, 1.0, None)
     }
 
-    /// Subtracts another histogram as [`Self::add`] adds one. The result of PromQL's `-` is a gauge: that is the caller's part.
+    /// Subtracts another histogram as [`Self::add`] adds one. The result of PromQL's `-` is a gauge: the caller sets
+    /// that hint.
     ///
     /// # Errors
-    /// As [`Self::add`].
+    /// Fails like [`Self::add`].
     pub fn sub(&mut self, other: &Self) -> Result<CombineNotes, HistogramError> {
         self.combine(other, -1.0, None)
     }
 
-    /// Adds another histogram, and what rounding took to `compensation`, which must come from earlier additions to `self`.
+    /// Adds another histogram, and adds the rounding errors to `compensation`, which must come from earlier additions
+    /// to `self`.
     ///
-    /// End with [`Self::settle`].
+    /// Call [`Self::settle`] after the last addition.
     ///
     /// # Errors
-    /// As [`Self::add`].
+    /// Fails like [`Self::add`].
     pub fn add_compensated(
         &mut self,
         other: &Self,
@@ -171,13 +173,13 @@ struct ExponentialSum {
 impl ExponentialSum {
     /// Returns whether a bucket of a term has been counted already.
     ///
-    /// Prometheus looks at buckets after it has brought them to the schema of the sum, and counts some twice: those that a
-    /// threshold between two bounds of that schema leaves in a bucket which it cuts.
+    /// Prometheus checks buckets after converting them to the schema of the sum, and counts some twice: those
+    /// in a bucket of that schema that the threshold cuts.
     fn is_counted(self, index: i64) -> bool {
         self.widened && exponential(index - 1, self.term_schema) < self.threshold
     }
 
-    /// Returns whether a bucket of the sum lies in the zero bucket, where nothing is kept.
+    /// Returns whether a bucket of the sum is inside the zero bucket, where nothing is kept.
     fn is_inside(self, index: i64) -> bool {
         exponential(index, self.schema) <= self.threshold
     }

@@ -9,7 +9,7 @@ impl FloatHistogram {
         self.compact_with(None);
     }
 
-    /// Compacts; buckets that are empty but for their compensation stay.
+    /// Compacts, but keeps empty buckets that have a compensation.
     pub(super) fn compact_with(&mut self, mut lost: Option<&mut Self>) {
         self.positive_side(lost.as_deref_mut()).compact();
         self.negative_side(lost).compact();

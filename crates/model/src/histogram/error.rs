@@ -1,4 +1,4 @@
-//! What can be wrong with histograms, in the words of Prometheus (`model/histogram/generic.go`).
+//! Histogram errors, worded as in Prometheus (`model/histogram/generic.go`).
 
 use super::{CUSTOM_BUCKETS_SCHEMA, EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN, HISTOGRAM_BUCKETS_MAX};
 use crate::float::format_general;
@@ -15,7 +15,7 @@ pub enum HistogramError {
          for exponential buckets, or {CUSTOM_BUCKETS_SCHEMA} for custom buckets, got schema {0}"
     )]
     InvalidSchema(i32),
-    /// What is wrong with one of the sides.
+    /// One of the sides is invalid.
     #[error("{side}: {problem}")]
     Side {
         /// `positive side`, `negative side` or `custom buckets`.
@@ -71,19 +71,19 @@ pub enum HistogramError {
     /// The count is negative.
     #[error("observation count is  {}: histogram's observation count is negative", format_general(*.0))]
     NegativeCount(f64),
-    /// There are custom bounds beside an exponential schema.
+    /// The histogram has custom bounds and an exponential schema.
     #[error("histogram with exponential schema must not have custom bounds")]
     BoundsWithExponentialSchema,
-    /// There is a zero bucket beside custom buckets.
+    /// The histogram has custom buckets and a zero bucket.
     #[error("custom buckets: must have zero count of 0")]
     CustomZeroCount,
-    /// There is a zero threshold beside custom buckets.
+    /// The histogram has custom buckets and a zero threshold.
     #[error("custom buckets: must have zero threshold of 0")]
     CustomZeroThreshold,
-    /// There are negative runs beside custom buckets.
+    /// The histogram has custom buckets and negative spans.
     #[error("custom buckets: must not have negative spans")]
     CustomNegativeSpans,
-    /// There are negative counts beside custom buckets.
+    /// The histogram has custom buckets and negative counts.
     #[error("custom buckets: must not have negative buckets")]
     CustomNegativeBuckets,
     /// A custom bound is NaN.
@@ -102,7 +102,7 @@ pub enum HistogramError {
         /// Bound that follows it.
         current: f64,
     },
-    /// The buckets hold more observations than there are, though some may be in none.
+    /// The buckets hold more observations than the total count (which may include some that are in no bucket).
     #[error(
         "{found} observations found in buckets, but the Count field is {count}: histogram's observation count should be at \
          least the number of observations found in the buckets"
@@ -113,7 +113,7 @@ pub enum HistogramError {
         /// Number of observations in the `Count` field.
         count: u64,
     },
-    /// The buckets hold more or fewer observations than there are.
+    /// The buckets hold more or fewer observations than the total count.
     #[error(
         "{found} observations found in buckets, but the Count field is {count}: histogram's observation count should equal \
          the number of observations found in the buckets (in absence of NaN)"
@@ -134,7 +134,7 @@ pub enum HistogramError {
         /// Number of buckets that the spans cover.
         length: u64,
     },
-    /// There are more buckets than are stored.
+    /// The histogram has more buckets than can be stored.
     #[error("histogram has {found} buckets, more than the {HISTOGRAM_BUCKETS_MAX} that are stored")]
     TooManyBuckets {
         /// Number of buckets in the histogram.

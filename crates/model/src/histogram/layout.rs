@@ -21,9 +21,9 @@ pub(super) struct BucketPositions<'a> {
 struct SpanCursor {
     /// Position among the spans.
     span: usize,
-    /// How many buckets of the span lie before the cursor.
+    /// Number of buckets of the span before the cursor.
     before: u32,
-    /// The index of the bucket behind the cursor.
+    /// The index of the bucket after the cursor.
     index: i64,
 }
 
@@ -152,7 +152,7 @@ pub(super) fn merged(
     })
 }
 
-/// Returns the bucket that a bucket of a finer schema lies in.
+/// Returns the index of the bucket that contains a bucket of a finer schema.
 pub(super) fn coarser_index(index: i64, shift: u32) -> i64 {
     ((index - 1) >> shift.min(i64::BITS - 1)) + 1
 }

@@ -24,11 +24,11 @@ impl FloatHistogram {
         self.negative_side(lost).rebuild(|index, _, _| Some(coarser_index(index, shift)));
     }
 
-    /// Widens the zero bucket until it holds that of another histogram and cuts no populated bucket of either; returns what the
-    /// other one's zero count is then.
+    /// Widens the zero bucket until it holds that of another histogram and cuts no populated bucket of either;
+    /// returns the other histogram's zero count at that width.
     pub(super) fn reconcile_zero_buckets(&mut self, other: &Self, mut lost: Option<&mut Self>) -> f64 {
         let mut threshold = other.zero_threshold;
-        // Each turn moves a threshold up to the border of a bucket. Both are equal at the end, unless one is NaN.
+        // Each iteration moves a threshold up to the boundary of a bucket. Both are equal at the end, unless one is NaN.
         loop {
             if self.zero_threshold > threshold {
                 threshold = other.threshold_from(self.zero_threshold);
@@ -56,7 +56,7 @@ impl FloatHistogram {
         }
     }
 
-    /// Returns what the zero count is with a larger threshold that cuts no populated bucket.
+    /// Returns the zero count for a larger threshold that cuts no populated bucket.
     pub(super) fn count_within(&self, threshold: f64) -> f64 {
         if self.zero_threshold == threshold {
             return self.zero_count;
@@ -137,7 +137,7 @@ pub(super) fn shared_bounds(a: &[f64], b: &[f64]) -> Vec<f64> {
     a.iter().filter(is_shared).copied().collect()
 }
 
-/// Returns the bucket that a custom bucket lies in when only `shared` of its `bounds` are left.
+/// Returns the bucket that contains a custom bucket when only `shared` of its `bounds` are left.
 pub(super) fn shared_index(index: i64, bounds: &[f64], shared: &[f64]) -> i64 {
     let upper = usize::try_from(index)
         .ok()

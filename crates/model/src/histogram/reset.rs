@@ -1,20 +1,20 @@
-//! Counter resets: has the counted thing begun anew since the previous sample?
+//! Detects counter resets between two consecutive histograms.
 
 use super::layout::{BucketCounts, coarser};
 use super::reconcile::shared_bounds;
 use super::{CounterResetHint, FloatHistogram, HistogramSpan};
 
 impl FloatHistogram {
-    /// Returns whether a counter reset lies between `previous` and this histogram.
+    /// Returns whether a counter reset happened between `previous` and this histogram.
     ///
-    /// The hint decides when it says something. Else it is a reset when a count has fallen: that of all observations, of the
-    /// zero bucket or of a bucket; when the resolution has grown; when the zero threshold has fallen or cuts a bucket that was
-    /// populated. A fallen sum is none: observations may be negative.
+    /// The hint decides if it is conclusive. Otherwise there is a reset when a count has decreased (the total, the
+    /// zero bucket or any bucket), when the resolution has increased, or when the zero threshold has decreased or
+    /// cuts a bucket that was populated. A smaller sum is not a reset: observations may be negative.
     pub fn detect_reset(&self, previous: &Self) -> bool {
         match self.reset_hint {
             CounterResetHint::Reset => return true,
             CounterResetHint::NotReset => return false,
-            // Of gauges nothing better is known.
+            // A gauge hint says nothing about resets either.
             CounterResetHint::Unknown | CounterResetHint::Gauge => {}
         }
         if self.count < previous.count {
@@ -51,7 +51,7 @@ impl FloatHistogram {
         )
     }
 
-    /// Compares the buckets of one side, of exponential histograms, as far as they lie outside of the zero bucket.
+    /// Compares the buckets of one side of two exponential histograms, except those inside the zero bucket.
     fn has_fallen_bucket(
         &self,
         previous: &Self,
@@ -70,7 +70,7 @@ impl FloatHistogram {
         has_fallen(now_buckets.skip_while(inside), before_buckets.skip_while(inside))
     }
 
-    /// Returns whether the count between two bounds that both histograms have has fallen.
+    /// Returns whether the count has decreased between two bounds that both histograms share.
     fn has_fallen_by_shared_bounds(&self, previous: &Self) -> bool {
         let mut now = self.positive().peekable();
         let mut before = previous.positive().peekable();
@@ -147,7 +147,7 @@ mod tests {
     fn a_change_of_layout_may_be_one() {
         let before = positive(1, &[1.0, 2.0]);
         check(&before, &FloatHistogram { schema: 1, ..before.clone() }, true);
-        // Both buckets of schema 0 lie in (1, 16] of schema -2.
+        // Both buckets of schema 0 fall into (1, 16] of schema -2.
         check(&before, &FloatHistogram { schema: -2, ..positive(1, &[3.0]) }, false);
         check(&before, &FloatHistogram { schema: -2, ..positive(1, &[2.0]) }, true);
         let zero = |zero_threshold, zero_count, counts: &[f64]| FloatHistogram {

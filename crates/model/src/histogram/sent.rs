@@ -1,6 +1,6 @@
 //! Histograms as clients and other servers send them: integer or float counts, integers as differences.
 //!
-//! Remote write and what targets expose differ in field numbers only; both end here.
+//! Remote write and the exposition format differ only in field numbers; both decode into these types.
 
 use super::{CounterResetHint, FloatHistogram, HISTOGRAM_BUCKETS_MAX, HistogramError, HistogramSpan};
 use crate::protobuf::{FieldError, FieldValue, MessageFields};
@@ -11,7 +11,7 @@ use crate::varint::unzigzag;
 pub struct SentSide {
     /// Positions of the buckets.
     pub spans: Vec<HistogramSpan>,
-    /// Each count less the one before it, when counts are integers.
+    /// Each count minus the previous one, when counts are integers.
     pub deltas: Vec<i64>,
     /// The counts, when they are floats.
     pub counts: Vec<f64>,
@@ -36,7 +36,7 @@ pub struct SentHistogram {
     pub schema: i32,
     /// Width of the zero bucket, see [`FloatHistogram::zero_threshold`].
     pub zero_threshold: f64,
-    /// What is known of resets.
+    /// Whether the histogram follows a counter reset.
     pub reset_hint: CounterResetHint,
     /// Buckets above the zero bucket.
     pub positive: SentSide,
@@ -50,7 +50,7 @@ impl SentHistogram {
     /// Makes counts absolute and checks that it is a histogram which can be stored.
     ///
     /// # Errors
-    /// What is wrong first.
+    /// Returns the first problem found.
     pub fn check(self) -> Result<FloatHistogram, HistogramError> {
         let found = self.positive.len(self.is_float) + self.negative.len(self.is_float);
         if found > HISTOGRAM_BUCKETS_MAX {
@@ -91,7 +91,7 @@ impl SentHistogram {
     }
 }
 
-/// Checks that all buckets of a side have numbers.
+/// Checks that all buckets of a side have valid indexes.
 fn check_reach(spans: &[HistogramSpan]) -> Result<(), HistogramError> {
     let mut next = 0;
     for (number, span) in (1..).zip(spans) {
@@ -107,7 +107,7 @@ impl SentSide {
     /// Adds a run of buckets, the message `BucketSpan`: its offset and length.
     ///
     /// # Errors
-    /// When the bytes are no such message.
+    /// When the bytes are not such a message.
     pub fn push_span(&mut self, message: &[u8]) -> Result<(), FieldError> {
         let mut fields = MessageFields::new("a span", message);
         let mut span = HistogramSpan { offset: 0, length: 0 };

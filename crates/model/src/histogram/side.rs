@@ -40,7 +40,7 @@ impl FloatHistogram {
     }
 }
 
-/// Adds a term to a number, and what rounding took to `lost`.
+/// Adds a term to a number, and the rounding error to `lost`.
 pub(super) fn accumulate(number: &mut f64, lost: Option<&mut f64>, term: f64) {
     let total = *number + term;
     if let Some(lost) = lost {
@@ -56,12 +56,12 @@ pub(super) fn accumulate(number: &mut f64, lost: Option<&mut f64>, term: f64) {
 }
 
 impl BucketSide<'_> {
-    /// Returns whether buckets lie just where those of this side lie.
+    /// Returns whether the given buckets have the same layout as this side.
     pub(super) fn has_layout(&self, spans: &[HistogramSpan], counts: &[f64]) -> bool {
         *self.spans == spans && self.counts.len() == counts.len()
     }
 
-    /// Adds counts times `sign` that have the very layout of this side.
+    /// Adds counts times `sign` that have exactly the layout of this side.
     pub(super) fn add_aligned(self, terms: &[f64], sign: f64) {
         match self.lost {
             None => self.counts.iter_mut().zip(terms).for_each(|(count, term)| *count += sign * term),
@@ -131,7 +131,7 @@ impl BucketSide<'_> {
         self.replace(built, built_lost);
     }
 
-    /// Puts other buckets in place of what there is; `lost` has one number a bucket, or none if no compensation is kept.
+    /// Replaces the buckets; `lost` has one number per bucket, or is empty if no compensation is kept.
     pub(super) fn replace(self, built: SpanBuilder, lost: Vec<f64>) {
         if let Some(own) = self.lost {
             own.spans.clone_from(&built.spans);
@@ -141,8 +141,8 @@ impl BucketSide<'_> {
         *self.counts = built.counts;
     }
 
-    /// Rebuilds the side from those of its buckets that `target` gives an index to; it must never descend. Those with the
-    /// same one are merged.
+    /// Rebuilds the side from the buckets that `target` maps to an index; indexes must not decrease. Buckets
+    /// with the same index are merged.
     pub(super) fn rebuild(self, target: impl Fn(i64, f64, f64) -> Option<i64>) {
         let mut built = SpanBuilder::with_capacity(self.counts.len());
         let mut built_lost: Vec<f64> = Vec::new();

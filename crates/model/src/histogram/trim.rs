@@ -1,8 +1,8 @@
 //! Histograms without the observations above or below a value.
 //!
-//! A bucket that contains the value is divided: evenly if it is a custom one or the zero bucket, by logarithm if it is
-//! exponential. The sum of the rest is estimated from the middle of each bucket; a histogram that loses nothing keeps
-//! its sum. Of a bucket without a bound, a part is kept only if it is clear which.
+//! A bucket that contains the value is divided: evenly if it is a custom one or the zero bucket, by logarithm
+//! if it is exponential. The sum of the rest is estimated from the middle of each bucket; a histogram that
+//! loses nothing keeps its sum. Part of an unbounded bucket is kept only if that part is unambiguous.
 
 use super::layout::BucketPositions;
 use super::{FloatHistogram, HistogramBucket};
@@ -115,7 +115,7 @@ impl TrimState {
             return self.left_of_first(bucket);
         }
         if bucket.upper == f64::INFINITY {
-            // All that is known of the observations above is that they may be.
+            // The bucket has no upper bound, so all its observations may be above the value.
             return if self.keep == KeptSide::Above { (bucket.count, self.value) } else { (0.0, 0.0) };
         }
         let share = if self.custom {
@@ -130,7 +130,7 @@ impl TrimState {
         }
     }
 
-    /// Cuts a bucket without a lower bound; one that ends above zero is taken to begin there.
+    /// Cuts a bucket without a lower bound; one that ends above zero is assumed to begin there.
     fn left_of_first(&self, bucket: &HistogramBucket) -> (f64, f64) {
         let ends_positive = bucket.upper > 0.0 && bucket.upper != f64::INFINITY;
         match self.keep {
@@ -257,7 +257,7 @@ mod tests {
         // The first bucket begins at zero, the last one has no end.
         check(&histogram, 1.0, (0.5, 0.5 * 0.5), (7.5, 1.5 * 2.5 + 4.0 * 6.0 + 2.0 * 8.0));
         check(&histogram, 10.0, (6.0, 2.0 * 2.0 + 4.0 * 6.0), (2.0, 2.0 * 10.0));
-        // Below a first bucket that ends at or below zero all may lie.
+        // If the first bucket ends at or below zero, its observations may be arbitrarily low.
         let negative = custom(&[-4.0], &[2.0, 3.0]);
         check(&negative, -6.0, (2.0, -12.0), (3.0, -12.0));
         check(&custom(&[], &[5.0]), 1.0, (0.0, 0.0), (0.0, 0.0));

@@ -1,15 +1,16 @@
-//! Whether a histogram from outside is one.
+//! Validates histograms from outside.
 //!
-//! That the count is that of all buckets is not checked: it need not be, because of rounding and of NaN observations, which
-//! are in no bucket.
+//! It does not check that the count equals the sum of all buckets: rounding and NaN observations, which are in
+//! no bucket, can make them differ.
 
 use super::{EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN, FloatHistogram, HistogramError, HistogramSpan};
 
 impl FloatHistogram {
-    /// Checks that runs and counts fit together, that no count is negative, and that nothing is there which the schema has not.
+    /// Checks that runs and counts fit together, that no count is negative, and that only fields which the schema
+    /// allows are set.
     ///
     /// # Errors
-    /// What is wrong first.
+    /// Returns the first problem found.
     pub fn validate(&self) -> Result<(), HistogramError> {
         if self.uses_custom_buckets() {
             self.validate_custom().map_err(|problem| match problem {

@@ -1,5 +1,5 @@
-//! Walks the stored form of label sets. Queries do this several times for each series, so the usual set, ASCII with texts
-//! below 128 bytes, takes no call for each text.
+//! Walks the stored form of label sets. Queries do this several times for each series, so the usual set, ASCII
+//! with texts below 128 bytes, needs no function call per string.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -29,7 +29,7 @@ pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     }
 }
 
-/// Returns where the text lies whose length begins at `start` of a stored form.
+/// Returns the byte range of the string whose length begins at `start` of a stored form.
 #[inline(always)]
 fn text_at(bytes: &[u8], start: usize) -> Range<usize> {
     match bytes[start] {
@@ -68,7 +68,7 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 
-/// Returns whether any bytes are a valid set of the usual kind; `false` says nothing.
+/// Returns whether arbitrary bytes are a valid set of the usual kind; after `false` they may still be valid.
 pub(super) fn is_valid_ascii(mut bytes: &[u8]) -> bool {
     fn text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
         let length = bytes.split_off_first().filter(|length| **length > 0)?;

@@ -67,7 +67,7 @@ impl PatternParser<'_> {
             ranges.extend(range_without_surrogates(low, high));
         }
         self.bump();
-        // One union at the end: each would sort.
+        // Build the class once at the end: each union would sort.
         let mut chars = ClassUnicode::new(ranges);
         if self.flags.fold_case {
             fold(&mut chars);
@@ -79,7 +79,7 @@ impl PatternParser<'_> {
         self.push_class(class)
     }
 
-    /// Reads a class that stands within brackets, if there is one.
+    /// Reads a class within brackets, if there is one.
     fn class_in_brackets(&mut self) -> Result<Option<ClassUnicode>, RegexpError> {
         if self.rest.starts_with("[:")
             && let Some(end) = self.rest[2..].find(":]")
@@ -191,7 +191,7 @@ fn unicode_table(name: &str) -> Option<ClassUnicode> {
         "any" => return Some(ClassUnicode::new([ClassUnicodeRange::new('\0', char::MAX)])),
         // Surrogates: no text has any.
         "cs" | "surrogate" => return Some(ClassUnicode::empty()),
-        // `is` before a name is a habit of others; these are no scripts of Go.
+        // Other engines allow `is` before a name; Go does not have these scripts.
         "unknown" | "katakanaorhiragana" => return None,
         name if name.starts_with("is") => return None,
         _ => {}

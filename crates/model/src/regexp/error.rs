@@ -1,4 +1,4 @@
-//! What is wrong with a pattern, in the words of Go's `regexp/syntax`.
+//! Pattern errors, worded as in Go's `regexp/syntax`.
 
 use std::fmt;
 
@@ -11,11 +11,11 @@ pub enum PatternFault {
     Escape,
     /// Invalid name of a group: `(?P<a b>x)`.
     NamedCapture,
-    /// `(?=x)` and other groups that Perl has and Go has not.
+    /// `(?=x)` and other groups that Perl has and Go lacks.
     PerlOperator,
     /// A repetition of a repetition: `x**`.
     NestedRepetition,
-    /// `x{1001}`, `x{2,1}`, or repetitions in each other that come to more than 1,000.
+    /// `x{1001}`, `x{2,1}`, or nested repetitions whose product exceeds 1,000.
     RepeatCount,
     /// The pattern's bytes are not UTF-8.
     Utf8,
@@ -29,7 +29,7 @@ pub enum PatternFault {
     TrailingBackslash,
     /// Closing parenthesis without an opening one: `a)`.
     UnexpectedParen,
-    /// Groups and repetitions in each other, more than 1,000 deep.
+    /// Groups and repetitions nested more than 1,000 deep.
     NestingDepth,
     /// The pattern would take too much memory.
     TooLarge,

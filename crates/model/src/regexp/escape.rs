@@ -1,4 +1,4 @@
-//! What a backslash begins: places, classes, quotations and characters.
+//! Backslash escapes: anchors, classes, quotations and characters.
 
 use regex_syntax::hir::Look;
 
@@ -77,7 +77,7 @@ impl PatternParser<'_> {
         code
     }
 
-    /// Reads `{1F600}` or two digits; all that was looked at is read also when it is neither.
+    /// Reads `{1F600}` or two digits; consumes the characters it inspected even if they are neither.
     fn hexadecimal(&mut self) -> Option<u32> {
         let first = self.bump()?;
         if first != '{' {

@@ -1,4 +1,4 @@
-//! Groups that begin with `(?`: names and flags. Look-around and what else Perl has is refused.
+//! Groups that begin with `(?`: names and flags. Look-around and other Perl extensions are refused.
 
 use super::error::{PatternFault, RegexpError};
 use super::parse::{PatternFlags, PatternParser};

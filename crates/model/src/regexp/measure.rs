@@ -1,12 +1,12 @@
 //! Measures parts of a pattern against Go's limits, so that the same patterns are refused.
 
-/// The greatest count of a repetition, and the greatest product of repetitions in each other.
+/// The greatest count of a repetition, and the greatest product of nested repetitions.
 pub(super) const REPEAT_MAX: u32 = 1000;
-/// The most levels of groups, repetitions, sequences and alternatives in each other.
+/// Maximum nesting depth of groups, repetitions, sequences and alternatives.
 const HEIGHT_MAX: u32 = 1000;
-/// The most instructions that Go's compiled form may have: 128 MiB at 40 bytes each.
+/// Maximum number of instructions that Go's compiled form may have: 128 MiB at 40 bytes each.
 const INSTRUCTIONS_MAX: u64 = (128 << 20) / 40;
-/// The most ranges in all character classes together: a hundred KiB of `\pL` must not become gigabytes.
+/// Maximum number of ranges in all character classes together: a hundred KiB of `\pL` must not become gigabytes.
 pub(super) const CLASS_RANGES_MAX: usize = 1 << 18;
 
 /// Kind of a part, since a sequence within a sequence does not add a level.
@@ -23,7 +23,7 @@ pub(super) struct PatternSize {
     pub(super) level: PartKind,
     height: u32,
     instructions: u64,
-    /// The greatest product of repetitions in each other; at least 1.
+    /// The greatest product of nested repetitions; at least 1.
     repeats: u64,
 }
 
@@ -73,7 +73,7 @@ impl PatternSize {
             None => sub.saturating_mul(times).saturating_add(1),
             Some(most) => sub.saturating_mul(times).saturating_add(u64::from(most - least)),
         };
-        // Nothing counts below a repetition of no times.
+        // Repetitions inside `{0}` do not count.
         let repeats = if most == Some(0) { 1 } else { self.repeats.saturating_mul(times.max(1)) };
         Self { level: PartKind::Other, height: self.height + 1, instructions: instructions.max(1), repeats }
     }

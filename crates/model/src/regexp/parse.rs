@@ -104,7 +104,7 @@ impl<'p> PatternParser<'p> {
         next
     }
 
-    /// Returns what was read since a point, which is the rest of then.
+    /// Returns the text read since `start`, an earlier value of `rest`.
     pub(super) fn since(&self, start: &'p str) -> &'p str {
         &start[..start.len() - self.rest.len()]
     }
@@ -165,7 +165,7 @@ impl<'p> PatternParser<'p> {
         Ok(None)
     }
 
-    /// Pushes a character; under `i` with all that differ from it in case only.
+    /// Pushes a character; under `i`, with all its case variants.
     pub(super) fn char(&mut self, c: char) -> Result<(), RegexpError> {
         if self.flags.fold_case {
             let mut class = ClassUnicode::new([ClassUnicodeRange::new(c, c)]);
@@ -187,7 +187,7 @@ impl<'p> PatternParser<'p> {
         self.push(hir, PatternSize::ATOM)
     }
 
-    /// Pushes a condition on a place, written in this many bytes.
+    /// Pushes an anchor or boundary assertion that is `length` bytes long in the pattern.
     pub(super) fn place(&mut self, look: Look, length: usize) -> Result<(), RegexpError> {
         self.rest = &self.rest[length..];
         self.push(Hir::look(look), PatternSize::ATOM)
@@ -229,7 +229,7 @@ impl<'p> PatternParser<'p> {
         }
     }
 
-    /// Takes what lies above the last `(` or `|` as one sequence.
+    /// Pops everything above the last `(` or `|` as one sequence.
     fn sequence(&mut self) -> (Hir, PatternSize) {
         let is_mark = |item: &StackItem| matches!(item, StackItem::Open(..) | StackItem::Bar);
         let from = self.stack.iter().rposition(is_mark).map_or(0, |mark| mark + 1);
@@ -263,7 +263,7 @@ impl<'p> PatternParser<'p> {
         }
     }
 
-    /// Takes what lies above the last `(` as alternatives.
+    /// Pops everything above the last `(` as alternatives.
     fn alternatives(&mut self) -> (Hir, PatternSize) {
         let (hir, measure) = self.sequence();
         let mut parts = vec![hir];
@@ -283,7 +283,8 @@ impl<'p> PatternParser<'p> {
         (Hir::alternation(parts), PatternSize::of_parts(PartKind::Alternatives, &measures))
     }
 
-    /// Repeats the last part. `start` is the text from the operator on, `repetition` that from the one just before.
+    /// Repeats the last part. `start` is the text from the operator on, `repetition` the text from the operator just
+    /// before it.
     fn repeat(
         &mut self,
         start: &'p str,
@@ -344,7 +345,7 @@ impl<'p> PatternParser<'p> {
     }
 }
 
-/// Reads a number without leading zeros; what is too large for anybody stays too large.
+/// Reads a number without leading zeros; a number that overflows stays above every limit.
 fn number(text: &str) -> Option<(u64, &str)> {
     let length = text.bytes().take_while(u8::is_ascii_digit).count();
     let (digits, rest) = text.split_at(length);
@@ -354,7 +355,7 @@ fn number(text: &str) -> Option<(u64, &str)> {
     Some((digits.parse().unwrap_or(u64::MAX), rest))
 }
 
-/// Adds to a class what differs from its characters in case only.
+/// Adds the case variants of its characters to a class.
 pub(super) fn fold(class: &mut ClassUnicode) {
     class.try_case_fold_simple().expect("the tables of case folding are compiled in");
 }

@@ -17,7 +17,7 @@ impl SearchPattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// [`RegexpError`], in Go's words.
+    /// [`RegexpError`] with Go's message.
     pub fn new(pattern: &str) -> Result<Self, RegexpError> {
         let parsed = parse(pattern, PatternFlags::WITHIN)?;
         let too_large = || RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() };

@@ -94,7 +94,7 @@ impl GappedLiterals {
         Some(Self { head, middle: pieces, tail })
     }
 
-    /// Places each literal as early as it can stand, which leaves the most to the others.
+    /// Places each literal as early as possible, which leaves the most room for the others.
     fn matches(&self, text: &str) -> bool {
         let Some(mut rest) = text.strip_prefix(self.head.as_str()) else { return false };
         for piece in &self.middle {
@@ -192,7 +192,7 @@ fn literals(hir: &Hir) -> Option<Vec<String>> {
     }
 }
 
-/// Returns what every match begins with.
+/// Returns the prefix of every match.
 pub(super) fn prefix(hir: &Hir) -> String {
     let mut prefix = String::new();
     for part in parts(hir) {

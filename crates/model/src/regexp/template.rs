@@ -1,7 +1,7 @@
-//! Templates: what Go's `regexp.Expand` makes of `$1`, `$name`, `${name}` and `$$`.
+//! Expands `$1`, `$name`, `${name}` and `$$` in templates, like Go's `regexp.Expand`.
 //!
-//! A name is as long as letters, digits and underscores go, so `$1x` names the group `1x`; what no group has is replaced
-//! by nothing, and a dollar sign before anything else stands for itself.
+//! A name is the longest run of letters, digits and underscores, so `$1x` names the group `1x`; an unknown name
+//! expands to nothing, and a dollar sign before anything else stands for itself.
 
 use regex_automata::util::captures::Captures;
 
@@ -57,7 +57,7 @@ impl<'t> RegexpMatch<'t> {
     }
 }
 
-/// Returns the number that a name is: digits without a leading zero.
+/// Parses a name as a group number: digits without a leading zero.
 fn group_number(name: &str) -> Option<usize> {
     let plain = name == "0" || !name.starts_with('0');
     let digits = plain && name.bytes().all(|byte| byte.is_ascii_digit());
