@@ -23,8 +23,8 @@ pub struct CompactorConfig {
     pub deletion_delay: Duration,
     /// Pause between retention rounds, and before a failed merge is retried.
     pub interval: Duration,
-    /// Directory for the output of a merge until it is uploaded, in a file without a name; created if missing. Needs
-    /// space for the largest block.
+    /// Directory for the output of a merge until it is uploaded, in an anonymous file; created if missing.
+    /// Needs space for the largest block.
     pub spool_dir: PathBuf,
     /// Maximum size of a block; larger merges are split.
     pub split: SplitLimits,

@@ -4,7 +4,7 @@
 //! 1. claim: the catalogue reserves the outputs' names and an epoch; no other member gets these inputs during this
 //!    membership;
 //! 2. split: if the result is too large for one block, divide the series;
-//! 3. for each part: merge into a file without a name, and upload it under a reserved name;
+//! 3. for each part: merge into an anonymous file, and upload it under a reserved name;
 //! 4. commit: activate the outputs and tombstone the inputs in one command.
 //!
 //! A worker that dies before the commit has changed nothing that queries see: its membership expires, the inputs are

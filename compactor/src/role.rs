@@ -27,7 +27,7 @@ impl Compactor {
     /// Checks the configuration and registers the metrics. The session need not have joined yet.
     ///
     /// # Errors
-    /// [`CompactorError`] when a duration cannot be meant, or the directory for merging cannot be made.
+    /// [`CompactorError`] when a duration is invalid, or the directory for merging cannot be created.
     pub async fn build(
         config: CompactorConfig,
         context: &ServiceContext,

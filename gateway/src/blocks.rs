@@ -36,7 +36,7 @@ impl OpenBlocks {
     /// Returns an open block; opens it if necessary. Cancel-safe.
     ///
     /// # Errors
-    /// Those of [`BlockReader::open`]; at once when the block is known to be damaged as a whole.
+    /// Returns the errors of [`BlockReader::open`]; at once when the block is known to be damaged as a whole.
     pub(crate) async fn get(&self, meta: &BlockMeta) -> Result<BlockReader, BlockError> {
         self.quarantine.admit(meta.id)?;
         let opened = self.open(meta).await;
@@ -46,7 +46,7 @@ impl OpenBlocks {
     /// Reads a damaged part of a block again, from the object store if the damage was there.
     ///
     /// # Errors
-    /// Those of [`BlockReader::open`] and [`BlockReader::check`].
+    /// Returns the errors of [`BlockReader::open`] and [`BlockReader::check`].
     pub(crate) async fn check(&self, meta: &BlockMeta, place: &ObjectPlace) -> Result<(), BlockError> {
         if !place.is_contained() {
             // Open or cached data may be older than the damage.
@@ -87,7 +87,7 @@ impl OpenBlocks {
     /// Stores the data for opening a block in the disk cache, without opening it. Does nothing without such a cache.
     ///
     /// # Errors
-    /// Those of [`RangeReader::read`].
+    /// Returns the errors of [`RangeReader::read`].
     pub(crate) async fn fetch(&self, meta: &BlockMeta) -> Result<(), BlockError> {
         let Some(dir) = self.reader.dir() else { return Ok(()) };
         for (key, range) in opening_reads(meta) {

@@ -1,4 +1,4 @@
-//! Errors of starting a gateway.
+//! Errors that occur when a gateway starts.
 
 /// Error of starting a gateway. Later errors are returned to callers.
 #[derive(Debug, thiserror::Error)]

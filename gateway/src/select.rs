@@ -192,8 +192,8 @@ impl SelectQuery {
     }
 }
 
-/// Merges sorted parts; chunks of a label set are ordered by block id, and so by the end of the blocks' ranges. Of
-/// equal timestamps, readers use the same sample as [`block::merge()`].
+/// Merges sorted parts; chunks of a label set are ordered by block id, and so by the end of the blocks' ranges.
+/// On equal timestamps, readers use the same sample as [`block::merge()`].
 fn merge(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
     parts.sort_by_key(|(block, _)| *block);
     let mut all: Vec<BlockSeries> = parts.into_iter().flat_map(|(_, series)| series).collect();

@@ -58,7 +58,7 @@ pub(crate) struct StoreService {
     pub(crate) engine: Engine,
 }
 
-/// The most blocks whose small lists an async thread reads itself.
+/// Maximum number of blocks whose small lists an async thread reads itself.
 const INLINE_BLOCKS_MAX: usize = 4;
 
 /// Parameters shared by all label requests.

@@ -6,8 +6,8 @@
 //! 3. Times with samples in several blocks wait until these are merged, since slots need all samples.
 //! 4. No slots are made that retention would delete at once.
 //!
-//! Blocks that start or end within a slot are skipped: if the block duration does not divide an hour or is no multiple
-//! of one, there is no downsampling.
+//! Blocks that start or end within a slot are skipped: if the block duration does not divide an hour or is not
+//! a multiple of one, there is no downsampling.
 
 use std::collections::{BTreeMap, BTreeSet};
 

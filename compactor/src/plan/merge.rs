@@ -74,7 +74,7 @@ struct PlannedMerge {
 struct MergePlanner<'a> {
     catalogue: &'a Catalogue,
     rules: MergeRules,
-    /// Retention of the resolution; `None` keeps samples for ever.
+    /// Retention of the resolution; `None` keeps samples forever.
     retention_ms: Option<i64>,
     /// End of the shard's newest block of the resolution.
     until_ms: TimestampMs,

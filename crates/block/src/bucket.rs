@@ -1,13 +1,15 @@
 //! A bucket of any S3-compatible store, and what that store cannot do.
 //!
-//! Stores differ from AWS where Norn relies on it: on writing an object only if there is none of its name. [`ObjectBucket`] gives all of them
-//! the same behaviour:
+//! Stores differ from AWS where Norn relies on it: on writing an object only if it does not exist yet.
+//! [`ObjectBucket`] gives all of them the same behaviour:
 //!
-//! - a store that refuses `If-None-Match` is asked first whether the object is there, and then written without a condition;
-//! - status 409 says that another writer was at work at the same moment, not that the object exists: the write is tried again.
+//! - a store that refuses `If-None-Match` is first asked whether the object is there, and then written without a
+//!   condition;
+//! - status 409 says that another writer was writing at the same moment, not that the object exists: the write is tried
+//!   again.
 //!
-//! [`ObjectBucket::probe`] tries out what is needed when a process starts. Objects are deleted one by one, never in bulk, which many
-//! stores have not.
+//! [`ObjectBucket::probe`] tests the required operations when a process starts. Objects are deleted one by one,
+//! never in bulk, which many stores do not support.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,11 +28,11 @@ use object_store::{
 use crate::config::{S3Config, s3_builder};
 use crate::error::BlockError;
 
-/// How often a write is tried that meets another writer.
+/// Maximum attempts of a write that conflicts with another writer.
 const CONFLICTS_MAX: u32 = 5;
 /// The pause after the first such conflict; it doubles.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
-/// Below this, processes leave an object for a moment while they probe the store.
+/// The prefix under which processes write a temporary object to probe the store.
 const PROBES: &str = "probe";
 
 /// An object store that holds blocks, with what is known of its abilities.
@@ -55,7 +57,7 @@ pub fn open_bucket(s3: &S3Config) -> std::result::Result<Arc<ObjectBucket>, Bloc
     Ok(Arc::new(ObjectBucket::new(store)))
 }
 
-/// Something that a store cannot do, and what differs with it.
+/// A capability that a store lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingCapability {
     /// It ignores or refuses `If-None-Match: *`.
@@ -128,7 +130,7 @@ impl ObjectBucket {
         self.store.put_opts(path, payload, PutOptions::from(PutMode::Create)).await
     }
 
-    /// Writes an object if there is none of its name, as far as the store can tell.
+    /// Writes an object unless it exists, as far as the store can check that.
     async fn put_new(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let mut pause = CONFLICT_PAUSE;
         for attempt in 1.. {

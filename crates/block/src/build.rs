@@ -1,8 +1,8 @@
 //! Builds a block: a pure function from series to the bytes of both files.
 //!
-//! Life cycle: 1. series are read, checked and encoded one by one, so that decoded samples are never held for more than
-//! one; 2. rows are ordered; 3. `chunks.parquet` is written, and each value given up once its page is; 4. `series.parquet`,
-//! which holds what proves the other file.
+//! Life cycle: 1. series are read, checked and encoded one by one, so that decoded samples are never held for
+//! more than one; 2. rows are ordered; 3. `chunks.parquet` is written, and each value freed once its page
+//! is; 4. `series.parquet`, which holds the checksums of the other file.
 //!
 //! Nothing here reads a clock, draws a random number or names the program's release, so replicas that build from equal
 //! heads upload equal objects.
@@ -31,14 +31,14 @@ use crate::reader::BlockSeries;
 use crate::series::{self, SeriesRow, WrittenChunks};
 use values::{SpooledValues, ValueStore};
 
-/// What describes a block besides its series.
+/// The description of a block, apart from its series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockSpec {
     /// The id of the new block.
     pub id: BlockId,
     /// The shard it was cut from.
     pub shard: ShardId,
-    /// The window that all samples lie in.
+    /// The window that contains all samples.
     pub range: BlockRange,
     /// 0 as cut; compaction counts up.
     pub level: u8,
@@ -46,7 +46,7 @@ pub struct BlockSpec {
     pub cut_index: u64,
     /// The blocks it is merged from; none when it is cut from a head.
     pub parents: Vec<BlockId>,
-    /// The length of a slot when it is downsampled, ms; 0 for raw samples, which is what [`build`] takes.
+    /// The length of a slot when it is downsampled, ms; 0 for raw samples, the only kind that [`build`] accepts.
     pub resolution_ms: i64,
     /// Which part of the shard's series it may hold: all of them, unless a merge was split.
     pub sort_range: SortRange,
@@ -56,16 +56,16 @@ pub struct BlockSpec {
     pub metadata: Vec<MetricMetadata>,
 }
 
-/// A series as [`build`] takes it.
+/// An input series of [`build`].
 pub trait SeriesInput {
     /// Appends its samples in time order, each timestamp once. It may leave out those outside of `range`, the block's; a
     /// block refuses them.
     ///
     /// # Errors
-    /// [`ChunkError`] when what it is read from is damaged.
+    /// [`ChunkError`] when its source is damaged.
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), ChunkError>;
 
-    /// Gives up everything but its labels, which are without external labels.
+    /// Consumes the series and returns its labels, without external labels.
     fn into_labels(self) -> LabelSet;
 }
 
@@ -104,7 +104,7 @@ impl SeriesInput for BlockSeries {
 /// A finished block that is not uploaded yet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BuiltBlock {
-    /// What the catalogue stores.
+    /// The block's catalogue entry.
     pub meta: BlockMeta,
     /// The bytes of `series.parquet`.
     pub series_bytes: Bytes,
@@ -114,8 +114,8 @@ pub struct BuiltBlock {
 
 /// Builds a block from its series, in any order; equal input gives equal bytes. Series without samples are left out.
 ///
-/// CPU-bound: about 40 ns a sample. Each series is read, encoded and given up before the next one is asked for: besides
-/// labels and encoded samples, one series is held decoded. A block without series is valid.
+/// CPU-bound: about 40 ns per sample. Each series is read, encoded and freed before the next one is asked for:
+/// besides labels and encoded samples, one series is held decoded. A block without series is valid.
 ///
 /// # Errors
 /// [`BlockError::InvalidInput`] when two series have the same labels, or samples are damaged, not ascending or outside of
@@ -128,11 +128,11 @@ pub fn build<S: SeriesInput>(
     Ok(BuiltBlock { meta, series_bytes, chunks_bytes: chunks_bytes.into() })
 }
 
-/// Builds the block that [`build`] does, in files without names of a directory: what is held besides `series.parquet`
-/// is some 150 bytes a series, and each text of their labels once.
+/// Builds the block that [`build`] does, in anonymous files of a directory: besides `series.parquet`, memory
+/// holds about 150 bytes per series and each label string once.
 ///
 /// # Errors
-/// As [`build`].
+/// Fails like [`build`].
 pub fn build_in_files<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
@@ -175,7 +175,8 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
             None
         }
     });
-    // The file is hardly ever larger than its values; a buffer that grows would be copied whole. Room unused stays untouched.
+    // The file is hardly ever larger than its values; a buffer that grows would be copied whole. Unused capacity is
+    // never touched.
     let columns = layout::chunk_columns(0, 1);
     let sink = sink(values_bytes);
     let written = chunks::write(sink, spec.level, &columns, taken, || identity.key_values());
@@ -264,11 +265,11 @@ pub(crate) fn seal(
     Ok((meta, series_bytes.into()))
 }
 
-/// What remains of the input, one element a series.
+/// The encoded input, one element per series.
 struct EncodedSeries<V> {
     table: LabelTable,
     facts: Vec<SeriesRow>,
-    /// What the chunks column holds of each.
+    /// Each series' value in the chunks column.
     values: V,
     values_bytes: usize,
 }
@@ -311,7 +312,7 @@ fn invalid(spec: &BlockSpec, labels: &LabelSet, reason: String) -> BlockError {
     BlockError::InvalidInput { block: spec.id, series: labels.to_string(), reason }
 }
 
-/// Tells what is wrong with a series' samples, if anything is.
+/// Checks a series' samples; the error describes the problem.
 fn check(spec: &BlockSpec, samples: &Samples) -> Result<(), String> {
     let timestamps = &samples.timestamps;
     if timestamps.len() != samples.floats.len() {
@@ -349,7 +350,7 @@ fn facts_of(samples: &Samples) -> SeriesRow {
     }
 }
 
-/// Returns what kinds of samples there are.
+/// Returns the bits for the kinds of samples present.
 pub(crate) fn kinds(samples: &Samples) -> i32 {
     let mut kinds = 0;
     if samples.histograms.len() < samples.len() {

@@ -1,4 +1,4 @@
-//! `chunks.parquet`: the encoded samples, one value a series and window, in the row order of `series.parquet`.
+//! `chunks.parquet`: the encoded samples, one value per series and window, in the row order of `series.parquet`.
 //!
 //! Pages hold about 64 KiB so that a selective read fetches little. No page is ever decoded before its bytes matched the
 //! checksum that `series.parquet` keeps of it; Parquet's own page checksums are optional and seldom written.

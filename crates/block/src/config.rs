@@ -1,7 +1,7 @@
 //! Where blocks are stored: a local directory or an S3-compatible bucket, configured as Thanos configures it.
 //!
-//! Source of the keys: Thanos `docs/storage.md`. What this program does not do is refused by name, so that a file taken
-//! over from a Thanos fleet either works as written or says why not.
+//! Source of the keys: Thanos `docs/storage.md`. Unsupported options are refused by name, so that a file copied
+//! from a Thanos fleet either works as written or says why not.
 
 mod aws_files;
 mod region;
@@ -48,28 +48,28 @@ pub struct S3Config {
     pub bucket: String,
     /// `host` or `host:port`, without scheme.
     pub endpoint: String,
-    /// The region; when none is given, the endpoint or the bucket says it.
+    /// The region; when none is given, it is taken from the endpoint or the bucket.
     pub region: Option<String>,
     /// Plain HTTP instead of HTTPS.
     pub insecure: bool,
     /// `bucket.host` instead of `host/bucket`.
     pub virtual_hosted: bool,
-    /// Before all keys; may be empty.
+    /// The prefix of all keys; may be empty.
     pub prefix: String,
     /// The credentials that sign requests.
     pub credentials: S3Credentials,
-    /// What else is said about connections and objects.
+    /// Further options for connections and objects.
     pub options: S3Options,
 }
 
-/// What few buckets need.
+/// Options that few buckets need.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct S3Options {
-    /// How the bucket encrypts objects; as it does by itself when nothing is said.
+    /// How the bucket encrypts objects; the bucket's default when unset.
     pub encryption: Option<S3Encryption>,
     /// A file with certificates of authorities that are trusted besides the system's, as PEM.
     pub authorities_file: Option<PathBuf>,
-    /// Whether the server may have any certificate.
+    /// Whether certificate verification is skipped.
     pub accepts_any_certificate: bool,
 }
 
@@ -114,8 +114,8 @@ fn fault(reason: impl Into<String>) -> BlockError {
     BlockError::Config { reason: reason.into() }
 }
 
-/// Opens a store. A local directory is made when it does not exist. A bucket is contacted only to learn its region when nothing else
-/// says it.
+/// Opens a store. A local directory is made when it does not exist. A bucket is contacted only to learn its
+/// region when it is not known otherwise.
 ///
 /// With [`S3Credentials::Environment`] this reads the environment variables and the files that AWS's programs read.
 ///
@@ -127,7 +127,7 @@ pub fn open_store(config: &ObjectStoreConfig) -> Result<Arc<dyn ObjectStore>, Bl
             let failed = |e: &dyn std::fmt::Display| fault(format!("directory {}: {e}", dir.display()));
             std::fs::create_dir_all(dir).map_err(|e| failed(&e))?;
             let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| failed(&e))?;
-            // Once a block is published its head forgets the samples: they must be on the disk by then.
+            // Once a block is published its head drops the samples: they must be on the disk by then.
             Ok(Arc::new(store.with_fsync(true)))
         }
         ObjectStoreConfig::S3(s3) => {

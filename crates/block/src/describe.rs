@@ -1,5 +1,5 @@
-//! Rebuilds a block's catalogue entry from the metadata of `series.parquet`. For tools that have no catalogue at hand;
-//! the cluster itself believes the catalogue alone.
+//! Rebuilds a block's catalogue entry from the metadata of `series.parquet`. For tools without a catalogue; the
+//! cluster itself trusts only the catalogue.
 
 use bytes::Bytes;
 use model::{BlockMeta, BlockRange, ObjectMeta, ShardId};
@@ -16,11 +16,11 @@ use crate::series::key_values;
 /// How much of a file's end is read at first: the footers of most blocks are shorter.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// Reads the end of a `series.parquet` of `size_bytes` and returns the catalogue entry of its block. The checksum,
-/// which needs the whole object, is 0. `chunks_key` is where the other file lies. Cancel-safe.
+/// Reads the end of a `series.parquet` of `size_bytes` and returns the catalogue entry of its block. The
+/// checksum, which needs the whole object, is 0. `chunks_key` is the key of the other file. Cancel-safe.
 ///
 /// # Errors
-/// `Corrupt` when this is no such file; those of [`RangeReader::read`].
+/// `Corrupt` when this is no such file; the errors of [`RangeReader::read`].
 pub async fn describe(
     reader: &dyn RangeReader,
     series_key: &str,
@@ -47,7 +47,7 @@ pub async fn describe(
 /// Completes what [`describe()`] returned with the checksum of `series.parquet`, which it reads whole. Cancel-safe.
 ///
 /// # Errors
-/// Those of [`RangeReader::read`].
+/// Returns the errors of [`RangeReader::read`].
 pub async fn sum_up(reader: &dyn RangeReader, meta: &mut BlockMeta) -> Result<(), BlockError> {
     let object = &mut meta.series_object;
     let bytes = read_exact(reader, &object.key, 0..object.size_bytes).await?;

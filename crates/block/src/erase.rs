@@ -1,4 +1,4 @@
-//! What is left out of a block when it is merged or listed: samples that were deleted after it was cut.
+//! Samples that were deleted after a block was cut, which merges and listings leave out.
 
 use std::sync::Arc;
 
@@ -8,8 +8,7 @@ use crate::error::BlockError;
 use crate::place::ObjectPlace;
 use crate::reader::{BlockReader, BlockSeries, on_blocking_thread};
 
-/// Says which samples of a block were deleted. The block does not know the selectors. stand behind it is not the
-/// block's business.
+/// Reports which samples of a block were deleted. The block does not know the selectors behind the deletions.
 pub trait BlockDeletions: Send + Sync {
     /// Returns at which times samples of a series are deleted from a block.
     fn erased(&self, block: BlockId, labels: &LabelSet) -> TimeRanges;
@@ -33,7 +32,7 @@ impl BlockDeletions for NoDeletions {
 }
 
 impl BlockReader {
-    /// Leaves erased samples out of selected series; a series without any other goes. Cancel-safe.
+    /// Leaves erased samples out of selected series; a series with no samples left is dropped. Cancel-safe.
     ///
     /// # Errors
     /// Kind `Corrupt` with the series when a chunk that must be decoded is damaged.

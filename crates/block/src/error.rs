@@ -5,7 +5,7 @@ use storage::{MemoryError, StorageError};
 
 use crate::place::ObjectPlace;
 
-/// What went wrong with a block or its store.
+/// An error of a block or its store.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockError {
     /// A series given to [`crate::build()`] cannot be stored.
@@ -15,7 +15,7 @@ pub enum BlockError {
         block: BlockId,
         /// The labels of the series.
         series: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
     /// A file could not be encoded.
@@ -23,7 +23,7 @@ pub enum BlockError {
     Encode {
         /// Which of the two files.
         file: &'static str,
-        /// What the encoder reported.
+        /// The encoder's error message.
         reason: String,
     },
     /// Stored bytes differ from what was written.
@@ -33,7 +33,7 @@ pub enum BlockError {
         object: String,
         /// Where in it: a section, or a column and a row.
         place: ObjectPlace,
-        /// What was found.
+        /// Description of the damage.
         reason: String,
     },
     /// An object is not there.
@@ -53,7 +53,7 @@ pub enum BlockError {
     /// A request to the object store failed.
     #[error("{operation} {object} failed")]
     Store {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The object's key.
         object: String,
@@ -64,7 +64,7 @@ pub enum BlockError {
     /// A file of a cache or another local resource failed.
     #[error("{operation} {object} failed")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
         /// The object's key.
         object: String,
@@ -77,7 +77,7 @@ pub enum BlockError {
     SeriesLimit {
         /// The block that was read.
         block: BlockId,
-        /// The most series that a select may match.
+        /// Maximum number of series that a select may match.
         limit: usize,
     },
     /// The query would read more bytes than allowed.
@@ -85,9 +85,9 @@ pub enum BlockError {
     BytesLimit {
         /// The block that was read.
         block: BlockId,
-        /// What the query would read.
+        /// The bytes that the query would read.
         bytes: u64,
-        /// The most bytes that a select may read.
+        /// Maximum number of bytes that a select may read.
         limit: u64,
     },
     /// The object store's configuration cannot be used.
@@ -99,7 +99,7 @@ pub enum BlockError {
     /// A decoding task panicked or was cancelled.
     #[error("decoding {object} was aborted: {reason}")]
     Task {
-        /// What was decoded.
+        /// The object that was decoded.
         object: String,
         /// Why the task ended.
         reason: String,
@@ -120,7 +120,7 @@ pub enum BlockError {
         block: BlockId,
         /// The input that differs from it.
         other: BlockId,
-        /// In what they differ.
+        /// How they differ.
         reason: &'static str,
     },
     /// A query has no more memory for what it reads.
@@ -176,7 +176,7 @@ impl BlockError {
         }
     }
 
-    /// Wraps what the object store said of reading one object.
+    /// Wraps the object store's error for one object.
     pub(crate) fn store(operation: &'static str, object: &str, source: object_store::Error) -> Self {
         match source {
             object_store::Error::NotFound { .. } => Self::NotFound { object: object.to_owned() },

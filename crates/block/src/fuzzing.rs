@@ -1,7 +1,7 @@
-//! Runs the decoders below the checksums on arbitrary bytes: for the fuzz targets, and for the smoke tests below. In
-//! use, nothing but a faulty writer gets that far.
+//! Runs the decoders below the checksums on arbitrary bytes: for the fuzz targets, and for the smoke tests
+//! below. In production, only a faulty writer's bytes get that far.
 //!
-//! Each function takes any bytes and returns; what is decoded is used as a reader would use it.
+//! Each function accepts any bytes and returns; it uses the decoded data as a reader would.
 
 use model::varint::ByteCursor;
 use model::{MatchOp, Matcher, Samples, TimeRange, TimestampMs};
@@ -12,13 +12,13 @@ use crate::describe::entry;
 use crate::index::{self, LabelIndex};
 use crate::section::{self, SectionKind};
 
-/// Rows of an index that a few bytes may claim; a reader takes as many as the catalogue says.
+/// Rows of an index that a few bytes may claim; a reader accepts as many as the catalogue says.
 const ROWS_MAX: u32 = 1000;
 
-/// A value of `chunks.parquet` without its checksum: what is decoded is written to bytes that are decoded to the same.
+/// A value of `chunks.parquet` without its checksum: decoding, encoding and decoding again must give the same chunks.
 ///
 /// # Panics
-/// When it is not.
+/// When the round trip changes them.
 pub fn value(body: &[u8]) {
     let mut bytes = body.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());

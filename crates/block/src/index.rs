@@ -4,8 +4,8 @@
 //! [`crate::section`]. Since every label of every row is in it, the index alone also rebuilds label sets: the label
 //! columns of the Parquet file are for other readers.
 //!
-//! In memory values lie in one arena, ascending, so that an equality or a prefix is a binary search; postings stay encoded
-//! until a matcher asks for them; and each row has the list of its (name, value) pairs, 4 bytes each.
+//! In memory values are stored in one arena, ascending, so that an equality or a prefix is a binary search; postings
+//! stay encoded until a matcher asks for them; and each row has the list of its (name, value) pairs, 4 bytes each.
 
 mod postings;
 mod read;
@@ -82,8 +82,8 @@ mod tests {
         fn damaged_bytes_never_panic(series in label_sets(), position: prop::sample::Index, bits in 1u8..) {
             let mut table = LabelTable::new(series.iter());
             let (rows, _) = table.rows(&table.sort_labels());
-            // Beneath the section's checksum, that is: what a faulty writer could leave behind. The FST is the exception;
-            // its own checksum is tested before it is walked.
+            // Damage below the section's checksum, which a faulty writer could leave behind. The FST is the
+            // exception; its own checksum is tested before it is walked.
             let mut bytes = encode(&table, &rows).expect("valid");
             let position = position.index(bytes.len());
             bytes[position] ^= bits;

@@ -1,4 +1,4 @@
-//! What a block is made of, for people: metadata, columns, pages, sections and labels with their sizes.
+//! Lists a block's structure for operators: metadata, columns, pages, sections and labels with their sizes.
 //!
 //! Nothing is verified beyond what parsing needs; see [`crate::verify()`].
 
@@ -17,16 +17,16 @@ use crate::reader::tail_of;
 use crate::section::{self, SectionKind, SectionPlace};
 use crate::series::key_values;
 
-/// What a block is made of.
+/// The structure of a block.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct BlockInspection {
     /// The layout of `series.parquet`.
     pub series: FileLayout,
     /// The layout of `chunks.parquet`.
     pub chunks: FileLayout,
-    /// What is embedded in `series.parquet`, in the order of the file.
+    /// The sections embedded in `series.parquet`, in file order.
     pub sections: Vec<SectionLayout>,
-    /// What each label takes in the index, before compression; by name.
+    /// The size of each label in the index, before compression; sorted by name.
     pub labels: Vec<LabelLayout>,
 }
 
@@ -80,7 +80,7 @@ pub struct SectionLayout {
 /// Reads `series.parquet` and the end of `chunks.parquet`. Cancel-safe.
 ///
 /// # Errors
-/// `Corrupt` when they cannot be parsed; those of [`RangeReader::read`].
+/// `Corrupt` when they cannot be parsed; the errors of [`RangeReader::read`].
 pub async fn inspect(reader: &dyn RangeReader, meta: &BlockMeta) -> Result<BlockInspection, BlockError> {
     let series = &meta.series_object;
     let chunks = &meta.chunks_object;

@@ -1,7 +1,7 @@
-//! Which label names and values some series of a block have.
+//! Lists the label names and values of selected series in a block.
 //!
-//! Results borrow their text from the index, so that a caller who merges many blocks copies only what is new. A request
-//! for all series is answered from the index's lists, without looking at any series.
+//! Results borrow their text from the index, so that a caller that merges many blocks copies only what is new.
+//! A request for all series is answered from the index's lists, without looking at any series.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::error::BlockError;
 use crate::index::LabelIndex;
 use crate::reader::{BlockReader, OpenBlock};
 
-/// After this many rows the search for label names looks whether any is left to be found.
+/// After this many rows the search for label names checks whether it has found all of them.
 const ROWS_BETWEEN_LOOKS: usize = 4096;
 /// With more rows than this for each value of a label, the values' lists of rows are read rather than the rows.
 const ROWS_OF_A_VALUE: u64 = 4;

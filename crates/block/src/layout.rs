@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The format's version, in the metadata of both files. A reader refuses any other.
 pub(crate) const FORMAT_VERSION: &str = "1";
-/// What both files name as their writer. It names the format only: replicas of different releases write equal bytes.
+/// The writer name in both files. It names the format only: replicas of different releases write equal bytes.
 pub(crate) const CREATED_BY: &str = "norn block format 1";
 
 pub(crate) const SERIES_FILE: &str = "series.parquet";
@@ -22,12 +22,12 @@ pub(crate) const ROWS_MAX: usize = 1 << 30;
 pub(crate) const LABEL_COLUMN_PREFIX: &str = "l_";
 /// Labels without a column, as the stored form of a label set.
 pub(crate) const REST_COLUMN: &str = "l_rest";
-/// Bits of what a series holds: [`KIND_FLOAT`] and those next to it.
+/// Bits for the kinds of samples in a series: [`KIND_FLOAT`] and the constants after it.
 pub(crate) const KINDS_COLUMN: &str = "s_kinds";
 pub(crate) const MINT_COLUMN: &str = "s_mint";
 pub(crate) const MAXT_COLUMN: &str = "s_maxt";
 pub(crate) const SAMPLES_COLUMN: &str = "s_samples";
-/// The most windows that a reader takes: far above what is written, far below harm.
+/// Maximum windows that a reader accepts: far above what is written, yet harmless.
 pub(crate) const WINDOWS_MAX: usize = 1000;
 
 /// The series has float samples.
@@ -69,8 +69,8 @@ pub(crate) struct BlockStats {
     pub(crate) samples: u64,
 }
 
-/// What `series.parquet` records of `chunks.parquet`, so that the pair is proven and the tail is checked before it is
-/// parsed.
+/// The facts that `series.parquet` records about `chunks.parquet`, so that the pair is verified and the tail is
+/// checked before it is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ChunksFacts {
@@ -89,33 +89,33 @@ pub fn object_keys(id: BlockId) -> (String, String) {
     (format!("{folder}/{SERIES_FILE}"), format!("{folder}/{CHUNKS_FILE}"))
 }
 
-/// What the columns of a block's chunks hold, a column for each window.
+/// The content of a block's chunk columns; there is one column per content and window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ColumnContent {
     /// Samples as they were written.
     Samples,
-    /// Of each slot its last sample.
+    /// The last sample of each slot.
     Last,
-    /// What a counter did between two of those.
+    /// The points that a counter needs between the last samples of two slots.
     Counter,
-    /// How many resets do not show there.
+    /// The number of resets that those points do not show.
     Resets,
     /// How many samples each slot had.
     Count,
     /// The sum of each slot's samples.
     Sum,
-    /// The least sample of each slot.
+    /// The smallest sample of each slot.
     Min,
     /// The greatest sample of each slot.
     Max,
 }
 
 impl ColumnContent {
-    /// Of a downsampled block, in the order of its columns.
+    /// The contents of a downsampled block, in column order.
     const OF_SLOTS: [Self; 7] =
         [Self::Last, Self::Counter, Self::Resets, Self::Count, Self::Sum, Self::Min, Self::Max];
 
-    /// Returns what a block of a resolution has, in the order of its columns.
+    /// Returns the contents of a block of this resolution, in column order.
     pub(crate) fn of(resolution_ms: i64) -> &'static [Self] {
         if resolution_ms == 0 { &[Self::Samples] } else { &Self::OF_SLOTS }
     }
@@ -144,7 +144,7 @@ pub(crate) fn chunk_columns(resolution_ms: i64, windows: usize) -> Vec<String> {
 
 /// About how many slots a window has at least.
 const WINDOW_SLOTS: u64 = 512;
-/// The most windows of any block.
+/// Maximum number of windows of any block.
 const MERGED_WINDOWS_MAX: u64 = 14;
 
 /// Returns the bounds of the windows of a downsampled block, whose range is one of whole slots.
@@ -156,7 +156,7 @@ pub(crate) fn slot_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<Time
     bounds(start, end, (slots.div_ceil(windows) as i64).saturating_mul(resolution_ms))
 }
 
-/// Returns the bounds (ms) of the windows that a block's chunks lie in, a column each: n + 1 for n windows.
+/// Returns the bounds (ms) of the windows that contain a block's chunks, one column each: n + 1 for n windows.
 ///
 /// A block as cut has one. Merged ones have two, four or fourteen of equal length: for the default block duration 4 hours
 /// of a block of 8, 6 hours of a day, a day of a fortnight; so a query for an hour does not read a fortnight.
@@ -197,7 +197,7 @@ pub(crate) struct BlockIdentity<'a> {
 }
 
 impl BlockIdentity<'_> {
-    /// Returns the key-value metadata that stands in both files.
+    /// Returns the key-value metadata that is stored in both files.
     pub(crate) fn key_values(&self) -> Vec<KeyValue> {
         let range = self.range;
         let parents = (!self.parents.is_empty()).then(|| (KV_PARENTS, json(&self.parents)));

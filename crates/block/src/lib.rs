@@ -1,8 +1,8 @@
 //! The block: the immutable part of one shard, as two Parquet files with an embedded inverted index.
 //!
-//! `series.parquet` holds one row a series (labels, first and last sample) and, between its row group and its footer, the
-//! index that answers matchers. `chunks.parquet` holds the samples of the same rows in the same order. Both are written
-//! by a pure function of their input, so that every replica writes the same bytes, and are never changed.
+//! `series.parquet` holds one row per series (labels, first and last sample) and, between its row group and its footer,
+//! the index that answers matchers. `chunks.parquet` holds the samples of the same rows in the same order. Both are
+//! written by a pure function of their input, so that every replica writes the same bytes, and are never changed.
 //!
 //! Not here: which blocks exist (the catalogue), caches (the gateway wraps [`RangeReader`]), external labels (kept in
 //! [`model::BlockMeta`] and added to series when queries are answered).
@@ -12,8 +12,8 @@
 //! Life cycle: [`build()`] → [`upload()`] → published in the catalogue → [`BlockReader::open`] → [`merge()`] with others →
 //! [`delete()`].
 //!
-//! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `slots`, `reader`, `merge`, then the
-//! object store: `config`, `upload`, `range`; for people `describe`, `inspect`, `verify`.
+//! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `slots`, `reader`,
+//! `merge`, then the object store: `config`, `upload`, `range`; for operators `describe`, `inspect`, `verify`.
 
 #![allow(unexpected_cfgs, reason = "cargo-fuzz builds with the cfg `fuzzing`")]
 

@@ -1,15 +1,16 @@
-//! Merges blocks of one shard into one, streaming, or makes slots of them; or a range of their series, when all would be too much for one ([`split()`]).
+//! Merges or downsamples blocks of one shard into one, streaming; or only a range of their series, when all would be
+//! too much for one block ([`split()`]).
 //!
 //! 1. Labels of all inputs, which their readers hold anyway, are joined and put in the order that the output has.
 //! 2. Rows are read in that order, a batch at a time, from all inputs at once, and handed to a writer on a blocking thread.
 //!    Inputs sort their rows by metric name first as the output does, so a batch touches few pages, hardly any twice.
-//! 3. The writer makes each row's chunks ([`crate::chunks::merge_chunks`]) and writes `chunks.parquet` to a file without a
-//!    name, then `series.parquet` to memory.
+//! 3. The writer makes each row's chunks ([`crate::chunks::merge_chunks`]) and writes `chunks.parquet` to an
+//!    anonymous file, then `series.parquet` to memory.
 //!
 //! 4. Deleted samples are left out of each input; a series of which nothing remains is not written.
 //!
 //! Held at once: labels, three batches, one row group; never a whole input or output. Equal inputs give equal
-//! bytes, in whatever order they are given. Of equal timestamps the sample of the block with the lowest id stays.
+//! bytes, in whatever order they are given. On equal timestamps the block with the lowest id wins.
 
 mod rows;
 mod split;
@@ -46,11 +47,11 @@ const BATCHES_WAITING_MAX: usize = 1;
 /// A finished block in files, not uploaded yet: merged, or built by [`crate::build_in_files`].
 #[derive(Debug)]
 pub struct MergedBlock {
-    /// What the catalogue stores.
+    /// The block's catalogue entry.
     pub meta: BlockMeta,
     /// The bytes of `series.parquet`.
     pub(crate) series_bytes: Bytes,
-    /// `chunks.parquet`, in a file that goes with this.
+    /// `chunks.parquet`, in a file that is removed when this is dropped.
     chunks: Arc<File>,
 }
 
@@ -69,12 +70,12 @@ impl MergedBlock {
 /// One row of the output: its chunks, by input.
 type RowChunks = Vec<(u16, RowColumns)>;
 
-/// What a merge writes.
+/// The description of a merge's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MergeOutput {
     /// The id of the new block.
     pub id: BlockId,
-    /// Above those of the inputs.
+    /// The compaction level, above those of the inputs.
     pub level: u8,
     /// Which of the inputs' series it gets.
     pub sort_range: SortRange,
@@ -100,7 +101,7 @@ pub async fn merge(
     write_in_batches(spec(output, &inputs)?, inputs, erase, spool_dir, BATCH_BYTES).await
 }
 
-/// What a downsampling writes.
+/// The description of a downsampling's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DownsampleSpec {
     /// The length of a slot, ms.
@@ -112,7 +113,7 @@ pub struct DownsampleSpec {
 /// Downsamples opened blocks of one shard and resolution into one block; else as [`merge`].
 ///
 /// # Errors
-/// As [`merge`]; [`BlockError::Unlike`] also when the blocks' slots do not make up those that are wanted.
+/// Fails like [`merge`]; [`BlockError::Unlike`] also when the blocks' slots do not make up those that are wanted.
 ///
 /// # Panics
 /// When there is no input.
@@ -160,13 +161,13 @@ async fn write_in_batches(
     let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
     let ids: Vec<BlockId> = inputs.iter().map(|input| input.meta().id).collect();
     let of_ms = inputs[0].meta().resolution_ms;
-    // A merge takes everything: a sample outside of its block's range is damage.
+    // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
     let work = MergeWork { spec, inputs: ids, of_ms, erase };
     let shared = Arc::clone(&rows);
     let writer = tokio::task::spawn_blocking(move || work.write(&shared, receiver, file));
     let read = feed(&inputs, &rows, time, sender, batch_bytes).await;
-    // The writer ends when its sender is gone; what went wrong in reading is the earlier fault.
+    // The writer ends when its sender is gone; a read error is the root cause, so it comes first.
     let written = writer.await.map_err(ended)?;
     read?;
     written
@@ -195,7 +196,7 @@ fn spec(output: &MergeOutput, inputs: &[BlockReader]) -> Result<BlockSpec, Block
         shard: first.shard,
         range: BlockRange { start, end },
         level: output.level,
-        // The least: a delete that the catalogue hears of later concerns what was cut before it.
+        // Use the minimum: a delete that reaches the catalogue later applies to blocks cut before it.
         cut_index: metas().map(|meta| meta.cut_index).min().unwrap_or(first.cut_index),
         parents: metas().map(|meta| meta.id).collect::<BTreeSet<_>>().into_iter().collect(),
         resolution_ms: first.resolution_ms,
@@ -213,7 +214,7 @@ async fn feed(
     sender: mpsc::Sender<Vec<RowChunks>>,
     batch_bytes: u64,
 ) -> Result<(), BlockError> {
-    // Unpacked, a row takes more than its share of the object, about a byte a sample and more where bytes are incompressible.
+    // Unpacked, a row takes more than its share of the object, about a byte per sample and more where bytes are incompressible.
     let part_bytes = |input: &BlockReader| {
         let meta = input.meta();
         meta.chunks_object.size_bytes.max(meta.samples) / meta.series.max(1) + PART_BYTES

@@ -1,4 +1,4 @@
-//! The order of a block's rows, chosen so that what queries ask for together lies together.
+//! The order of a block's rows, chosen so that series that are queried together are stored together.
 //!
 //! Rows sort by metric name first, then by the labels that identify targets (they occur in many metrics: `namespace`,
 //! `job`, `pod`), fewest distinct values first, then by the labels of single metrics (`le`, `path`), again fewest distinct
@@ -24,7 +24,7 @@ pub(crate) struct LabelCell {
     pub(crate) value: u32,
 }
 
-/// The labels of many series with every text numbered: eight bytes a label, and each text once.
+/// The labels of many series with every text numbered: eight bytes per label, and each text once.
 pub(crate) struct LabelTable {
     /// Label names, ascending.
     pub(crate) names: Vec<Box<str>>,
@@ -111,7 +111,7 @@ impl LabelTableBuilder {
         self.starts.len() - 1
     }
 
-    /// Brings all texts into their order.
+    /// Sorts all strings and returns the table.
     pub(crate) fn finish(self) -> LabelTable {
         let Self { names, values, starts, mut cells } = self;
         let (sorted_names, name_ranks) = names.sorted();
@@ -207,8 +207,8 @@ impl LabelTable {
             .collect()
     }
 
-    /// Returns the series in row order, and the positions of two series with the same labels, if there are any. The table is
-    /// as it was after, and not while it lasts: its cells are compared where they stand.
+    /// Returns the series in row order, and the positions of two series with the same labels, if there are any.
+    /// It reorders the table's cells in place to compare them, and restores them before it returns.
     pub(crate) fn rows(&mut self, sort_labels: &[u32]) -> (Vec<u32>, Option<(u32, u32)>) {
         let mut rank_of_name = vec![0u32; self.names.len()];
         for (rank, name) in sort_labels.iter().enumerate() {
@@ -223,7 +223,7 @@ impl LabelTable {
         (rows, twins)
     }
 
-    /// Gives names other numbers, and brings the cells of each series in their order.
+    /// Renumbers the names, and sorts the cells of each series by the new numbers.
     fn rename(&mut self, numbers: &[u32]) {
         for cell in &mut self.cells {
             cell.name = numbers[cell.name as usize];
@@ -234,7 +234,7 @@ impl LabelTable {
     }
 }
 
-/// Compares two rows by their labels in sort order; who lacks the label where they first differ comes first.
+/// Compares two rows by their labels in sort order; the row that lacks the label where they first differ comes first.
 fn compare(a: &[LabelCell], b: &[LabelCell]) -> std::cmp::Ordering {
     for (a, b) in a.iter().zip(b) {
         let order = b.name.cmp(&a.name).then(a.value.cmp(&b.value));

@@ -1,13 +1,13 @@
-//! Where in a block damage was found: what a person looks for, and how far the damage reaches.
+//! The location of damage in a block: where an operator should look, and how far the damage reaches.
 
 use std::fmt;
 
-/// A place in an object of a block.
+/// A location in an object of a block.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ObjectPlace {
     /// The object as a whole: its size, its checksum, or that it is there at all.
     Object,
-    /// A read that came short.
+    /// A read that returned too few bytes.
     Bytes {
         /// The first byte that was asked for.
         start: u64,
@@ -45,7 +45,7 @@ pub enum ObjectPlace {
 }
 
 impl ObjectPlace {
-    /// Returns what kind of place it is, one of a fixed few words, as metrics label it.
+    /// Returns the kind of location as a metric label value, one of a few fixed words.
     pub fn part(&self) -> &'static str {
         match self {
             Self::Object => "object",
@@ -61,7 +61,7 @@ impl ObjectPlace {
         }
     }
 
-    /// Returns whether the rest of the block can be read without this place.
+    /// Returns whether the rest of the block can be read without this part.
     pub fn is_contained(&self) -> bool {
         matches!(self, Self::Page { .. } | Self::Value { .. } | Self::Series(_))
     }

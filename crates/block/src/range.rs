@@ -1,4 +1,4 @@
-//! Ranged reads: the port through which a block's bytes come, and the merging of reads that lie close together.
+//! Ranged reads: the port through which a block's bytes come, and the merging of nearby reads.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ pub trait RangeReader: Send + Sync {
     /// Kind `NotFound` when there is no such object, `Unavailable` when the store does not answer.
     async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError>;
 
-    /// Reads parts of the object `key`, which ascend and do not overlap, and returns the bytes of each. The caller has
-    /// put together what is worth one request; a cache keeps each part by itself and asks only for those it lacks.
-    /// Cancel-safe.
+    /// Reads parts of the object `key`, which ascend and do not overlap, and returns the bytes of each. The
+    /// caller has grouped parts that are worth one request; a cache keeps each part by itself and asks only for
+    /// those it lacks. Cancel-safe.
     ///
     /// # Errors
-    /// As [`RangeReader::read`]; `Corrupt` when the object ends before a part does.
+    /// Fails like [`RangeReader::read`]; `Corrupt` when the object ends before a part does.
     async fn read_parts(&self, key: &str, parts: &[Range<u64>]) -> Result<Vec<Bytes>, BlockError> {
         let Some(first) = parts.first() else { return Ok(Vec::new()) };
         let Some(last) = parts.last() else { return Ok(Vec::new()) };
@@ -39,7 +39,8 @@ pub trait RangeReader: Send + Sync {
         Ok(parts.iter().map(|part| slice(&bytes, &whole, part)).collect())
     }
 
-    /// Drops what is kept of such bytes, since they did not match their checksums: the next read asks the store itself.
+    /// Drops cached copies of these bytes, since they did not match their checksums: the next read asks the store
+    /// itself.
     ///
     /// A reader that keeps nothing has nothing to do.
     async fn forget(&self, _key: &str, _range: Range<u64>) {}
@@ -48,7 +49,7 @@ pub trait RangeReader: Send + Sync {
 /// Returns a part of the bytes of a range that holds it; shares them.
 ///
 /// # Panics
-/// When the part lies outside of the range.
+/// When the part is outside the range.
 pub fn slice(bytes: &Bytes, range: &Range<u64>, part: &Range<u64>) -> Bytes {
     bytes.slice((part.start - range.start) as usize..(part.end - range.start) as usize)
 }
@@ -77,10 +78,10 @@ impl RangeReader for ObjectStoreReader {
     }
 }
 
-/// Reads a range and insists on its length.
+/// Reads a range and checks its length.
 ///
 /// # Errors
-/// As [`RangeReader::read`]; `Corrupt` when the object ends before the range does.
+/// Fails like [`RangeReader::read`]; `Corrupt` when the object ends before the range does.
 pub async fn read_exact<R: RangeReader + ?Sized>(
     reader: &R,
     key: &str,
@@ -96,7 +97,7 @@ pub async fn read_exact<R: RangeReader + ?Sized>(
 }
 
 /// Puts parts of an object, which ascend, into groups that are worth one request each: no gap within a group exceeds
-/// 256 KiB, and no group 8 MiB but for one part that does so alone. Returns each group as a range of positions.
+/// 256 KiB, and no group exceeds 8 MiB unless a single part does. Returns each group as a range of positions.
 pub fn coalesce(parts: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<usize>> {
     let mut groups: Vec<Range<usize>> = Vec::new();
     let mut open = 0..0;

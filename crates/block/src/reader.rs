@@ -4,8 +4,8 @@
 //! read when nothing matches, else a few merged ranges of pages. Everything that needs more than some microseconds of CPU
 //! runs on the runtime's blocking threads.
 //!
-//! Bytes that do not match their checksum are asked for once more, past any cache. What is damaged then is an error that
-//! names the place; nothing but that place is lost.
+//! Bytes that do not match their checksum are read again, bypassing any cache. If they are still damaged, the
+//! error names the location; only that part is lost.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,11 +28,12 @@ use crate::slots;
 
 /// How many reads of one select run at the same time.
 const READS_IN_FLIGHT_MAX: usize = 32;
-/// The most bytes of pages, rows, and label texts that an async thread handles itself: waking another takes about as long.
+/// Maximum number of bytes of pages, rows, and label texts that an async thread handles itself: waking another takes
+/// about as long.
 const INLINE_PAGE_BYTES_MAX: u64 = 96 << 10;
 const INLINE_ROWS_MAX: usize = 256;
 const INLINE_TEXTS_MAX: usize = 2048;
-/// Fewer rows than one in this many are looked at one by one.
+/// If fewer than one in this many rows are selected, they are checked one by one.
 const SPARSE_ROWS: u64 = 16;
 
 /// One selected series.
@@ -40,12 +41,12 @@ const SPARSE_ROWS: u64 = 16;
 pub struct BlockSeries {
     /// Its labels, without external labels.
     pub labels: LabelSet,
-    /// Chunks that share a millisecond with the asked range, by their start; not clipped. Those of a counter's slots may overlap, and
-    /// have no timestamp in common.
+    /// Chunks that overlap the asked range, by their start; not clipped. Those of a counter's slots may
+    /// overlap, and have no timestamp in common.
     pub chunks: Vec<EncodedChunk>,
 }
 
-/// What a select found, and the memory that it takes.
+/// The series that a select found, and their memory reservation.
 #[derive(Debug)]
 pub struct SelectedSeries {
     /// Sorted by labels.
@@ -76,7 +77,8 @@ pub(crate) struct OpenBlock {
     pages: PageTable,
 }
 
-/// Runs CPU-bound work on a blocking thread; in place where the runtime has but one thread, so that simulations repeat.
+/// Runs CPU-bound work on a blocking thread; in place where the runtime has only one thread, so that simulations
+/// repeat.
 pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
@@ -113,8 +115,8 @@ impl BlockReader {
     /// that finds damage. Cancel-safe.
     ///
     /// # Errors
-    /// Kind `NotFound` when an object is missing, `Corrupt` with the place when bytes are damaged or the objects are not
-    /// those that `meta` names, `Unavailable` when the store does not answer.
+    /// Kind `NotFound` when an object is missing, `Corrupt` with the location when bytes are damaged or the
+    /// objects are not those that `meta` names, `Unavailable` when the store does not answer.
     pub async fn open(reader: Arc<dyn RangeReader>, meta: BlockMeta) -> Result<Self, BlockError> {
         let block = match OpenBlock::read(&*reader, &meta).await {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
@@ -150,7 +152,7 @@ impl BlockReader {
         self.block.series.index.few_rows(matchers).is_some()
     }
 
-    /// Returns the same of listing the values of a label, or without one the names of all labels.
+    /// Returns whether an async thread may list the values of a label, or without one the names of all labels.
     pub fn lists_quickly(&self, name: Option<&str>, selectors: &[Vec<Matcher>], range: &TimeRange) -> bool {
         let index = &self.block.series.index;
         let texts = name.map_or_else(|| index.name_pairs().count(), |name| index.pairs_of(name).len());
@@ -161,11 +163,11 @@ impl BlockReader {
         }
     }
 
-    /// Returns the series that satisfy all matchers and have a chunk that shares a millisecond with `range`, sorted by
-    /// labels. Cancel-safe.
+    /// Returns the series that satisfy all matchers and have a chunk that overlaps `range`, sorted by labels.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// As [`BlockReader::select_within`], without limits on bytes and memory.
+    /// Fails like [`BlockReader::select_within`], without limits on bytes and memory.
     pub async fn select(
         &self,
         matchers: &[Matcher],
@@ -178,12 +180,12 @@ impl BlockReader {
         Ok(self.select_within(matchers, range, aggregate, limits, &memory).await?.series)
     }
 
-    /// Returns what [`BlockReader::select`] does, within limits; of a downsampled block that aggregate, of a raw one
-    /// its samples. What it takes is reserved before it is read, and counted again once it is unpacked. Cancel-safe.
+    /// Returns what [`BlockReader::select`] does, within limits; the requested aggregate of a downsampled block, or
+    /// the samples of a raw one. Memory is reserved before the read, and adjusted after unpacking. Cancel-safe.
     ///
     /// # Errors
-    /// Kind `LimitExceeded` beyond a limit, and [`BlockError::Memory`] when there is no more, before anything is read;
-    /// `Corrupt` with column and rows; those of [`RangeReader::read`].
+    /// Kind `LimitExceeded` beyond a limit, and [`BlockError::Memory`] when memory runs out, before anything is
+    /// read; `Corrupt` with column and rows; the errors of [`RangeReader::read`].
     pub async fn select_within(
         &self,
         matchers: &[Matcher],
@@ -224,8 +226,8 @@ impl BlockReader {
         in_place_if(is_small, key, sort).await
     }
 
-    /// Returns the chunks of some rows, which ascend, that share a millisecond with a range, in the order of rows: those of each
-    /// content by themselves. Cancel-safe.
+    /// Returns the chunks of some rows, which ascend, that overlap a range, in the order of rows: grouped by
+    /// content. Cancel-safe.
     pub(crate) async fn read_rows(
         &self,
         rows: Vec<u32>,
@@ -249,11 +251,11 @@ impl BlockReader {
         self.block.labels(row)
     }
 
-    /// Reads the bytes of a place and checks them. Places that were checked when the block was opened need no new
-    /// check. Cancel-safe.
+    /// Reads the bytes at a location and checks them. Locations that were checked when the block was opened
+    /// need no new check. Cancel-safe.
     ///
     /// # Errors
-    /// Kind `Corrupt` when it is still damaged; those of [`RangeReader::read`].
+    /// Kind `Corrupt` when it is still damaged; the errors of [`RangeReader::read`].
     pub async fn check(&self, place: &ObjectPlace) -> Result<(), BlockError> {
         let page = match place {
             ObjectPlace::Page { column, first_row: row, .. } | ObjectPlace::Value { column, row } => {
@@ -296,8 +298,8 @@ impl BlockReader {
         .await
     }
 
-    /// Returns the label sets of the selected series, ascending; with a limit the first this many. Those of which everything in
-    /// the range is erased are left out, as far as their first and last sample tell.
+    /// Returns the label sets of the selected series, ascending; with a limit the first this many. Omits series
+    /// whose samples in the range are all erased, judging by their first and last sample.
     ///
     /// # Errors
     /// Kind `Corrupt` when the index is damaged.
@@ -333,8 +335,8 @@ impl BlockReader {
         Ok(found)
     }
 
-    /// Returns about how many samples are erased, as if each series had equally many of them and they lay evenly in its time;
-    /// 0 only if none is. CPU-bound: linear in the number of labels of all rows.
+    /// Returns about how many samples are erased, assuming that all series have equally many samples, evenly
+    /// spread in time; 0 only if none is. CPU-bound: linear in the number of labels of all rows.
     ///
     /// # Errors
     /// Kind `Corrupt` when the index is damaged.
@@ -349,13 +351,13 @@ impl BlockReader {
         Ok((samples.ceil() as u64).min(self.block.meta.samples))
     }
 
-    /// Returns what metric families said of themselves when the block was cut.
+    /// Returns the metadata of metric families as of the block's cut.
     pub fn metadata(&self) -> &[MetricMetadata] {
         &self.block.series.metadata
     }
 }
 
-/// Returns which part of a time is erased: 0 to 1.
+/// Returns which fraction of a time range is erased: 0 to 1.
 fn share(erased: &TimeRanges, held: &TimeRange) -> f64 {
     let within =
         erased.as_slice().iter().map(|range| range.intersect(held)).filter(|range| !range.is_empty());
@@ -363,12 +365,12 @@ fn share(erased: &TimeRanges, held: &TimeRange) -> f64 {
     within.map(length).sum::<f64>() / length(*held)
 }
 
-/// What was read of a row in one column.
+/// The chunks read for one row in one column.
 type RowPart = (u32, ColumnContent, Vec<EncodedChunk>);
 /// The chunks of a row in time order, by content in the order of the file.
 pub(crate) type RowColumns = Vec<(ColumnContent, Vec<EncodedChunk>)>;
 
-/// Brings what was read of columns, in any order, into the order of rows, contents and time.
+/// Sorts the chunks read from columns by row, content and time.
 fn by_row(parts: Vec<Vec<RowPart>>) -> Vec<(u32, RowColumns)> {
     let mut read: Vec<RowPart> = parts.into_iter().flatten().collect();
     read.sort_by_key(|(row, content, chunks)| (*row, *content, chunks.first().map(|chunk| chunk.start_ms)));
@@ -386,7 +388,7 @@ fn by_row(parts: Vec<Vec<RowPart>>) -> Vec<(u32, RowColumns)> {
     rows
 }
 
-/// Pages that are read together, each with those of its rows that are wanted.
+/// Pages that are read together, each with its wanted rows.
 type Fetch = Vec<(ColumnPage, Vec<u32>)>;
 
 /// Divides pages, which come in file order, into reads.
@@ -396,13 +398,13 @@ fn fetches(pages: Vec<(&ColumnPage, Vec<u32>)>) -> Vec<Fetch> {
     groups.into_iter().map(|group| pages.by_ref().take(group.len()).collect()).collect()
 }
 
-/// What a select will read, and the memory that it takes.
+/// The reads that a select will make, and their memory reservations.
 struct SelectPlan {
     /// Labels of the selected rows, in row order.
     labels: Vec<LabelSet>,
     /// Each with memory for the bytes as they are stored.
     fetches: Vec<(Fetch, MemoryReservation)>,
-    /// For the labels.
+    /// Memory reserved for the labels.
     held: MemoryReservation,
 }
 
@@ -511,7 +513,7 @@ impl OpenBlock {
         range.start <= self.series.first_ended_ms && self.series.all_begun_ms <= range.end
     }
 
-    /// Makes one list of what was read of a row.
+    /// Joins the chunks read for a row into one list.
     fn chunks_of(
         &self,
         row: u32,

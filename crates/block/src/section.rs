@@ -3,7 +3,7 @@
 //! ```text
 //! magic [4] | version u8 | raw length u32 LE | zstd frame | crc32c u32 LE of all before
 //! ```
-//! The file's key-value metadata says where a section lies; see `docs/formats/block.md`.
+//! The file's key-value metadata records the location of each section; see `docs/formats/block.md`.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 const SECTION_ZSTD_LEVEL: i32 = 3;
 const HEADER_BYTES: usize = 4 + 1 + 4;
 const CRC_BYTES: usize = 4;
-/// The largest section that is unpacked: far above the index of a full block, far below harm.
+/// The largest section that is unpacked: far above the index of a full block, yet harmless.
 const RAW_BYTES_MAX: usize = 1 << 30;
 
-/// What a section holds.
+/// The content of a section.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SectionKind {
     /// The inverted index.
@@ -48,7 +48,7 @@ impl SectionKind {
     }
 }
 
-/// Where a section lies in its file.
+/// The location of a section in its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SectionPlace {
@@ -61,7 +61,7 @@ pub(crate) struct SectionPlace {
 }
 
 impl SectionPlace {
-    /// Returns the section's bytes within those of its file, unless it lies outside.
+    /// Returns the section's bytes within those of its file, unless it is out of bounds.
     pub(crate) fn bytes_of<'a>(&self, file: &'a [u8]) -> Option<&'a [u8]> {
         let start = usize::try_from(self.offset).ok()?;
         let length = usize::try_from(self.length).ok()?;
@@ -91,7 +91,7 @@ pub(crate) fn encode(kind: SectionKind, raw: &[u8]) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Returns where a section that was appended at `offset` lies.
+/// Returns the location of a section that was appended at `offset`.
 pub(crate) fn place(kind: SectionKind, offset: usize, framed: &[u8]) -> SectionPlace {
     SectionPlace { offset: offset as u64, length: framed.len() as u64, version: kind.version() }
 }
@@ -99,7 +99,7 @@ pub(crate) fn place(kind: SectionKind, offset: usize, framed: &[u8]) -> SectionP
 /// Checks a section's frame and unpacks it.
 ///
 /// # Errors
-/// A message that says what is wrong with the bytes.
+/// A message that describes the problem.
 pub(crate) fn decode(kind: SectionKind, bytes: &[u8]) -> Result<Vec<u8>, String> {
     let (body, crc) = bytes.split_last_chunk::<CRC_BYTES>().ok_or("too short for a checksum")?;
     let stored = u32::from_le_bytes(*crc);

@@ -1,7 +1,8 @@
-//! `series.parquet`: one row a series in the order of [`crate::order`], in one row group, then sections, then the footer.
+//! `series.parquet`: one row per series in the order of [`crate::order`], in one row group, then sections, then the
+//! footer.
 //!
-//! The label columns are for other readers of Parquet; this crate takes labels from the embedded index. The `s_` columns
-//! tell before any read of chunks which series have samples in a range.
+//! The label columns are for other readers of Parquet; this crate takes labels from the embedded index. The
+//! `s_` columns show which series have samples in a range, without reading any chunks.
 
 mod read;
 mod write;

@@ -1,8 +1,8 @@
 //! Slots: the samples of one series as one value for each stretch of time, in seven columns.
 //!
-//! [`of_samples`] makes them of raw samples and [`of_slots`] of finer ones, both by two passes that know nothing of one
-//! another: `totals` adds up, `thin` keeps what counters need. [`view()`] is what a query gets of them. All of it is a pure
-//! function of one series; the columns are specified in `docs/formats/downsampled.md`.
+//! [`of_samples`] builds them from raw samples and [`of_slots`] from finer slots, both in two independent
+//! passes: `totals` adds up, `thin` keeps what counters need. [`view()`] converts them for queries. All of it
+//! is a pure function of one series; the columns are specified in `docs/formats/downsampled.md`.
 
 mod thin;
 mod totals;
@@ -57,7 +57,7 @@ impl SlotColumns {
     }
 }
 
-/// Encodes what a column has in a window.
+/// Encodes a column's samples in a window.
 fn value(column: &Samples, window: BlockRange) -> Bytes {
     let before = |time_ms: TimestampMs| column.timestamps.partition_point(|time| *time < time_ms);
     let within = before(window.start)..before(window.end);
@@ -69,12 +69,12 @@ fn value(column: &Samples, window: BlockRange) -> Bytes {
     join_value(window.start, &seal_chunks(&samples))
 }
 
-/// Returns the last millisecond of the slot that a time lies in.
+/// Returns the last millisecond of the slot that contains a time.
 pub(crate) fn slot_end(time_ms: TimestampMs, resolution_ms: i64) -> TimestampMs {
     time_ms - time_ms.phase_ms(resolution_ms) + (resolution_ms - 1)
 }
 
-/// Makes slots of raw samples.
+/// Builds slots from raw samples.
 pub(crate) fn of_samples(samples: &Samples, resolution_ms: i64) -> SlotColumns {
     let mut slots = SlotColumns::default();
     let mut totals = SlotAdder::new(resolution_ms);
@@ -90,7 +90,7 @@ pub(crate) fn of_samples(samples: &Samples, resolution_ms: i64) -> SlotColumns {
     slots
 }
 
-/// Makes slots of finer ones.
+/// Builds slots from finer slots.
 pub(crate) fn of_slots(finer: &SlotColumns, resolution_ms: i64) -> SlotColumns {
     let mut slots = SlotColumns::default();
     let mut totals = SlotAdder::new(resolution_ms);

@@ -16,9 +16,9 @@ use crate::reader::on_blocking_thread;
 
 /// How often an operation is tried before its error is returned; the S3 client retries single requests below this.
 const ATTEMPTS_MAX: u32 = 4;
-/// Up to this size an object is sent as one request, only if there is none of its name yet.
+/// Up to this size an object is sent as one request, only if it does not exist yet.
 const SINGLE_PUT_BYTES_MAX: u64 = 16 << 20;
-/// The size of one part of a larger object, of which one is in memory; a store takes 10,000 parts.
+/// The size of one part of a larger object, of which one is in memory; a store accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
 /// The pause after the first failure; it doubles with each.
 const BACKOFF_FIRST: Duration = Duration::from_millis(200);
@@ -42,7 +42,7 @@ where
     attempt().await
 }
 
-/// Uploads both objects, chunks first, each only if there is none of its name yet.
+/// Uploads both objects, chunks first, each only if it does not exist yet.
 ///
 /// An object that is there with the same bytes counts as uploaded, so an upload may be repeated, also by another replica at
 /// the same time. Not atomic over both objects: the catalogue publishes a block after this returned.
@@ -57,12 +57,12 @@ pub async fn upload(store: &dyn ObjectStore, built: &BuiltBlock) -> Result<(), B
 
 /// Uploads both objects of a block in files, chunks first; large ones in parts.
 ///
-/// As [`upload`], an object that is there with the same bytes counts as uploaded. A large one that appears during the
-/// upload is replaced: each attempt to merge has a name of its own, and replicas that cut the same block write the same
-/// bytes. The catalogue publishes it after this returned.
+/// As in [`upload`], an object that is there with the same bytes counts as uploaded. A large one that appears
+/// during the upload is replaced: each attempt to merge has a name of its own, and replicas that cut the same
+/// block write the same bytes. The catalogue publishes it after this returned.
 ///
 /// # Errors
-/// As [`upload`].
+/// Fails like [`upload`].
 pub async fn upload_merged(store: &dyn ObjectStore, merged: &MergedBlock) -> Result<(), BlockError> {
     let object = &merged.meta.chunks_object;
     if object.size_bytes <= SINGLE_PUT_BYTES_MAX {
@@ -147,7 +147,7 @@ async fn upload_object(
             Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
                 compare(store, &path, object, bytes).await
             }
-            // Also "not found", which is then the bucket.
+            // This includes "not found", which here refers to the bucket.
             Err(source) => {
                 Err(BlockError::Store { operation: "uploading", object: object.key.clone(), source })
             }
@@ -156,7 +156,7 @@ async fn upload_object(
     .await
 }
 
-/// Compares an object that is there with what should be: size first, then every byte.
+/// Compares an existing object with the expected one: size first, then every byte.
 async fn compare(
     store: &dyn ObjectStore,
     path: &Path,
@@ -177,16 +177,17 @@ async fn compare(
     Ok(())
 }
 
-/// Deletes what a job may have written under a name that never became a block; what is not there counts as deleted.
+/// Deletes the objects that a job may have written under a name that never became a block; missing ones count as
+/// deleted.
 ///
 /// # Errors
-/// As [`delete`].
+/// Fails like [`delete`].
 pub async fn delete_orphan(store: &dyn ObjectStore, id: BlockId) -> Result<(), BlockError> {
     let (series, chunks) = object_keys(id);
     delete_objects(store, [&series, &chunks]).await
 }
 
-/// Deletes both objects of a block; what is already gone counts as deleted.
+/// Deletes both objects of a block; missing ones count as deleted.
 ///
 /// # Errors
 /// Kind `Unavailable` when the store does not answer; the other object may be deleted already: repeat.

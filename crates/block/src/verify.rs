@@ -3,7 +3,7 @@
 //!
 //! Not here: what to do about a fault. A fault does not end the verification unless nothing after it can be found.
 //!
-//! Held at once: `series.parquet` with its index, 21 bytes a row, and a few pieces of 8 MiB.
+//! Held at once: `series.parquet` with its index, 21 bytes per row, and a few pieces of 8 MiB.
 
 mod chunks;
 mod series;
@@ -27,10 +27,10 @@ const PIECES_AHEAD: usize = 4;
 /// More faults of one block are not listed: it is beyond repair by then.
 const FAULTS_MAX: usize = 1000;
 
-/// What a verification found.
+/// The result of a verification.
 #[derive(Debug, Default)]
 pub struct BlockVerification {
-    /// What is wrong, by place; at most 1,000 faults.
+    /// The faults found, by location; at most 1,000.
     pub faults: Vec<BlockError>,
     /// Series whose samples were read.
     pub series: u64,
@@ -49,14 +49,14 @@ struct DecodedSeriesFile {
     samples: Vec<i32>,
 }
 
-/// A piece of an object, with the pages that lie in it.
+/// A piece of an object, with the pages that it contains.
 type Piece = (Range<u64>, Vec<ColumnPage>);
 
 /// Verifies a block against its catalogue entry; with a checksum of 0 for `series.parquet`, as [`crate::describe()`]
 /// leaves it, against what that object says. `on_bytes` is called with the size of each piece. Cancel-safe.
 ///
 /// # Errors
-/// Those of the store that say nothing of the block: kind `Unavailable` and the like.
+/// Returns store errors that say nothing about the block: kind `Unavailable` and the like.
 pub async fn verify(
     reader: &dyn RangeReader,
     meta: &BlockMeta,
@@ -132,8 +132,8 @@ impl BlockVerification {
         Ok(Some(DecodedSeriesFile { meta, series: Arc::new(series), samples }))
     }
 
-    /// Reads `chunks.parquet` from its first byte to its last; with a table of pages decodes all of them. Returns what
-    /// it holds of each row, unless it could not be read to its end.
+    /// Reads `chunks.parquet` from its first byte to its last; with a table of pages decodes all of them.
+    /// Returns the facts of each row, unless it could not be read to its end.
     async fn chunks_object(
         &mut self,
         reader: &dyn RangeReader,

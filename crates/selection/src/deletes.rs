@@ -1,7 +1,7 @@
-//! Which samples deletes leave out of a series: the one place where the selectors of deletes are matched with labels.
+//! Computes which samples of a series are deleted: the only code that matches the selectors of deletes with labels.
 //!
-//! Selectors mean series with the cluster's external labels, and are matched with exactly those: nothing is widened, as
-//! it may be where a selector only looks for candidates.
+//! Selectors refer to series with the cluster's external labels, and are matched with exactly those: nothing is
+//! widened, unlike where a selector only looks for candidates.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ pub struct SeriesDelete {
 }
 
 impl SeriesDelete {
-    /// Returns what is deleted of a block of a resolution: of raw samples (0) what is meant, of slots those that lie wholly in
-    /// the range. A slot that was deleted in part is what was made of all its samples, and cannot be undone.
+    /// Returns the delete as it applies to a block of a resolution: unchanged for raw samples (0), and narrowed to
+    /// whole slots otherwise. A partly deleted slot was computed from all its samples, which cannot be undone.
     pub fn at_resolution(self: &Arc<Self>, resolution_ms: i64) -> Arc<Self> {
         if resolution_ms <= 0 {
             return Arc::clone(self);

@@ -17,7 +17,7 @@ pub struct ExternalLabels {
 }
 
 impl ExternalLabels {
-    /// Takes them from a cluster's settings; empty values are none.
+    /// Creates them from a cluster's settings; ignores empty values.
     pub fn new(labels: &BTreeMap<String, String>) -> Self {
         Self {
             set: LabelSet::from_pairs(labels),
@@ -34,7 +34,7 @@ impl ExternalLabels {
         self.labels.is_empty()
     }
 
-    /// Returns all, by name.
+    /// Returns all labels, by name.
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.labels
     }
@@ -62,7 +62,7 @@ impl ExternalLabels {
         labels.filtered(|name| self.get(name).is_none_or(|value| value != labels.get(name)))
     }
 
-    /// Rewrites a selector for what is stored.
+    /// Rewrites a selector for the stored labels.
     ///
     /// The result matches every series that the selector matches once labels are attached. It may match more only among
     /// series that have a label of an external label's name: check those again with [`ExternalLabels::accepts`].
@@ -96,7 +96,7 @@ impl ExternalLabels {
         let pattern = match matcher.op {
             MatchOp::Equal => format!("|{}", escape(&matcher.value)),
             MatchOp::Regex => format!("|(?:{})", matcher.value),
-            // What is left is true of the empty value and of nearly all others; `accepts` sorts out the rest.
+            // The remaining matcher accepts the empty value and nearly all others; `accepts` filters the rest.
             MatchOp::NotEqual | MatchOp::NotRegex => return Vec::new(),
         };
         let widened = Matcher::new(MatchOp::Regex, matcher.name.clone(), pattern);
@@ -104,7 +104,7 @@ impl ExternalLabels {
     }
 }
 
-/// Escapes what has a meaning in a pattern.
+/// Escapes the special characters of a pattern.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,10 +1,10 @@
 //! Merges what heads and blocks return for one selector, in queriers, ingesters and gateways.
 //!
-//! [`merge_series`] makes the series of one selector of parts, [`ExternalLabels`] the cluster's labels on them,
-//! [`DeleteSet`] tells what was deleted of them, [`choose`] which blocks are read where several resolutions hold the
-//! same times, and [`SelectOnlyStorage`] is a reading port that only selects series.
+//! [`merge_series`] merges parts into the series of one selector, [`ExternalLabels`] attaches the cluster's
+//! labels, [`DeleteSet`] returns their deleted ranges, [`choose`] selects the blocks to read where several
+//! resolutions hold the same times, and [`SelectOnlyStorage`] is a reading port that only selects series.
 //!
-//! Not here: how parts are asked for, and how they travel.
+//! Not here: how parts are requested and transported.
 
 mod deletes;
 mod external;

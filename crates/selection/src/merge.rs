@@ -22,10 +22,10 @@ pub struct PartSeries {
 }
 
 impl PartSeries {
-    /// What a selected series takes besides its labels and chunks.
+    /// The memory of a selected series besides its labels and chunks.
     pub const OVERHEAD_BYTES: usize = size_of::<ChunkSource>() + size_of::<QuerySeries>();
 
-    /// Returns what a series takes once it is selected.
+    /// Returns the memory of the series once it is selected.
     pub fn size_bytes(&self) -> u64 {
         let chunks: usize =
             self.chunks.iter().map(|chunk| chunk.data.len() + size_of::<EncodedChunk>()).sum();
@@ -33,8 +33,8 @@ impl PartSeries {
     }
 }
 
-/// Merges answers, each sorted by labels, into the series of one selector: sorted, each label set once, external labels
-/// attached, and only those that the selector means. Chunks of one series keep the order of the answers.
+/// Merges answers, each sorted by labels, into the series of one selector: sorted, each label set once, external
+/// labels attached, and only those that the selector matches. Chunks of one series keep the order of the answers.
 ///
 /// # Errors
 /// `Internal` when the merge ended in a panic.
@@ -46,10 +46,10 @@ pub async fn merge_series(
     merge(parts, external, matchers, |parts| parts.into_iter().map(readable).collect()).await
 }
 
-/// As [`merge_series`], for callers that pass encoded series on.
+/// Like [`merge_series`], for callers that pass encoded series on.
 ///
 /// # Errors
-/// As [`merge_series`].
+/// Fails like [`merge_series`].
 pub async fn merge_parts(
     parts: Vec<Vec<PartSeries>>,
     external: &Arc<ExternalLabels>,
@@ -92,7 +92,7 @@ fn merged(parts: Vec<Vec<PartSeries>>, external: &ExternalLabels, matchers: &[Ma
     if all.is_sorted_by(|a, b| a.labels < b.labels) {
         return all;
     }
-    // The standard sort finds the sorted runs that the answers are.
+    // Each answer is a sorted run, which the standard sort exploits.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut merged: Vec<PartSeries> = Vec::with_capacity(all.len());
     for series in all {

@@ -1,4 +1,4 @@
-//! The reading port over something that selects, for evaluations next to the data.
+//! Adapts a source that only selects series to the reading port, for evaluations next to the data.
 
 use async_trait::async_trait;
 use model::{ErrorKind, LabelSet, MetricMetadata};
@@ -7,14 +7,14 @@ use storage::{LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest
 /// Selects series; the only part of [`Queryable`] that an evaluation next to the data needs.
 #[async_trait]
 pub trait SeriesSelector: Send + Sync {
-    /// As [`Queryable::select`].
+    /// Like [`Queryable::select`].
     ///
     /// # Errors
-    /// As [`Queryable`].
+    /// Fails like [`Queryable`].
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError>;
 }
 
-/// Data for the engine, which selects; it answers nothing else.
+/// Storage for the engine that supports only selects.
 pub struct SelectOnlyStorage<S>(pub S);
 
 fn only_selects<T>() -> Result<T, StorageError> {

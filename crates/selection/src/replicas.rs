@@ -1,9 +1,9 @@
-//! Samples of replicas as one series: what several Prometheus servers scraped of the same target.
+//! Deduplicates replicas into one series: the samples that several Prometheus servers scraped from the same target.
 //!
-//! Norn's own data need none of this, as every series has one authoritative copy. Foreign stores hold a copy for each server, and
-//! Thanos's two rules choose among them, so that a query says the same here and there.
+//! Norn's own data need none of this, as every series has one authoritative copy. Foreign stores hold a copy for each
+//! server, and Thanos's two rules choose among them, so that a query returns the same result in Norn and in Thanos.
 //!
-//! Source: Thanos `pkg/dedup`, of which the tests are a table of cases.
+//! Source: Thanos `pkg/dedup`, whose cases the tests repeat as a table.
 
 use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
 
@@ -13,24 +13,25 @@ const FIRST_PENALTY_MS: i64 = 5_000;
 /// How one sample is chosen where several replicas have one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReplicaDedup {
-    /// Stays with a replica while it has samples, and takes another one only after a gap: for servers that scrape the same targets.
+    /// Stays with a replica while it has samples, and switches only after a gap: for servers that scrape the same
+    /// targets.
     #[default]
     Penalty,
     /// All samples by time, each time once: for receivers, which hold the same samples.
     Chain,
 }
 
-/// What replicas of a series hold.
+/// The kind of values in the replicas of a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeriesKind {
     /// Values of any kind.
     Any,
-    /// A counter that is read for its rises: a change of the replica must not look like a reset.
+    /// A counter that is read for its increase: a change of the replica must not look like a reset.
     Counter,
 }
 
 impl From<SlotAggregate> for SeriesKind {
-    /// Returns how replicas are merged of which a query needs an aggregate. Thanos, too, counts resets among what is read of counters.
+    /// Returns the kind for the aggregate that a query needs. Thanos also treats `resets` as a counter function.
     fn from(aggregate: SlotAggregate) -> Self {
         match aggregate {
             SlotAggregate::Counter | SlotAggregate::Resets => Self::Counter,
@@ -39,8 +40,8 @@ impl From<SlotAggregate> for SeriesKind {
     }
 }
 
-/// Merges the samples of replicas, given in the order of their first samples. With [`SeriesKind::Counter`] the result has no resets: it
-/// rises by what the counter rose.
+/// Merges the samples of replicas, given in the order of their first samples. With [`SeriesKind::Counter`] the
+/// result has no resets: it increases as much as the counter did.
 pub fn merge_replicas(replicas: Vec<Samples>, dedup: ReplicaDedup, kind: SeriesKind) -> Samples {
     let mut replicas = replicas.into_iter().filter(|samples| !samples.is_empty());
     let Some(first) = replicas.next() else { return Samples::default() };
@@ -60,8 +61,8 @@ pub fn merge_replicas(replicas: Vec<Samples>, dedup: ReplicaDedup, kind: SeriesK
     }
 }
 
-/// Moves what a counter rose by, so that it ends at the value that it showed last. Samples from elsewhere can go on from there; they
-/// would look like a reset otherwise, since the counter showed less than it rose by.
+/// Shifts a counter's accumulated increase so that it ends at the counter's last real value. Samples from other sources
+/// can continue from there; otherwise they would look like a reset, since the real value is below the accumulated one.
 pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
     let Some(last) = risen.len().checked_sub(1) else { return Samples::default() };
     let above = match risen.value(last) {
@@ -72,7 +73,7 @@ pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
     for (position, time_ms) in risen.timestamps.iter().enumerate() {
         let value = match risen.value(position) {
             SampleValue::Float(_) if position == last => SampleValue::Float(shown),
-            // Rounding must not make a reset of the last step.
+            // Rounding must not turn the last step into a reset.
             SampleValue::Float(value) => SampleValue::Float((value - above).min(shown)),
             histogram => histogram,
         };
@@ -89,7 +90,7 @@ fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
     samples
 }
 
-/// Puts all samples in the order of time; of two at one time the first one's counts.
+/// Merges all samples in time order; on equal timestamps the first replica wins.
 pub fn chain(first: Samples, second: Samples) -> Samples {
     let mut merged = Samples::default();
     let mut at = 0;
@@ -107,11 +108,11 @@ pub fn chain(first: Samples, second: Samples) -> Samples {
     merged
 }
 
-/// Goes through samples. Before the first call of `advance` or `seek` it stands at no sample.
+/// A cursor over samples. It has no position before the first call of `advance` or `seek`.
 trait ReplicaCursor {
     /// Goes to the next sample, if there is one.
     fn advance(&mut self) -> bool;
-    /// Goes on to the first sample at or after a time, and stays where that is now.
+    /// Advances to the first sample at or after a time; does not move if it is there already.
     fn seek(&mut self, time_ms: TimestampMs) -> bool;
     fn time_ms(&self) -> TimestampMs;
     fn value(&self) -> SampleValue;
@@ -124,7 +125,7 @@ struct SingleReplica {
     samples: Samples,
     /// One more than the position.
     next: usize,
-    /// What is added to floats; `None` for values that are no counter's.
+    /// The offset added to floats; `None` unless the series is a counter.
     raised: Option<f64>,
 }
 
@@ -137,7 +138,7 @@ impl SingleReplica {
     }
 }
 
-/// Adds up what a counter rose by; floats that are not a number are left out.
+/// Accumulates a counter's increase; NaN floats are left out.
 fn without_resets(samples: &Samples) -> Samples {
     let mut risen = Samples::default();
     let mut last: Option<(f64, f64)> = None;
@@ -181,7 +182,7 @@ impl ReplicaCursor for SingleReplica {
     fn value(&self) -> SampleValue {
         match (self.samples.value(self.next - 1), self.raised) {
             (SampleValue::Float(value), Some(raised)) => SampleValue::Float(value + raised),
-            // Adding nothing would turn a staleness marker into a plain NaN, and -0 into 0.
+            // Adding zero would turn a staleness marker into a plain NaN, and -0 into 0.
             (value, _) => value,
         }
     }
@@ -194,7 +195,7 @@ impl ReplicaCursor for SingleReplica {
     }
 }
 
-/// Two replicas, or one and what was chosen of others.
+/// Two replicas, or one replica and the merge of others.
 struct ReplicaPair {
     first: PairSide,
     second: PairSide,
@@ -205,7 +206,7 @@ struct ReplicaPair {
 
 struct PairSide {
     cursor: Box<dyn ReplicaCursor>,
-    /// Whether it stands at a sample.
+    /// Whether the cursor is at a sample.
     is_there: bool,
     /// How much later than the last sample its next one has to be, ms.
     penalty_ms: i64,

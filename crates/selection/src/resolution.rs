@@ -1,8 +1,9 @@
-//! Which blocks answer a select, when blocks of several resolutions hold the same times: a pure function of their
-//! entries in the catalogue, so that the caller and the process that answers choose alike.
+//! Chooses the blocks that answer a select, when blocks of several resolutions hold the same times: a pure
+//! function of their entries in the catalogue, so that the caller and the process that answers choose alike.
 //!
-//! At each time and for each series one resolution answers: the coarsest up to the wish that has a block there, else the
-//! finest above it. So gaps in coarse data are filled by finer blocks, and nothing is counted twice.
+//! At each time and for each series one resolution answers: the coarsest up to the preferred resolution that has a
+//! block there, else the finest above it. So gaps in coarse data are filled by finer blocks, and nothing is counted
+//! twice.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +17,16 @@ pub struct ChosenBlock<'a> {
     pub meta: &'a BlockMeta,
     /// All times at which it answers for any series.
     pub range: TimeRange,
-    /// What it does not answer for.
+    /// The parts that other blocks answer for.
     pub others: CoveredElsewhere,
 }
 
-/// What blocks of other resolutions answer for.
+/// The times and series that blocks of other resolutions answer for.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CoveredElsewhere(Vec<(BlockRange, SortRange)>);
 
 impl CoveredElsewhere {
-    /// Returns whether that is nothing.
+    /// Returns whether other blocks answer for nothing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -37,14 +38,15 @@ impl CoveredElsewhere {
     }
 }
 
-/// Returns the range in which samples are looked for in a block: slots stand at their ends, so that of a time may end later,
-/// and the slot that is the newest one of a step may end as long before it as it is long.
+/// Returns the range to search in a block. A slot's timestamp is its end, so the slot of a time may end after
+/// that time, and the newest slot of a step may end up to one slot length before the step.
 pub fn reach(meta: &BlockMeta, range: TimeRange) -> TimeRange {
     let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms };
     TimeRange { start: range.start.saturating_sub(slack_ms), ..range }
 }
 
-/// Chooses among blocks of any shards; see the module. In the order of shards, then as the wish prefers them.
+/// Chooses among blocks of any shards; see the module. The result is ordered by shard, then by preference of
+/// resolution.
 pub fn choose<'a>(
     blocks: impl Iterator<Item = &'a BlockMeta>,
     range: TimeRange,
@@ -73,7 +75,7 @@ pub fn choose<'a>(
     chosen
 }
 
-/// Returns what is coarse among chosen blocks, if anything is.
+/// Returns the downsampled part of the chosen blocks, if there is one.
 pub fn coarse_of(chosen: &[ChosenBlock<'_>]) -> Option<DownsampledSpan> {
     let coarse = || chosen.iter().map(|chosen| chosen.meta).filter(|meta| meta.resolution_ms > 0);
     let resolution_ms = coarse().map(|meta| meta.resolution_ms).max()?;

@@ -1,8 +1,8 @@
 //! A string of bits, highest first, and Prometheus's numbers of variable width in it.
 //!
-//! Two families of widths exist: those of timestamps and floats in XOR chunks, which stand in [`crate::chunk`]'s modules, and
-//! those of everything in histogram chunks, which are here: a prefix of ones says how many bits follow. Source:
-//! Prometheus `tsdb/docs/format/chunks.md` and the widths in `tsdb/chunkenc/varbit.go`.
+//! Two families of widths exist: those of timestamps and floats in XOR chunks, which are in [`crate::chunk`]'s
+//! modules, and those of everything in histogram chunks, which are here: a prefix of ones says how many bits
+//! follow. Source: Prometheus `tsdb/docs/format/chunks.md` and the widths in `tsdb/chunkenc/varbit.go`.
 
 use crate::error::ChunkFault;
 
@@ -91,7 +91,7 @@ pub(crate) struct BitReader<'a> {
     position: usize,
 }
 
-/// How many bits one look ahead shows wherever it begins within a byte.
+/// The number of bits that one peek returns at any offset within a byte.
 const PEEKED_BITS: u32 = 57;
 
 impl<'a> BitReader<'a> {
@@ -121,7 +121,7 @@ impl<'a> BitReader<'a> {
         word << skip
     }
 
-    /// Passes over bits.
+    /// Skips `count` bits.
     #[inline]
     pub(crate) fn skip(&mut self, count: u32) -> Result<(), ChunkFault> {
         if count as usize > self.remaining() {

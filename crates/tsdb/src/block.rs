@@ -86,8 +86,8 @@ impl SeriesCursor<'_> {
         self.index.at(reference)
     }
 
-    /// Appends the samples of a series within a closed range, in time order, without what is deleted. Of chunks that
-    /// overlap the first one's sample stays at equal timestamps.
+    /// Appends the samples of a series within a closed range, in time order, without deleted ones. Where chunks
+    /// overlap, the first chunk wins at equal timestamps.
     ///
     /// # Errors
     /// [`TsdbError`] when a chunk is damaged, or of an encoding that is not supported.

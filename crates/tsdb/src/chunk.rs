@@ -1,7 +1,8 @@
 //! The data of one chunk: a run of samples of one series in one of Prometheus's encodings.
 //!
-//! Read are XOR (floats), histograms and float histograms; encodings that are not (XOR2, those with start timestamps) are
-//! refused by name. Integer histograms become float ones, as in Norn's own chunks: whole counts up to 2^53 stay as they are.
+//! It reads XOR (floats), histograms and float histograms; other encodings (XOR2, those with start timestamps) are
+//! refused by name. Integer histograms become float ones, as in Norn's own chunks: whole counts up to 2^53 stay as they
+//! are.
 //!
 //! Not here: the length, encoding byte and checksum around the data ([`crate::segments`]). Bytes: Prometheus
 //! `tsdb/docs/format/chunks.md`. Every decoder takes memory in proportion to its input, within [`CELLS_MAX`].
@@ -59,10 +60,10 @@ impl ChunkEncoding {
     }
 }
 
-/// Appends the samples of a chunk. What `out` holds already is not looked at; on an error it is as before.
+/// Appends the samples of a chunk. Ignores the samples that `out` already holds; on an error `out` is unchanged.
 ///
 /// # Errors
-/// [`ChunkFault`] when the data are none of this encoding, or timestamps do not ascend.
+/// [`ChunkFault`] when the data are not valid in this encoding, or timestamps do not ascend.
 pub fn decode(encoding: ChunkEncoding, data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     let before = out.len();
     let decoded = match encoding {
@@ -81,11 +82,11 @@ pub fn decode(encoding: ChunkEncoding, data: &[u8], out: &mut Samples) -> Result
     checked
 }
 
-/// Appends the samples of a chunk of a counter that Thanos downsampled. Its last time may stand there twice: then the second value is
-/// what the counter really showed last, for a comparison with the next chunk, and is returned instead.
+/// Appends the samples of a chunk of a counter that Thanos downsampled. Its last time may occur twice: then the
+/// second value is the counter's true last value, for a comparison with the next chunk, and is returned instead.
 ///
 /// # Errors
-/// As [`decode`].
+/// Fails like [`decode`].
 pub fn decode_counter(
     encoding: ChunkEncoding,
     data: &[u8],
@@ -117,11 +118,11 @@ pub fn decode_counter(
 pub struct TsdbChunk {
     /// How `data` is encoded.
     pub encoding: ChunkEncoding,
-    /// What [`decode`] reads.
+    /// The bytes that [`decode`] reads.
     pub data: Vec<u8>,
     /// First and last timestamp, both inclusive.
     pub range_ms: (TimestampMs, TimestampMs),
-    /// How many samples.
+    /// Number of samples.
     pub samples: usize,
 }
 
@@ -138,8 +139,8 @@ pub fn encode(samples: &Samples, run: Range<usize>) -> TsdbChunk {
     TsdbChunk { encoding, data, range_ms, samples: run.len() }
 }
 
-/// Cuts samples into runs of at most `samples_max` that one chunk each can hold: of one kind; histograms of one layout,
-/// without a counter reset but at the start, since a chunk says of the others that they are none.
+/// Cuts samples into runs of at most `samples_max` that one chunk each can hold: of one kind; histograms of one
+/// layout, with a counter reset only at the start, since a chunk marks all later samples as not reset.
 ///
 /// # Panics
 /// When `samples_max` is 0.

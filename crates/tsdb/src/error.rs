@@ -9,20 +9,20 @@ pub enum TsdbError {
     /// A file operation failed.
     #[error("{operation} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         operation: &'static str,
-        /// On which file.
+        /// The path of the file.
         path: PathBuf,
-        /// The system's answer.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// Bytes that no writer writes.
+    /// The file is damaged.
     #[error("{} is damaged at offset {offset}: {what}", path.display())]
     Corrupt {
         /// The damaged file.
         path: PathBuf,
-        /// From its first byte.
+        /// The offset from the start of the file.
         offset: u64,
         /// Description of the damage.
         what: String,
@@ -35,7 +35,7 @@ pub enum TsdbError {
         /// The unsupported feature.
         what: String,
     },
-    /// What was to be written is more than the format holds.
+    /// The data exceeds a limit of the format.
     #[error("{}: {what}", path.display())]
     TooLarge {
         /// The file that would be too large.
@@ -70,7 +70,7 @@ pub enum ChunkFault {
     Encoding {
         /// The byte that names the encoding.
         code: u8,
-        /// What Prometheus calls it, if that is known.
+        /// Its name in Prometheus, if that is known.
         name: &'static str,
     },
 }

@@ -1,7 +1,7 @@
 //! `index`: symbols, series with their chunks, postings; versions 1 and 2 exist, this reads 2.
 //!
-//! Read are the table of contents, the symbols, and the series one after the other: memory is that of the symbols and
-//! one window. Postings are neither read nor checked: reading every series needs none.
+//! It reads the table of contents, the symbols, and the series one after the other: memory holds only the
+//! symbols and one window. Postings are neither read nor checked: reading every series needs none.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -21,13 +21,13 @@ pub(crate) const TOC_BYTES: usize = 6 * 8 + 4;
 pub(crate) const CRC_BYTES: usize = 4;
 /// Entries of series begin at multiples of this; a reference to a series is its offset divided by it.
 pub(crate) const SERIES_ALIGN: u64 = 16;
-/// Larger symbols are refused; all series' names and values once.
+/// Maximum size of the symbol table, which holds the names and values of all series once.
 const SYMBOLS_BYTES_MAX: u64 = 2 << 30;
 /// A larger entry of one series is refused.
 const SERIES_BYTES_MAX: usize = 64 << 20;
-/// How much is read at a time.
+/// Bytes per read.
 const WINDOW_BYTES: usize = 1 << 20;
-/// How long the number is that an entry begins with, at most.
+/// Maximum size of the length that an entry begins with.
 const LENGTH_BYTES_MAX: usize = 10;
 
 /// A chunk as the index describes it.
@@ -44,7 +44,7 @@ pub struct ChunkRef {
 /// A series as the index describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesEntry {
-    /// What tombstones and postings call it.
+    /// Its reference in tombstones and postings.
     pub reference: u64,
     /// Its labels, as stored.
     pub labels: LabelSet,
@@ -61,7 +61,7 @@ pub(crate) struct BlockIndex {
     symbols: Vec<u8>,
     /// Where each symbol begins in `symbols`, and where the last one ends.
     symbol_starts: Vec<u32>,
-    /// Where the entries of series begin, and what lies after them begins.
+    /// The start and end offsets of the series section.
     series: (u64, u64),
 }
 
@@ -101,7 +101,7 @@ impl BlockIndex {
         }
         let symbols = words[0];
         let series = words[1];
-        // What is not there is 0; series end where the next section begins, whichever that is.
+        // A missing section has offset 0; series end where the next section begins, whichever that is.
         let next = words.iter().copied().filter(|offset| *offset > series).min().unwrap_or(toc_at);
         index.series = if series == 0 { (0, 0) } else { (series, next) };
         if symbols != 0 {

@@ -1,9 +1,9 @@
 //! Prometheus's block: reading what Prometheus and Thanos wrote, and writing what they read.
 //!
-//! A block is a directory: `meta.json`, `index`, `chunks/000001` and on, `tombstones`. Series are read in the order of the
-//! index, their samples from the chunks it names; deleted samples are left out. Every checksum that the format has is
-//! verified before the bytes are believed. Damaged or hostile files are an error that names the file and the offset, never a
-//! panic, and take memory within named bounds.
+//! A block is a directory: `meta.json`, `index`, `chunks/000001` and on, `tombstones`. Series are read in the
+//! order of the index, their samples from the chunks it names; deleted samples are left out. Every checksum
+//! that the format has is verified before the bytes are trusted. Damaged or hostile files are an error that
+//! names the file and the offset, never a panic, and take memory within named bounds.
 //!
 //! Not here: postings of a foreign index (an import reads everything), write-ahead logs, downsampled chunks of Thanos,
 //! and where blocks come from. Bytes: Prometheus `tsdb/docs/format`; `docs/formats/tsdb.md` says which parts are read

@@ -14,10 +14,10 @@ use crate::error::TsdbError;
 pub const META_FILE: &str = "meta.json";
 /// The only version there is.
 const VERSION: u32 = 1;
-/// More is not read: a block compacted of thousands names all of them.
+/// Maximum file size: a block compacted from thousands of others names all of them.
 const META_BYTES_MAX: u64 = 64 << 20;
 
-/// What `meta.json` says. Fields that nothing here depends on are not read.
+/// The content of `meta.json`. Fields that nothing here depends on are not read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TsdbMeta {
@@ -27,7 +27,7 @@ pub struct TsdbMeta {
     pub min_time: TimestampMs,
     /// First millisecond after the block, exclusive.
     pub max_time: TimestampMs,
-    /// Of the format of the directory.
+    /// Version of the directory format.
     pub version: u32,
     /// Counts of series, chunks and samples.
     #[serde(default)]
@@ -35,7 +35,7 @@ pub struct TsdbMeta {
     /// Compaction history of the block.
     #[serde(default)]
     pub compaction: TsdbCompaction,
-    /// What Thanos adds.
+    /// The section that Thanos adds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thanos: Option<ThanosMeta>,
 }
@@ -87,7 +87,7 @@ pub struct ThanosMeta {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThanosDownsample {
-    /// In ms; 0 for samples as they came.
+    /// In ms; 0 for raw samples.
     pub resolution: i64,
 }
 
@@ -129,12 +129,12 @@ impl TsdbMeta {
         Ok(meta)
     }
 
-    /// Returns the resolution in ms, 0 for samples as they came.
+    /// Returns the resolution in ms, 0 for raw samples.
     pub fn resolution_ms(&self) -> i64 {
         self.thanos.as_ref().map_or(0, |thanos| thanos.downsample.resolution)
     }
 
-    /// Writes the file into a block's directory, as the last one: a directory without it is no block.
+    /// Writes the file into a block's directory, as the last one: a directory without it is not a block.
     ///
     /// # Errors
     /// [`TsdbError::Io`].

@@ -1,6 +1,7 @@
 //! `chunks/000001` and on: chunk after chunk, each with its length, encoding and checksum.
 //!
-//! Chunks are read through a window over one segment at a time: the index names them in about the order in which they lie.
+//! Chunks are read through a window over one segment at a time: the index names them in about the order in which they
+//! are stored.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -22,9 +23,9 @@ const CRC_BYTES: usize = 4;
 const LENGTH_BYTES_MAX: usize = 5;
 /// Larger chunks are refused: Prometheus aims at a thousandth of this.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
-/// A segment is not begun again before it has this size; Prometheus's limit.
+/// A new segment starts only at this size; Prometheus's limit.
 const SEGMENT_BYTES_MAX: u64 = 512 << 20;
-/// How much is read at a time.
+/// Bytes per read.
 const WINDOW_BYTES: usize = 1 << 20;
 /// How many segments a block has at most: half a petabyte.
 const SEGMENTS_MAX: usize = 1_000_000;
@@ -82,7 +83,7 @@ impl<'a> ChunkReader<'a> {
         Self { segments, segment: usize::MAX, start: 0, window: Vec::new() }
     }
 
-    /// Returns the encoding and the data of the chunk that a reference names, checked; with its place for errors.
+    /// Returns the encoding and the data of the chunk that a reference names, checked; with its location for errors.
     pub(crate) fn read(
         &mut self,
         reference: u64,
@@ -181,7 +182,7 @@ impl SegmentWriter {
         Ok(Self { dir, number: 0, file: None, scratch: Vec::new() })
     }
 
-    /// Appends a chunk; returns what the index calls it.
+    /// Appends a chunk; returns its reference for the index.
     pub(crate) fn write(&mut self, chunk: &TsdbChunk) -> Result<u64, TsdbError> {
         if self.file.as_ref().is_some_and(|(_, _, size)| *size >= SEGMENT_BYTES_MAX) {
             self.finish()?;
@@ -209,7 +210,7 @@ impl SegmentWriter {
         Ok(reference)
     }
 
-    /// Brings what was written to the disk.
+    /// Flushes the written chunks to disk.
     pub(crate) fn finish(&mut self) -> Result<(), TsdbError> {
         let Some((path, file, _)) = self.file.take() else { return Ok(()) };
         let written = file.into_inner().map_err(std::io::IntoInnerError::into_error);

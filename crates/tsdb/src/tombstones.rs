@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 5;
 const CRC_BYTES: usize = 4;
 
-/// What is deleted of a block.
+/// The deleted ranges of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockTombstones {
     /// By the reference of the series in the index; ranges in the order of the file.
@@ -63,7 +63,7 @@ impl BlockTombstones {
         Ok(Self { by_series })
     }
 
-    /// Returns what a file without tombstones holds.
+    /// Returns the bytes of a file without tombstones.
     pub(crate) fn empty_file() -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
@@ -76,7 +76,7 @@ impl BlockTombstones {
         self.by_series.is_empty()
     }
 
-    /// Takes the samples of a series away that are deleted.
+    /// Removes the deleted samples of a series.
     pub fn apply(&self, series: u64, samples: &mut Samples) {
         for range in self.by_series.get(&series).into_iter().flatten() {
             let start = samples.timestamps.partition_point(|time_ms| *time_ms < range.start);

@@ -1,9 +1,9 @@
 //! Writes a block's directory.
 //!
-//! 1. [`BlockWriter::add`] encodes a series' samples and appends its chunks to the segments; in memory stay its labels and
-//!    where its chunks are.
-//! 2. [`BlockWriter::finish`] sorts the series, writes symbols, series, postings, their table and the table of contents, and
-//!    at last `meta.json`, without which a directory is no block.
+//! 1. [`BlockWriter::add`] encodes a series' samples and appends its chunks to the segments; only its labels
+//!    and chunk references stay in memory.
+//! 2. [`BlockWriter::finish`] sorts the series, writes symbols, series, postings, their table and the table of
+//!    contents, and at last `meta.json`, without which a directory is not a block.
 //!
 //! Equal series added in equal order give equal bytes.
 
@@ -27,7 +27,7 @@ const CHUNK_SAMPLES: usize = 120;
 /// Postings begin at multiples of this.
 const POSTINGS_ALIGN: u64 = 4;
 
-/// A block under way.
+/// A block that is being written.
 #[derive(Debug)]
 pub struct BlockWriter {
     dir: PathBuf,
@@ -38,7 +38,7 @@ pub struct BlockWriter {
     stats: TsdbStats,
 }
 
-/// What was written.
+/// A block that was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenBlock {
     /// The directory of the finished block.
@@ -48,7 +48,7 @@ pub struct WrittenBlock {
 }
 
 impl BlockWriter {
-    /// Begins a block in a directory of its name below `parent`. All samples must lie within `range`.
+    /// Begins a block in a directory of its name below `parent`. All samples must be within `range`.
     ///
     /// # Errors
     /// [`TsdbError::Io`].
@@ -64,7 +64,7 @@ impl BlockWriter {
     /// [`TsdbError::Io`]; [`TsdbError::TooLarge`] when a histogram does not fit into a chunk.
     ///
     /// # Panics
-    /// When a sample lies outside of the block's range or timestamps do not ascend.
+    /// When a sample is outside the block's range or timestamps do not ascend.
     pub fn add(&mut self, labels: &LabelSet, samples: &Samples) -> Result<(), TsdbError> {
         let times = &samples.timestamps;
         let Some(first) = times.first() else { return Ok(()) };
@@ -119,7 +119,7 @@ impl BlockWriter {
     }
 }
 
-/// The file of an index, with the place where the next byte goes.
+/// The file of an index, with the offset of the next byte.
 struct IndexFile {
     path: PathBuf,
     file: BufWriter<File>,
@@ -179,7 +179,7 @@ fn write_index(dir: &Path, series: &[(LabelSet, Vec<ChunkRef>)]) -> Result<(), T
     let series_at = out.at;
     let postings = write_series(&mut out, series, &numbers)?;
     out.align(POSTINGS_ALIGN)?;
-    // Label indices are no longer read; an empty table stands in their place.
+    // Label indices are no longer read; an empty table replaces them.
     let label_table_at = out.section(&0u32.to_be_bytes())?;
     out.align(POSTINGS_ALIGN)?;
     let postings_at = out.at;

@@ -46,7 +46,7 @@ impl CacheDir {
     /// Opens a directory; creates it if missing.
     ///
     /// # Errors
-    /// Those of the file system, when it cannot be made.
+    /// Returns the file system's error when the directory cannot be created.
     #[expect(clippy::disallowed_methods, reason = "compared with the times of files")]
     pub(crate) fn open(root: &Path, size_bytes_max: u64, metrics: CacheMetrics) -> io::Result<Self> {
         fs::create_dir_all(root)?;

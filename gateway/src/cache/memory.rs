@@ -1,9 +1,9 @@
 //! Pages in memory, and a history of pages used once.
 //!
-//! A new page is on trial in an eighth of the memory, where the oldest is evicted first. Its second use, during the
-//! trial or soon after its eviction, moves it to the main part, where the least recently used is evicted first, and
-//! tells the caller to store it on disk too. So data that is read only once, however much, evicts nothing that is used
-//! repeatedly, and writes nothing.
+//! A new page is on trial in an eighth of the memory, where the oldest is evicted first. Its second use, during
+//! the trial or soon after its eviction, moves it to the main part, where the least recently used is evicted
+//! first, and signals that the caller should store it on disk too. So data that is read only once, however
+//! much, evicts nothing that is used repeatedly, and writes nothing.
 
 use std::collections::{HashSet, VecDeque};
 

@@ -58,7 +58,7 @@ fn samples(pod: usize, range: BlockRange) -> Vec<(i64, f64)> {
     times.map(|time| (time, value(pod, time))).collect()
 }
 
-/// A block of one hour with one metric and so many pods.
+/// A block of one hour with one metric and this many pods.
 fn block_of(hour: i64, metric: &str, pods: usize) -> BuiltBlock {
     let range = BlockRange::from_ms(hour * HOUR_MS, (hour + 1) * HOUR_MS);
     let spec = BlockSpec {

@@ -1,4 +1,4 @@
-//! Which blocks are merged, over states of the control group that the tests build.
+//! Tests which blocks are merged, given various states of the control group.
 
 use cluster::{BadBlock, ControlCommand, ControlResponse, ControlState};
 use model::{SortKey, SortRange};

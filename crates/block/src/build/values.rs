@@ -7,10 +7,10 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 
-/// How much is gathered before it is written.
+/// Size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Takes values one after the other, and gives each back once.
+/// Stores values one after the other, and returns each once.
 pub(super) trait ValueStore {
     /// Appends the next series' value.
     fn push(&mut self, value: Bytes) -> io::Result<()>;
@@ -18,7 +18,7 @@ pub(super) trait ValueStore {
     /// Ends the first pass.
     fn finish(&mut self) -> io::Result<()>;
 
-    /// Returns the value of a series, by its place in the first pass.
+    /// Returns the value of a series, by its position in the first pass.
     fn take(&mut self, series: u32) -> io::Result<Bytes>;
 }
 
@@ -46,7 +46,7 @@ pub(super) struct SpooledValues {
 }
 
 impl SpooledValues {
-    /// Takes an empty file.
+    /// Creates the store from an empty file.
     pub(super) fn new(file: File) -> Self {
         Self { file: BufWriter::with_capacity(BUFFER_BYTES, file), ends: Vec::new() }
     }

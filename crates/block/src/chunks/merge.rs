@@ -1,7 +1,7 @@
-//! The chunks of one series from several blocks as the chunks of one.
+//! Merges the chunks of one series from several blocks.
 //!
-//! A chunk that overlaps no other and is full enough is copied, byte for byte. What lies between such chunks is
-//! decoded, merged by time and encoded again, whatever it holds: floats, histograms and start timestamps alike.
+//! A chunk that overlaps no other and is full enough is copied, byte for byte. The chunks between them are decoded,
+//! merged by time and encoded again, whatever they hold: floats, histograms and start timestamps alike.
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{BlockRange, Samples, TimestampMs};
@@ -37,7 +37,7 @@ pub(crate) fn merge_chunks(chunks: &[EncodedChunk]) -> Result<Vec<EncodedChunk>,
     Ok(merged)
 }
 
-/// Returns what chunks hold of a window, in their order; one that reaches beyond it is cut, which encodes it again.
+/// Clips chunks to a window, keeping their order; a chunk that reaches beyond it is cut, which encodes it again.
 ///
 /// # Errors
 /// [`ChunkError`] when a chunk that must be decoded is damaged.
@@ -59,7 +59,7 @@ pub(crate) fn clip_chunks(
     Ok(clipped)
 }
 
-/// Returns how many chunks from the front overlap, one the next.
+/// Returns how many leading chunks form a chain of overlaps.
 fn cluster_length(chunks: &[EncodedChunk], order: &[usize]) -> usize {
     let mut end_ms = chunks[order[0]].end_ms;
     let apart = order.iter().position(|at| {
@@ -72,7 +72,7 @@ fn cluster_length(chunks: &[EncodedChunk], order: &[usize]) -> usize {
     apart.unwrap_or(order.len()).max(1)
 }
 
-/// Moves what was gathered to the result.
+/// Encodes the gathered chunks and appends them to the result.
 fn encode_loose(
     chunks: &[EncodedChunk],
     loose: &mut Vec<usize>,
@@ -96,7 +96,7 @@ fn encode_loose(
 mod tests {
     use super::*;
 
-    /// Chunks of `(first time, samples)`, one sample a second, with a value that tells the chunk.
+    /// Chunks of `(first time, samples)`, one sample per second, with a value that identifies the chunk.
     fn chunks(list: &[(i64, usize)]) -> Vec<EncodedChunk> {
         let chunk = |(number, (first, samples)): (usize, &(i64, usize))| {
             let times: Vec<TimestampMs> =

@@ -1,4 +1,4 @@
-//! Where the pages of `chunks.parquet` lie, and how one page becomes values.
+//! Locates the pages of `chunks.parquet` and decodes them into values.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct WindowColumn {
     range: BlockRange,
     /// In row order without gaps.
     pages: Vec<ColumnPage>,
-    /// What the library needs to know of a column to decode a page; absent in a block without series.
+    /// The column metadata that the library needs to decode a page; absent in a block without series.
     descriptor: Option<ColumnChunkMetaData>,
 }
 
@@ -51,7 +51,7 @@ impl PageTable {
     /// Checks and decodes the end of the file, with the facts that `series.parquet` holds of it.
     ///
     /// # Errors
-    /// [`BlockError::Corrupt`] with the place when the bytes or the two files do not belong together.
+    /// [`BlockError::Corrupt`] with the location when the bytes or the two files do not belong together.
     pub(crate) fn decode(meta: &BlockMeta, series: &SeriesFile, tail: &Bytes) -> Result<Self, BlockError> {
         let object = &meta.chunks_object;
         let corrupt = |reason: String| BlockError::corrupt(&object.key, ObjectPlace::Footer, reason);
@@ -81,8 +81,8 @@ impl PageTable {
         Ok(Self { key: object.key.clone(), columns })
     }
 
-    /// Returns the pages of some contents that hold the rows, which ascend, in the windows that share a millisecond with
-    /// `range`; each page with those of the rows that it holds. In file order.
+    /// Returns the pages of some contents that hold the rows, which ascend, in the windows that overlap
+    /// `range`; each page with the requested rows that it holds. In file order.
     pub(crate) fn pages_of(
         &self,
         rows: impl IntoIterator<Item = u32> + Clone,

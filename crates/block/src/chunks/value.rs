@@ -15,9 +15,9 @@ pub(crate) const CHUNK_SAMPLES_MAX: usize = 512;
 
 /// Encodes the samples of one series: each run in chunks of equal length, none longer than [`CHUNK_SAMPLES_MAX`].
 ///
-/// Chunks as the head has them, of 120 samples, could be stored without 18 ns a sample for encoding again. After the
-/// page's compression they take 5 % more over a mix of metrics, 9 % for busy counters and a third for values that
-/// seldom change.
+/// Chunks as the head has them, of 120 samples, could be stored without 18 ns per sample for encoding again.
+/// After the page's compression they take 5 % more over a mix of metrics, 9 % for busy counters and a third for
+/// values that seldom change.
 pub(crate) fn encode_value(window_start_ms: TimestampMs, samples: &Samples) -> Bytes {
     join_value(window_start_ms, &seal_chunks(samples))
 }
@@ -47,10 +47,10 @@ pub(crate) fn join_value(window_start_ms: TimestampMs, chunks: &[EncodedChunk]) 
     bytes.into_boxed_slice().into()
 }
 
-/// Checks a value and returns the chunks that share a millisecond with `range`, in time order.
+/// Checks a value and returns the chunks that overlap `range`, in time order.
 ///
 /// # Errors
-/// A message that says what is wrong.
+/// A message that describes the problem.
 pub(crate) fn decode_value(
     window_start_ms: TimestampMs,
     value: &[u8],

@@ -1,4 +1,4 @@
-//! Writes `chunks.parquet`.
+//! Writes `chunks.parquet`: row groups of compressed pages, with a checksum per page.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -25,9 +25,10 @@ struct PageStyle {
     bytes: usize,
 }
 
-/// As cut: small pages make selective reads cheap, and what zstd finds in dense payload it finds at its lowest level.
+/// For blocks cut from a head: small pages make selective reads cheap, and higher zstd levels gain nothing on dense
+/// payload.
 const CUT: PageStyle = PageStyle { zstd_level: 1, bytes: 64 << 10 };
-/// Merged: values are longer, so fewer of them fill a page; written once and read for long.
+/// For merged blocks: values are longer, so fewer of them fill a page; written once and read for a long time.
 const MERGED: PageStyle = PageStyle { zstd_level: 3, bytes: 128 << 10 };
 /// The library checks a page's size after each batch of this many values, and is handed no more at once.
 const BATCH_VALUES: usize = 16;
@@ -55,7 +56,7 @@ impl FileSink for File {
     }
 }
 
-/// Sums up what passes.
+/// A sink that computes the checksum of the bytes that pass through it.
 struct ChecksumSink<S> {
     sink: S,
     crc32c: u32,
@@ -73,10 +74,11 @@ impl<S: Write> Write for ChecksumSink<S> {
     }
 }
 
-/// Writes the values of all rows, in row order, one a column each, to an empty sink; returns the sink and what the other file must know.
+/// Writes the values of all rows, in row order, one per row and column, to an empty sink; returns the sink and the
+/// facts that the other file records.
 ///
-/// Values of the first column are given up soon after they were taken, those of the others with their row group, of which one
-/// is held. The metadata is asked for after the last value.
+/// Values of the first column are freed soon after they were taken, those of the others with their row group,
+/// and only one row group is held. The metadata is asked for after the last value.
 ///
 /// # Errors
 /// [`BlockError::Encode`] when the library or the sink refuses.

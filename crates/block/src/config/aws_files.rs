@@ -6,7 +6,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use super::fault;
 use crate::error::BlockError;
 
-/// Adds what the files say, unless the environment has credentials itself.
+/// Adds the credentials from the files, unless the environment has credentials itself.
 ///
 /// # Errors
 /// When `AWS_PROFILE` names a profile that the files do not have, or that has no keys.

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::S3Config;
 
-/// How long the bucket is asked.
+/// Timeout of the request for the region.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -24,7 +24,7 @@ pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
     (is_region && !region.starts_with("external")).then(|| region.to_owned())
 }
 
-/// Asks for the region of a bucket; `None` when the store does not say, and mostly takes any.
+/// Asks for the region of a bucket; `None` when the store does not say (such stores mostly accept any).
 pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> Option<String> {
     let is_aws = s3.endpoint.split(':').next()?.ends_with(".amazonaws.com");
     let bucket = s3.bucket.clone();
@@ -54,7 +54,8 @@ pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> 
     region
 }
 
-/// Asks a store without credentials. It refuses that, and says its region nevertheless: some in a header of HEAD, others in the text.
+/// Asks a store without credentials. The store refuses, but still reports its region: some in a header of the HEAD
+/// response, others in the body.
 async fn ask(url: &str, client: &ClientOptions) -> Option<String> {
     let client = ReqwestConnector::default().connect(client).ok()?;
     let request = |method: &str| {

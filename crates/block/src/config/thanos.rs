@@ -129,8 +129,8 @@ fn expand(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Strin
 }
 
 impl ObjectStoreConfig {
-    /// Reads Thanos's `type` / `config` / `prefix` file; types `S3` and `FILESYSTEM`. Environment variables are put in where it
-    /// says `$(NAME)`.
+    /// Reads Thanos's `type` / `config` / `prefix` file; types `S3` and `FILESYSTEM`. Expands `$(NAME)` from
+    /// environment variables.
     ///
     /// Without `access_key` and `secret_key` the credentials are [`S3Credentials::Environment`].
     ///

@@ -8,7 +8,7 @@ use model::varint::{ByteCursor, ReadError};
 
 use super::postings;
 
-/// What each name takes at least: its length, how many values it has, and the lengths of the two lists.
+/// The minimum size of a name's entry: its length, how many values it has, and the lengths of the two lists.
 pub(super) const NAME_BYTES_MIN: usize = 4;
 
 /// A label name with the range of its pairs; a pair is a name with one of its values.
@@ -101,7 +101,7 @@ impl LabelIndex {
         Ok(())
     }
 
-    /// Turns postings around: which pairs each row has.
+    /// Inverts the postings into the pairs of each row.
     fn fill_rows(&mut self) -> Result<(), String> {
         let mut counts = vec![0u32; self.rows as usize + 1];
         let mut total = 0u64;

@@ -13,9 +13,9 @@ const FEW_ROWS_MAX: usize = 256;
 /// Which values of a matcher's label are looked for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WantedValues {
-    /// Those that satisfy the matcher.
+    /// The values that satisfy the matcher.
     Accepted,
-    /// Those that do not.
+    /// The values that do not satisfy it.
     Refused,
 }
 

@@ -1,9 +1,9 @@
-//! How large the parts of an index are, for people who wonder what a label costs.
+//! The sizes of an index's parts, which show what each label costs.
 
 use model::varint::{ByteCursor, ReadError};
 use serde::Serialize;
 
-/// What one label takes in the index, before compression.
+/// The size of one label in the index, before compression.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LabelLayout {
     /// The label's name.

@@ -5,7 +5,7 @@ use model::varint;
 use super::postings::PostingsWriter;
 use crate::order::LabelTable;
 
-/// Returns the index of series whose position `rows[i]` in the table stands in row `i`.
+/// Returns the encoded index; row `i` is the series at position `rows[i]` of the table.
 ///
 /// # Errors
 /// A message when an FST cannot be built.

@@ -1,5 +1,5 @@
-//! Which rows of the inputs make up each row of the output. In memory: labels of all series as numbers ([`LabelTable`]), and
-//! a few bytes an input row.
+//! Which rows of the inputs make up each row of the output. In memory: labels of all series as numbers
+//! ([`LabelTable`]), and a few bytes per input row.
 
 use hashbrown::HashTable;
 use model::{LabelSet, SortRange, TimeRange};
@@ -22,9 +22,9 @@ pub(super) struct SourceRow {
 pub(super) struct OutputRows {
     /// Labels of all, in the order of their first appearance.
     table: LabelTable,
-    /// Where the labels of each stand in `table`.
+    /// The position of each row's labels in `table`.
     order: Vec<u32>,
-    /// Bits of what each holds: all that an input says.
+    /// The kind bits of each row: the union over all inputs.
     pub(super) kinds: Vec<u8>,
     /// Names of labels, as they sort the rows.
     pub(super) sort_names: Vec<String>,
@@ -34,8 +34,8 @@ pub(super) struct OutputRows {
 }
 
 impl OutputRows {
-    /// Joins those rows of all inputs that lie in a range of series on their labels, without rows whose samples are all erased.
-    /// CPU-bound, linear in the number of labels of all rows.
+    /// Joins the rows of all inputs within a range of series by their labels, without rows whose samples are
+    /// all erased. CPU-bound, linear in the number of labels of all rows.
     ///
     /// # Errors
     /// [`BlockError::Input`] when an input's index is damaged.
@@ -79,7 +79,7 @@ impl OutputRows {
         Ok(Self::order(table.finish(), &kinds, sources))
     }
 
-    /// Brings rows, which are numbered by their first appearance, into the order of a block.
+    /// Sorts rows, which are numbered by their first appearance, into the order of a block.
     fn order(mut table: LabelTable, kinds: &[u8], mut sources: Vec<(u32, SourceRow)>) -> Self {
         let sort_labels = table.sort_labels();
         let (order, _) = table.rows(&sort_labels);
@@ -117,7 +117,7 @@ impl OutputRows {
         self.table.label_set(self.order[row] as usize)
     }
 
-    /// Returns what one row is made of, by input.
+    /// Returns the source rows of one row, by input.
     pub(super) fn sources(&self, row: usize) -> &[SourceRow] {
         &self.sources[self.starts[row]..self.starts[row + 1]]
     }

@@ -1,8 +1,8 @@
 //! Where a merge is cut into several blocks: chosen from the labels of all inputs, before any sample is read.
 //!
-//! Cuts lie along the order of [`model::SortRange`]: where inputs were cut before, so that parts of many windows stay parts of one
-//! another; else between two metrics; else within a metric, by hash. Held at once: one input's index, and 24 bytes for each
-//! different series.
+//! Cuts follow the order of [`model::SortRange`]: where inputs were cut before, so that parts of many windows
+//! stay parts of one another; else between two metrics; else within a metric, by hash. Held at once: one
+//! input's index, and 24 bytes for each different series.
 
 use hashbrown::HashMap;
 use model::labels::METRIC_NAME;
@@ -13,7 +13,7 @@ use crate::place::ObjectPlace;
 use crate::range::{RangeReader, read_exact};
 use crate::series::SeriesFile;
 
-/// A cut is moved to a better place when that shifts no more than this part of a block.
+/// A cut is moved to a better position when that shifts no more than this part of a block.
 const SLACK_PART: u64 = 8;
 /// Parts are planned to be this full, in fifths, so that no shift of their two cuts makes one larger than allowed.
 const FILL_FIFTHS: u64 = 4;
@@ -21,7 +21,7 @@ const FILL_FIFTHS: u64 = 4;
 /// How large one block may become.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitLimits {
-    /// The most series in one output.
+    /// Maximum number of series in one output.
     pub series: u64,
     /// Bytes of samples, guessed from what the inputs have for each series.
     pub bytes: u64,
@@ -33,11 +33,11 @@ impl SplitLimits {
     /// A block has up to 2^20 series, so that its index is opened and searched in memory, and up to 4 GiB.
     pub const DEFAULT: Self = Self { series: 1 << 20, bytes: 4 << 30, parts: usize::MAX };
 
-    /// Returns how many blocks come of so much; at least one.
+    /// Returns how many blocks this many series and bytes need; at least one.
     pub fn parts_of(&self, series: u64, bytes: u64) -> usize {
         let parts = |amount: u64, limit: u64| {
             let limit = limit.max(1);
-            // One block may be full to the brim.
+            // A single block may be filled up to the limit.
             if amount <= limit { 1 } else { amount.div_ceil((limit * FILL_FIFTHS / 5).max(1)) }
         };
         parts(series, self.series).max(parts(bytes, self.bytes)).min(self.parts.max(1) as u64) as usize
@@ -103,7 +103,7 @@ struct SplitRow {
     /// Number of its metric's name.
     metric: u32,
     hash: u64,
-    /// About what its samples take, in all inputs.
+    /// Approximate size of its samples in all inputs.
     bytes: u64,
 }
 
@@ -141,7 +141,7 @@ impl AllSeries {
         *self.numbers.entry_ref(metric).or_insert(next)
     }
 
-    /// Brings the series into their order.
+    /// Sorts the series.
     fn sorted(mut self) -> SortedSeries {
         let mut names: Vec<(String, u32)> = self.numbers.into_iter().collect();
         names.sort_unstable();
@@ -163,7 +163,7 @@ struct SortedSeries {
 }
 
 impl SortedSeries {
-    /// Returns where to cut, ascending; `known` are places where inputs were cut.
+    /// Returns where to cut, ascending; `known` are positions where inputs were cut.
     fn cuts(&self, known: &[SortKey], limits: SplitLimits) -> Vec<SortKey> {
         let bytes = self.rows.iter().map(|row| row.bytes).sum::<u64>();
         let series = self.rows.len() as u64;
@@ -171,7 +171,7 @@ impl SortedSeries {
         // Whichever of the two makes more parts is divided evenly.
         let by_bytes = limits.parts_of(series, 0) < parts as usize;
         let weight = |row: &SplitRow| if by_bytes { row.bytes } else { 1 };
-        // What lies before each row.
+        // The total size before each row.
         let mut before = Vec::with_capacity(self.rows.len());
         let total = self.rows.iter().fold(0, |sum, row| {
             before.push(sum);
@@ -198,13 +198,13 @@ impl SortedSeries {
         cuts.into_iter().filter(|row| (1..self.rows.len()).contains(row)).map(|row| self.key(row)).collect()
     }
 
-    /// Returns the first row at or after a place.
+    /// Returns the first row at or after a sort key.
     fn position(&self, key: &SortKey) -> usize {
         self.rows
             .partition_point(|row| (&*self.names[row.metric as usize], row.hash) < (&*key.metric, key.hash))
     }
 
-    /// Returns the place in front of a row.
+    /// Returns the sort key that cuts just before a row.
     fn key(&self, row: usize) -> SortKey {
         let SplitRow { metric, hash, .. } = self.rows[row];
         let is_first = row == 0 || self.rows[row - 1].metric != metric;

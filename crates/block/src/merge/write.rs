@@ -22,25 +22,25 @@ use crate::reader::RowColumns;
 use crate::series::SeriesRow;
 use crate::slots::{self, SlotColumns};
 
-/// What is to be written.
+/// The inputs and the output of one merge.
 pub(super) struct MergeWork {
     pub(super) spec: BlockSpec,
     /// Names of the inputs.
     pub(super) inputs: Vec<BlockId>,
-    /// Their resolution, ms.
+    /// Resolution of the inputs, ms.
     pub(super) of_ms: i64,
-    /// What is left out of them.
+    /// The deletions to apply to the inputs.
     pub(super) erase: Arc<dyn BlockDeletions>,
 }
 
-/// What the values of a row hold.
+/// The time span and sample count of a row's values.
 struct ValueSpan {
     first_ms: TimestampMs,
     last_ms: TimestampMs,
     samples: u64,
 }
 
-/// The values of a row, one a column, and what they hold; `None` when that is nothing.
+/// The values of a row, one per column, and their span; `None` when the row has no samples.
 type WrittenRow<E> = Result<Option<(ValueSpan, Vec<Bytes>)>, E>;
 
 impl MergeWork {
@@ -95,7 +95,7 @@ impl MergeWork {
         let table = LabelTable::new(kept.into_inner().into_iter().map(|row| rows.labels(row)));
         let order = RowOrder {
             rows: &(0..facts.len() as u32).collect::<Vec<_>>(),
-            // Rows keep the order that they have with those that went.
+            // Rows keep the order that was computed before deleted rows were dropped.
             sort_labels: &table.positions(rows.sort_names.iter().map(String::as_str)),
         };
         let identity = build::identity(spec, &windows, &facts, hash);
@@ -160,7 +160,7 @@ impl MergeWork {
         Ok(parts)
     }
 
-    /// Says that the samples that a block has of a series cannot be those that were written.
+    /// Returns the error for a series whose samples in an input block are corrupt.
     fn bad_series(&self, labels: &LabelSet, input: u16, reason: String) -> BlockError {
         let block = self.inputs[input as usize];
         let source = BlockError::corrupt(
@@ -208,7 +208,7 @@ impl MergeWork {
         Ok(span.with(values))
     }
 
-    /// Makes slots of one series.
+    /// Downsamples one series.
     fn downsample_row(&self, windows: &[TimestampMs], parts: &RowChunks) -> WrittenRow<ChunkError> {
         let BlockSpec { range, resolution_ms, .. } = self.spec;
         let mut finer = SlotColumns::default();

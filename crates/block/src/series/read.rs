@@ -18,7 +18,7 @@ use crate::section::{self, SectionKind, SectionPlace};
 pub(crate) struct SeriesFile {
     /// Labels of all rows.
     pub(crate) index: LabelIndex,
-    /// What each row holds, bits of [`layout::KIND_FLOAT`] and those next to it.
+    /// The kinds of samples in each row: bits of [`layout::KIND_FLOAT`] and the constants after it.
     pub(crate) kinds: Vec<u8>,
     /// First sample of each row, ms.
     pub(crate) first_ms: Vec<TimestampMs>,
@@ -34,7 +34,7 @@ pub(crate) struct SeriesFile {
     pub(crate) chunks: ChunksFacts,
     /// CRC-32C of each page of the other file.
     pub(crate) page_crcs: Vec<u32>,
-    /// The hash that stands in both files.
+    /// The hash that both files store.
     pub(crate) rows_xxh3: String,
 }
 
@@ -42,7 +42,7 @@ impl SeriesFile {
     /// Checks and decodes the whole file. CPU-bound: linear in the number of labels of all rows.
     ///
     /// # Errors
-    /// [`BlockError::Corrupt`] with the place when the bytes are not those that the catalogue names.
+    /// [`BlockError::Corrupt`] with the location when the bytes are not those that the catalogue names.
     pub(crate) fn decode(meta: &BlockMeta, bytes: &Bytes) -> Result<Self, BlockError> {
         let object = &meta.series_object;
         let corrupt = |place: ObjectPlace, reason: String| BlockError::corrupt(&object.key, place, reason);

@@ -1,4 +1,4 @@
-//! Writes `series.parquet`.
+//! Writes `series.parquet`: its columns, the embedded sections and the footer.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const PAGE_BYTES: usize = 256 << 10;
 /// How many rows' values are gathered before they are handed to the column writer.
 const BATCH_ROWS: usize = 16 << 10;
 
-/// What the `s_` columns hold of one series.
+/// The values of the `s_` columns for one series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SeriesRow {
     /// Bits, see [`layout::KIND_FLOAT`].
@@ -40,7 +40,7 @@ pub(crate) struct SeriesRow {
     pub(crate) samples: i32,
 }
 
-/// What the other file turned out to be.
+/// The size and checksums of the finished `chunks.parquet`.
 pub(crate) struct WrittenChunks {
     pub(crate) facts: layout::ChunksFacts,
     /// CRC-32C of each page of the chunks column, in file order.

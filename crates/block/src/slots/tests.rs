@@ -69,7 +69,7 @@ fn points(samples: &Samples) -> Vec<(i64, f64, u32)> {
     all.map(|at| (samples.timestamps[at].0, value(at), samples.hidden(at))).collect()
 }
 
-/// What a counter rises by over some points, and how often it is reset.
+/// Returns a counter's increase over some points, and its number of resets.
 fn rise(points: &[(i64, f64, u32)]) -> (f64, u32) {
     let pairs = points.windows(2);
     pairs.fold((0.0, 0), |(rise, resets), pair| {
@@ -101,7 +101,7 @@ fn check_counter(raw: &Samples, slots: &SlotColumns, resolution_ms: i64) {
     }
 }
 
-/// What each slot's samples add up to, in the plainest way.
+/// Computes each slot's totals in the simplest way.
 fn naive(raw: &Samples, resolution_ms: i64) -> Vec<(i64, [f64; 4])> {
     let mut slots = std::collections::BTreeMap::<i64, Vec<f64>>::new();
     for (time_ms, value) in raw.timestamps.iter().zip(&raw.floats).filter(|(_, value)| !is_stale(**value)) {
@@ -127,7 +127,8 @@ fn last_of_slots(raw: &Samples, resolution_ms: i64) -> Vec<(i64, SampleValue)> {
     ends.collect::<std::collections::BTreeMap<_, _>>().into_iter().collect()
 }
 
-/// Checks that all is the same, but for when a counter's points were: of those that end a finer slot only that end is known.
+/// Checks that two results are equal, comparing times only by their slot: for a counter's point that ends a finer slot,
+/// only that slot's end is known.
 fn same(slots: &SlotColumns, other: &SlotColumns) {
     let ends = |column: &Samples| -> Vec<i64> {
         column.timestamps.iter().map(|time_ms| slot_end(*time_ms, COARSE_MS).0).collect()

@@ -1,4 +1,5 @@
-//! Thins the samples of a series to the last one of each slot, and what a counter needs between two of those.
+//! Thins the samples of a series to the last one of each slot, and the points that a counter needs between two of
+//! those.
 //!
 //! Between two points that are left the counter was not reset, or it was reset once and the later one is below: so the
 //! sum of increases is the same as over all samples.
@@ -13,25 +14,25 @@ struct TimedValue {
     value: SampleValue,
 }
 
-/// What is left of a slot's resets.
+/// The two points that are kept for a slot's resets.
 #[derive(Debug)]
 struct CounterReset {
-    /// The sample before the last one, raised by what was lost at those before.
+    /// The sample before the last reset, raised by the value lost at earlier resets.
     before: TimedValue,
-    /// The sample after the last one.
+    /// The sample after the last reset.
     after: TimedValue,
 }
 
-/// One series on its way through the slots.
+/// The thinning state of one series.
 pub(super) struct SlotThinner {
     resolution_ms: i64,
     end_ms: TimestampMs,
     is_new: bool,
     /// The last sample; none when it is of the other kind.
     sample: Option<TimedValue>,
-    /// What `sample` was when the slot began.
+    /// The value of `sample` when the slot began.
     before_slot: Option<SampleValue>,
-    /// The slot's first sample, when nothing says what it follows.
+    /// The slot's first sample, when its predecessor is unknown.
     first: Option<TimedValue>,
     reset: Option<CounterReset>,
     /// How many resets the slot had.
@@ -57,7 +58,7 @@ impl SlotThinner {
         }
     }
 
-    /// Takes the next sample; `hidden` resets lie between it and the one before and do not show.
+    /// Adds the next sample; `hidden` is the number of invisible resets between it and the previous one.
     pub(super) fn push(
         &mut self,
         time_ms: TimestampMs,
@@ -77,7 +78,7 @@ impl SlotThinner {
         let point = TimedValue { time_ms, value };
         (self.marker, self.has_samples) = (None, true);
         if self.sample.as_ref().is_some_and(|sample| !is_like(&sample.value, &point.value)) {
-            // No function looks at counters across kinds: the slot is about the later one.
+            // No function compares counters across kinds: the slot keeps the later kind.
             (self.sample, self.before_slot, self.reset, self.resets) = (None, None, None, 0);
             self.is_new = true;
         }
@@ -93,8 +94,8 @@ impl SlotThinner {
         self.sample = Some(point);
     }
 
-    /// Raises a sample, which a reset follows, by what was lost at the resets of the slot before it, as long as it is not below
-    /// what comes before it then, nor what follows above it.
+    /// Raises the sample before a reset by the value lost at the slot's earlier resets, provided that the
+    /// result is not below the preceding sample and the following sample still reads as a reset.
     fn raised(&self, sample: TimedValue, after: &SampleValue) -> TimedValue {
         let Some(earlier) = &self.reset else { return sample };
         let follows = self.first.as_ref().map(|first| &first.value).or(self.before_slot.as_ref());
@@ -107,14 +108,14 @@ impl SlotThinner {
         }
     }
 
-    /// Ends the slot: writes what is left of it.
+    /// Ends the slot and writes its remaining points.
     pub(super) fn finish(&mut self, slots: &mut SlotColumns) {
         let has_samples = std::mem::take(&mut self.has_samples);
         let marker = self.marker.take();
         if let Some(sample) = self.sample.clone().filter(|_| has_samples) {
             let reset = self.reset.take().map(|reset| [reset.before, reset.after]);
             let points = self.first.take().into_iter().chain(reset.into_iter().flatten()).chain([sample]);
-            // What a slot's first sample fell from is the last one of a slot before.
+            // A reset at a slot's first sample drops from the last sample of an earlier slot.
             let before_ms = self.end_ms - self.resolution_ms;
             self.write(points.filter(|point| point.time_ms > before_ms).collect(), marker.is_none(), slots);
         }
@@ -149,7 +150,7 @@ fn is_like(a: &SampleValue, b: &SampleValue) -> bool {
     std::mem::discriminant(a) == std::mem::discriminant(b)
 }
 
-/// Returns whether a counter began again between two samples.
+/// Returns whether a counter was reset between two samples.
 fn is_reset(before: &SampleValue, after: &SampleValue) -> bool {
     match (before, after) {
         (SampleValue::Float(before), SampleValue::Float(after)) => after < before,

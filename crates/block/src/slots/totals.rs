@@ -1,6 +1,6 @@
-//! Adds up what each slot holds: how many samples, their sum, the minimum and the maximum.
+//! Computes the totals of each slot: count, sum, minimum and maximum.
 //!
-//! Where floats and histograms meet in a slot, what came last counts; so do histograms whose buckets cannot be added.
+//! If a slot has both floats and histograms, or histograms whose buckets cannot be added, the later ones win.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use model::{FloatHistogram, TimestampMs};
 
 use super::{SlotColumns, slot_end};
 
-/// What some floats of a slot add up to.
+/// The totals of some floats of a slot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FloatTotals {
     pub(super) count: u64,
@@ -18,7 +18,7 @@ pub(super) struct FloatTotals {
 }
 
 impl FloatTotals {
-    /// Returns that of one sample.
+    /// Returns the totals of one sample.
     pub(super) fn one(value: f64) -> Self {
         Self { count: 1, sum: value, min: value, max: value }
     }
@@ -67,7 +67,7 @@ impl SlotAdder {
         Self { resolution_ms, end_ms: TimestampMs::MIN, total: SlotTotal::None }
     }
 
-    /// Adds floats of the slot that a time, not before the last one, lies in.
+    /// Adds floats to the slot that contains `time_ms`, which must not be before the previous time.
     pub(super) fn add_floats(&mut self, time_ms: TimestampMs, more: FloatTotals, slots: &mut SlotColumns) {
         self.go_to(time_ms, slots);
         match &mut self.total {
@@ -88,7 +88,8 @@ impl SlotAdder {
         }
     }
 
-    /// Adds a sum of histograms, or one, of the slot that a time, not before the last one, lies in.
+    /// Adds a histogram, or a sum of histograms, to the slot that contains a time, which must not be before the
+    /// previous time.
     pub(super) fn add_histogram(
         &mut self,
         time_ms: TimestampMs,

@@ -1,4 +1,4 @@
-//! What a query gets of slots: chunks like those of raw samples, made of one, two or three columns.
+//! Converts slots for queries: into chunks like those of raw samples, built from one, two or three columns.
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{Samples, SlotAggregate, TimestampMs};
@@ -21,8 +21,8 @@ pub(crate) fn contents_of(aggregate: SlotAggregate) -> &'static [ColumnContent] 
     }
 }
 
-/// Makes what an aggregate is of the chunks of the columns that it needs. Those of one column are passed on as they are, and so are
-/// both of a counter's: their points are at different times.
+/// Builds an aggregate from the chunks of the columns that it needs. The chunks of a single column are passed
+/// on unchanged, and so are both columns of a counter: their points are at different times.
 ///
 /// # Errors
 /// [`ChunkError`] when a chunk that must be decoded is damaged.
@@ -62,7 +62,7 @@ pub(super) fn thinned(slots: &SlotColumns) -> Samples {
     with_hidden(samples, resets, 0)
 }
 
-/// Says of samples what a column counts at the same times, but for what shows.
+/// Sets each sample's hidden count to the column's count at the same time, minus `shown`.
 fn with_hidden(mut samples: Samples, counts: &Samples, shown: u32) -> Samples {
     samples.hidden = vec![0; samples.len()];
     for (time_ms, count) in counts.timestamps.iter().zip(&counts.floats) {

@@ -15,7 +15,7 @@ use crate::layout::{self, ColumnContent};
 use crate::place::ObjectPlace;
 use crate::series::SeriesFile;
 
-/// What the samples of a row turned out to be.
+/// Facts gathered from the decoded samples of a row.
 #[derive(Clone, Copy)]
 struct RowFacts {
     first_ms: TimestampMs,
@@ -47,7 +47,7 @@ impl RowCheck {
         }
     }
 
-    /// Decodes some pages of a piece; returns what is wrong with them.
+    /// Decodes some pages of a piece; returns their faults.
     pub(super) fn pages(
         &mut self,
         table: &PageTable,
@@ -125,7 +125,7 @@ impl RowCheck {
         match content {
             ColumnContent::Samples => facts.kinds |= kinds(&samples) as u8,
             ColumnContent::Last => {}
-            // Of slots, only their last samples count.
+            // In a downsampled block, only the last samples count.
             _ => return Ok(()),
         }
         facts.samples = facts.samples.saturating_add(chunk.samples);
@@ -156,7 +156,7 @@ impl RowCheck {
             if facts.last_ms != series.last_ms[row] {
                 fault(layout::MAXT_COLUMN, row, series.last_ms[row].0, facts.last_ms.0);
             }
-            // A merged block has the union of what its inputs said, a downsampled one says what its raw samples were.
+            // A merged block has the union of its inputs' kinds; a downsampled one has the kinds of its raw samples.
             if facts.kinds & !series.kinds[row] != 0 {
                 fault(layout::KINDS_COLUMN, row, series.kinds[row].into(), facts.kinds.into());
             }

@@ -1,9 +1,9 @@
 //! Histograms: the layout once, then for each sample time, count, zero count, sum and every bucket.
 //!
-//! In integer chunks everything but the sum is a difference of differences, and a bucket is the difference to the
-//! bucket before it; in float chunks everything but the time is an XOR with the sample before. A staleness marker has
-//! no buckets. A chunk says once, in its flags, whether it begins with a reset or holds gauges; of the samples after
-//! the first it says that they are no resets.
+//! In integer chunks everything but the sum is a difference of differences, and a bucket is the difference to
+//! the bucket before it; in float chunks everything but the time is an XOR with the sample before. A staleness
+//! marker has no buckets. A chunk says once, in its flags, whether it begins with a reset or holds gauges; the
+//! samples after the first are never resets.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const BOUND_THOUSANDTHS_MAX: f64 = 33_554_430.0;
 /// Counts beyond are not whole numbers of an f64 any more.
 const WHOLE_MAX: f64 = (1u64 << 53) as f64;
 
-/// What all samples of a chunk have in common.
+/// The layout that all samples of a chunk share.
 struct HistogramLayout {
     histogram: FloatHistogram,
     positive: usize,
@@ -65,7 +65,7 @@ impl HistogramLayout {
         if buckets > HISTOGRAM_BUCKETS_MAX {
             return Err(ChunkFault::Malformed("a histogram has more than 65536 buckets"));
         }
-        // What every sample owns: a bit of the chunk may stand for a number of 64.
+        // The memory of each sample: one bit of the chunk may decode to a 64-bit number.
         let each = 8 + buckets + histogram.positive_spans.len() + histogram.negative_spans.len();
         if samples.saturating_mul(each + histogram.custom_bounds.len()) > CELLS_MAX {
             return Err(ChunkFault::Malformed("the histograms of a chunk take too much room"));
@@ -347,7 +347,7 @@ fn write_bound(writer: &mut BitWriter, bound: f64) {
     let thousandths = bound * 1000.0;
     let is_short = (0.0..=BOUND_THOUSANDTHS_MAX).contains(&thousandths)
         && thousandths.fract() == 0.0
-        // Division gives back the very bits, which is not so for every product that came out whole.
+        // Division must restore the exact bits, which is not true of every whole product.
         && (thousandths / 1000.0).to_bits() == bound.to_bits();
     if is_short {
         writer.push_uint(thousandths as u64 + 1);
@@ -392,7 +392,7 @@ pub(super) fn encode_integers(samples: &Samples, run: Range<usize>) -> Vec<u8> {
         }
         time.write(&mut writer, time_ms.0);
         if is_stale {
-            // What a marker counts is not looked at.
+            // Readers ignore the counts of a staleness marker.
             writer.push_int(0);
             writer.push_int(0);
             sum.write(&mut writer, histogram.sum);

@@ -94,7 +94,7 @@ pub(super) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     let first = cursor.take(8).map_err(malformed)?;
     let bits = u64::from_be_bytes(first.try_into().expect("eight bytes were taken"));
     let mut value = XorValue { bits, window: None };
-    // Every sample but the first takes two bits at least, so the counter cannot make room for more than there is.
+    // Every sample but the first takes two bits at least, which bounds the memory that a forged count can allocate.
     if count - 1 > cursor.remaining() * 4 {
         return Err(ChunkFault::Truncated);
     }
