@@ -1,7 +1,7 @@
 //! Annotations: warnings and infos about a query's result.
 //!
-//! Equal texts are one annotation, at the place of the node that is evaluated last, as in Prometheus; the place is added at
-//! the end, as `(line:column)`.
+//! Equal texts are one annotation, at the position of the node that is evaluated last, as in Prometheus; the
+//! position is appended at the end, as `(line:column)`.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(crate) enum AnnotationLevel {
 pub(crate) struct AnnotationPlace {
     /// The node that was being evaluated.
     pub(crate) node: NodeId,
-    /// What the annotation is about.
+    /// The part of the query that the annotation is about.
     pub(crate) span: PositionRange,
 }
 
@@ -41,12 +41,12 @@ impl QueryAnnotations {
         *last = (*last).max(place);
     }
 
-    /// Adds all of another evaluation.
+    /// Adds the annotations of another evaluation.
     pub(crate) fn extend(&mut self, other: Self) {
         other.found.into_iter().for_each(|((level, text), place)| self.add(level, text, place));
     }
 
-    /// Returns all, in order.
+    /// Returns all annotations, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (AnnotationLevel, &str, AnnotationPlace)> {
         self.found.iter().map(|((level, text), place)| (*level, text.as_str(), *place))
     }

@@ -46,11 +46,11 @@ impl NodeId {
 /// The four types of PromQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ValueType {
-    /// One float a step.
+    /// One float per step.
     Scalar,
-    /// A set of series with at most one sample a step each.
+    /// A set of series with at most one sample per series and step.
     Vector,
-    /// A set of series with a range of samples a step each.
+    /// A set of series with a range of samples per series and step.
     Matrix,
     /// A string literal.
     String,
@@ -89,10 +89,10 @@ pub enum AtModifier {
     End,
 }
 
-/// The experimental reading of a range's borders.
+/// The experimental modifiers for the boundaries of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RangeMode {
-    /// The last sample at or before the start stands at the start.
+    /// The last sample at or before the start is placed at the start.
     Anchored,
     /// The borders are interpolated.
     Smoothed,
@@ -108,7 +108,7 @@ impl RangeMode {
     }
 }
 
-/// `metric{label="value"} offset 5m @ 0`; also what stands inside a range selector.
+/// `metric{label="value"} offset 5m @ 0`; also the selector inside a range selector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorSelector {
     /// The name before the braces, if there is one; `matchers` then holds it as well, first.
@@ -128,9 +128,9 @@ pub struct VectorSelector {
 pub struct SubqueryExpr {
     /// The expression that is evaluated at each step.
     pub expr: NodeId,
-    /// How far back.
+    /// The range to look back over.
     pub range: DurationSpec,
-    /// How often; the engine's default when absent.
+    /// The step; the engine's default when absent.
     pub step: Option<DurationSpec>,
     /// The offset as written.
     pub offset: Option<DurationSpec>,
@@ -141,7 +141,7 @@ pub struct SubqueryExpr {
 /// How many series of each side may share one match group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MatchCardinality {
-    /// One and one.
+    /// One series on each side.
     OneToOne,
     /// Many on the left, written as `group_left`.
     ManyToOne,
@@ -154,7 +154,7 @@ pub enum MatchCardinality {
 /// How a binary operator matches the series of two vectors.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorMatching {
-    /// How many a side.
+    /// How many series each side may have per match group.
     pub cardinality: MatchCardinality,
     /// `on` (true) or `ignoring` and nothing (false).
     pub on: bool,
@@ -162,9 +162,9 @@ pub struct VectorMatching {
     pub labels: Vec<String>,
     /// The labels of `group_left` or `group_right`.
     pub include: Vec<String>,
-    /// What stands in for a missing left side.
+    /// The fill value for a missing left side.
     pub fill_left: Option<f64>,
-    /// What stands in for a missing right side.
+    /// The fill value for a missing right side.
     pub fill_right: Option<f64>,
 }
 
@@ -181,12 +181,12 @@ impl Default for VectorMatching {
     }
 }
 
-/// `lhs op rhs`.
+/// A binary expression: `lhs op rhs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BinaryExpr {
     /// The operator, which may also compare or combine sets.
     pub op: BinaryOp,
-    /// Where the operator stands.
+    /// The position of the operator.
     pub op_span: PositionRange,
     /// The left side.
     pub lhs: NodeId,
@@ -213,7 +213,7 @@ pub struct AggregateExpr {
     pub without: bool,
 }
 
-/// What a node is.
+/// The kind of a node, with its operands.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeKind {
     /// A number literal.
@@ -222,7 +222,7 @@ pub enum NodeKind {
     Duration(f64),
     /// A text: any bytes, since escapes may write any.
     String(Box<[u8]>),
-    /// `( expr )`.
+    /// An expression in parentheses.
     Paren(NodeId),
     /// A sign in front of an expression.
     Unary(UnaryOp, NodeId),
@@ -234,7 +234,7 @@ pub enum NodeKind {
     Call(&'static FunctionSpec, Vec<NodeId>),
     /// A selector of series, instant or with a range.
     Selector(Box<VectorSelector>),
-    /// `selector[range]`; offset and time stand on the selector.
+    /// `selector[range]`; offset and time are stored on the selector.
     Range(NodeId, DurationSpec),
     /// An expression that is evaluated at steps of its own.
     Subquery(Box<SubqueryExpr>),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::error::QueryError;
 use crate::exec::{QueryBudget, StopReason};
 
-/// What one query did so far, and the means to stop it. Clones are of the same query.
+/// The progress of one query, and a way to stop it. Clones refer to the same query.
 #[derive(Clone, Debug)]
 pub struct QueryControl(pub(crate) Arc<QueryBudget>);
 

@@ -1,4 +1,4 @@
-//! The engine's front: what it is made with, and the way of one query.
+//! The engine's entry points: construction, and the life cycle of one query.
 //!
 //! A query is planned first ([`planning`]), then run ([`run`]), with the help of earlier results where it may ([`reuse`]).
 //! Its deadline covers all of that.
@@ -35,7 +35,7 @@ pub(crate) use workers::{on_pool, on_workers};
 pub struct Engine {
     pub(crate) config: Arc<EngineConfig>,
     pub(crate) memory: Arc<MemoryPool>,
-    /// What each query may cost; may change while the engine runs.
+    /// The cost limits of each query; may change while the engine runs.
     pub(crate) cost: Arc<RwLock<CostLimits>>,
     pub(crate) results: Arc<ResultCache>,
 }
@@ -48,17 +48,17 @@ impl Engine {
         Self { memory, config: Arc::new(config), cost: Arc::default(), results }
     }
 
-    /// Returns how many bytes the results take that may be used again.
+    /// Returns the size of the result cache in bytes.
     pub fn result_cache_bytes(&self) -> u64 {
         self.results.bytes()
     }
 
-    /// Limits what each query may cost that begins from now on.
+    /// Sets the cost limits of queries that begin from now on.
     pub fn limit_cost(&self, limits: CostLimits) {
         *self.cost.write() = limits;
     }
 
-    /// Returns what each query may cost.
+    /// Returns the cost limits of each query.
     pub fn cost_limits(&self) -> CostLimits {
         *self.cost.read()
     }
@@ -68,7 +68,7 @@ impl Engine {
         self.cost_limits().duration_max.unwrap_or(self.config.timeout)
     }
 
-    /// Returns the memory of one more query, for what is read without being evaluated.
+    /// Returns a memory budget for a read that is not evaluated.
     pub fn query_memory(&self) -> QueryMemory {
         self.memory.query(self.config.memory_bytes_max)
     }
@@ -78,7 +78,7 @@ impl Engine {
         &self.memory
     }
 
-    /// Makes what watches and stops one query, to be given with its options.
+    /// Creates the handle that watches and stops one query; pass it in the query's options.
     pub fn control(&self, timeout: Option<Duration>) -> QueryControl {
         let timeout_max = self.timeout();
         let timeout = timeout.unwrap_or(timeout_max).min(timeout_max);
@@ -86,7 +86,7 @@ impl Engine {
         QueryControl(Arc::new(QueryBudget::new(self.config.samples_max, timeout, memory)))
     }
 
-    /// Returns what the engine was made with.
+    /// Returns the engine's configuration.
     pub fn config(&self) -> &EngineConfig {
         &self.config
     }
@@ -159,7 +159,7 @@ impl Engine {
     /// Explains how [`Engine::range`] would evaluate a query, without reading anything.
     ///
     /// # Errors
-    /// As [`Engine::range`].
+    /// Fails like [`Engine::range`].
     pub async fn explain_range(
         &self,
         query: &str,
@@ -176,7 +176,7 @@ impl Engine {
         self.planned(query, explained).await
     }
 
-    /// Returns the engine with what a query chooses for itself.
+    /// Returns the engine with a query's own options applied.
     fn chosen(&self, options: &QueryOptions) -> Self {
         let mut engine = self.clone();
         if let Some(chosen) =

@@ -1,17 +1,17 @@
-//! What can go wrong with a query.
+//! Errors of parsing and evaluating a query.
 
 use std::time::Duration;
 
 use model::ErrorKind;
 use storage::{MemoryError, StorageError};
 
-/// A text that is not a query, with the place.
+/// A syntax or type error, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: parse error: {message}", place(*.line, *.column))]
 pub struct ParseError {
     /// What was found and what was expected.
     pub message: String,
-    /// Line of the place, counted from 1; 0 in an empty text, which has no places.
+    /// Line of the position, counted from 1; 0 for an empty text.
     pub line: usize,
     /// Byte in the line, counted from 1.
     pub column: usize,
@@ -55,7 +55,7 @@ pub enum QueryError {
          --query.max-samples allows"
     )]
     TooManySamples {
-        /// The most samples that one query may hold.
+        /// Maximum number of samples that one query may hold.
         samples_max: u64,
     },
     /// More series than the query may cost.
@@ -82,7 +82,7 @@ pub enum QueryError {
     /// The data could not be read.
     #[error("{0}")]
     Storage(StorageError),
-    /// A fault of ours: the evaluation broke off.
+    /// A bug in Norn: the evaluation broke off.
     #[error("query evaluation failed unexpectedly: {0}")]
     Internal(String),
 }

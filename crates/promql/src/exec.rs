@@ -54,7 +54,7 @@ use crate::value::QueryValue;
 /// The result of a query whose series are selected.
 pub(crate) struct EvalResult {
     pub(crate) value: QueryValue,
-    /// What was reserved for the value.
+    /// The memory reserved for the value.
     pub(crate) memory: MemoryReservation,
     pub(crate) annotations: QueryAnnotations,
     pub(crate) measures: QueryMeasurements,

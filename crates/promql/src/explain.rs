@@ -1,5 +1,5 @@
 //! The plan of a query in words and numbers: what is evaluated, on which steps, by which process, from which series;
-//! and, when the query was run, what each part took. [`crate::PushReport`] says what other processes evaluated.
+//! and, when the query was run, the cost of each part. [`crate::PushReport`] says what other processes evaluated.
 //!
 //! The tree is a list, leaves first, whose entries name their children by index: queries may be deeper than JSON readers
 //! like to go.
@@ -18,11 +18,11 @@ pub struct QueryExplanation {
     pub nodes: Vec<ExplainedNode>,
     /// The requests to the storage, equal ones once.
     pub selects: Vec<ExplainedSelect>,
-    /// What each cluster had to do with it, when it was run over several ones.
+    /// Each cluster's part in the query, when it was run over several clusters.
     pub clusters: Vec<ClusterRead>,
 }
 
-/// Who evaluates a node.
+/// The component that evaluates a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvaluatedBy {
     /// The engine, as a step of its own.
@@ -38,11 +38,11 @@ pub enum EvaluatedBy {
 /// One node of the plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExplainedNode {
-    /// What kind of node it is.
+    /// The kind of the node.
     pub kind: &'static str,
     /// Its operator or function; empty where the kind says all.
     pub name: String,
-    /// Where it stands in the query: first byte, and the byte after the last.
+    /// Its position in the query: first byte, and the byte after the last.
     pub span: (usize, usize),
     /// Its operands, by index.
     pub children: Vec<usize>,
@@ -56,9 +56,9 @@ pub struct ExplainedNode {
     pub is_step_invariant: bool,
     /// Process that evaluates the node.
     pub by: EvaluatedBy,
-    /// For selectors and calls of `info`: which of the selects has what it reads.
+    /// For selectors and calls of `info`: the index of the select that it reads.
     pub select: Option<usize>,
-    /// What its evaluation took, when it was a step of its own in a query that was run.
+    /// The cost of its evaluation, when it was a step of its own in a query that was run.
     pub stats: Option<NodeStats>,
 }
 
@@ -107,7 +107,8 @@ impl QueryExplanation {
         self
     }
 
-    /// Adds what a run took. `rest` is the part of the plan that was run here, `series` what its selects yielded.
+    /// Adds the statistics of a run. `rest` is the part of the plan that was run here, `series` the number of series
+    /// that its selects yielded.
     pub(crate) fn with_run(
         mut self,
         rest: &QueryPlan,
@@ -122,7 +123,7 @@ impl QueryExplanation {
             } else if !rest.nodes[index].is_wanted {
                 node.by = EvaluatedBy::StorageWithin;
             } else if let Some(select) = node.select {
-                // What is run here may be fewer selects, with numbers of their own.
+                // The local plan may have fewer selects, numbered differently.
                 let here = rest.nodes[index].select;
                 self.selects[select].series = here.and_then(|here| series.get(here).copied());
             }

@@ -138,7 +138,7 @@ pub struct FunctionSpec {
     pub arity: FunctionArity,
     /// The type of its result.
     pub returns: ValueType,
-    /// Whether a stock Prometheus has it behind a gate.
+    /// Whether a stock Prometheus keeps it behind a feature flag.
     pub experimental: bool,
 }
 

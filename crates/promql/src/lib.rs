@@ -1,6 +1,6 @@
 //! PromQL: parser, plan and engine over the storage ports.
 //!
-//! The way of a query, and the order to read the modules in:
+//! The life cycle of a query, and the order to read the modules in:
 //!
 //! 1. `parser`: text into an [`ast::Expr`], an arena of nodes with children before parents and a span on each, types
 //!    checked; [`function`] is the table of functions, `print` the way back to text.
@@ -8,18 +8,18 @@
 //! 3. `push`: which nodes are evaluated by the processes that hold the data, over which steps; the rest of the plan
 //!    stays here.
 //! 4. `engine`: asks the [`storage::Queryable`] for the series of all selectors at once, within limits and a deadline.
-//! 5. `exec`: `exec::evaluator` walks over the nodes and gives each operator its operands. `exec::selector` and `exec::range`
-//!    read samples, the other modules turn tables of floats and histograms (`exec::vector`) into such tables;
-//!    `exec::partial` is a table that travels. What is about to be allocated is charged first (`exec::meter`).
+//! 5. `exec`: `exec::evaluator` walks over the nodes and gives each operator its operands. `exec::selector` and
+//!    `exec::range` read samples, the other modules turn tables of floats and histograms (`exec::vector`) into such
+//!    tables; `exec::partial` is a table that travels. Memory is charged before it is allocated (`exec::meter`).
 //! 6. `value`, `annotation`, `explain`: what the caller gets.
 //!
-//! `series_parts` finds the parts of an aggregation, and `rewrite` changes single places of a query: both help users to
-//! look into a result.
+//! `series_parts` finds the parts of an aggregation, and `rewrite` changes single nodes of a query: both help
+//! users to look into a result.
 //!
 //! [`notation`] is how tests write series, and keeps them in memory.
 //!
-//! What this engine cannot evaluate is an error that names the construct, never a wrong number. The reference for all
-//! meanings is Prometheus 3. Not here: HTTP, JSON, and where the data lies.
+//! A construct that this engine cannot evaluate is an error that names it, never a wrong number. The reference
+//! for all meanings is Prometheus 3. Not here: HTTP, JSON, and where the data is stored.
 
 mod annotation;
 pub mod ast;

@@ -1,8 +1,8 @@
 //! The notation in which tests write series: a metric and a sequence of values, as `up{job="a"} 1 0x3 _ 5+2x4`.
 //!
-//! [`parse_series`] reads a line, [`MemoryStorage`] holds what was read and answers queries, and [`histogram_text`]
-//! writes native histograms the way they are read. Errors are sentences for the author of the text. Source: Prometheus
-//! `promql/parser`, `ParseSeriesDesc`, and its documentation of unit tests for rules.
+//! [`parse_series`] reads a line, [`MemoryStorage`] holds the parsed series and answers queries, and
+//! [`histogram_text`] writes native histograms the way they are read. Errors are sentences for the author of the
+//! text. Source: Prometheus `promql/parser`, `ParseSeriesDesc`, and its documentation of unit tests for rules.
 
 mod hints;
 mod histogram;
@@ -43,7 +43,7 @@ pub struct SeriesLine {
 /// Parses a series line; `None` when it is a line of start timestamps.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that describes the syntax error.
 pub fn parse_series(line: &str) -> Result<Option<SeriesLine>, String> {
     let end = metric_end(line)?;
     let labels = parse_metric(&line[..end])?;
@@ -78,7 +78,7 @@ fn metric_end(line: &str) -> Result<usize, String> {
 /// Decodes a quoted text as PromQL does.
 ///
 /// # Errors
-/// When it is no quoted text.
+/// When it is not a quoted text.
 pub fn unquote(text: &str) -> Result<String, String> {
     let expr = crate::parse(text).map_err(|e| format!("{text}: {e}"))?;
     match &expr.node(expr.root()).kind {
@@ -90,7 +90,7 @@ pub fn unquote(text: &str) -> Result<String, String> {
 /// Parses a metric: `up`, `up{job="a"}`, `{job="a"}`, or nothing for no labels at all.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A message that describes the syntax error.
 pub fn parse_metric(text: &str) -> Result<LabelSet, String> {
     let (name, inside) = text.split_once('{').unwrap_or((text, "}"));
     let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '.');
@@ -145,7 +145,7 @@ fn word(text: &str) -> Result<(String, &str), String> {
 /// Parses a sequence of values.
 ///
 /// # Errors
-/// Which item is none.
+/// A message that names the invalid item.
 pub fn parse_values(text: &str) -> Result<Vec<SequenceValue>, String> {
     let mut points = Vec::new();
     let mut rest = text.trim_start();

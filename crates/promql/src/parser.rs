@@ -1,7 +1,7 @@
 //! Text to [`Expr`]: a hand-written lexer and a Pratt parser.
 //!
-//! Linear in the length of the text; recursion only for what really nests, at most [`NESTING_MAX`] deep; no input makes
-//! it panic. Errors carry the place and Prometheus's wording (`promql/parser` of Prometheus 3 is the reference).
+//! Linear in the length of the text; recursion only for nested constructs, at most [`NESTING_MAX`] deep; no input makes
+//! it panic. Errors carry the position and Prometheus's wording (`promql/parser` of Prometheus 3 is the reference).
 //!
 //! 1. [`lexer`] reads tokens on demand.
 //! 2. `expr`, `selector`, `postfix`, `duration` and `aggregate` build nodes, children first.
@@ -26,7 +26,7 @@ use crate::error::ParseError;
 
 /// The longest query: more than a URL may have. One that lists thousands of names takes a tenth of that.
 pub const QUERY_BYTES_MAX: usize = 2 << 20;
-/// The most nodes of one query: each takes some hundred bytes, and its turn in each step.
+/// Maximum number of nodes of one query: each takes some hundred bytes, and some work at each step.
 const NODES_MAX: usize = 250_000;
 /// How deep expressions may nest. Each level costs a few stack frames here; real queries stay below twenty.
 pub const NESTING_MAX: usize = 200;
@@ -35,8 +35,8 @@ pub const NESTING_MAX: usize = 200;
 /// query may hold thousands.
 const PATTERN_BYTES_MAX: usize = 64 << 20;
 
-/// The most label names in one list, and matchers in one selector: as many labels as a series may have. Each is looked at for
-/// each series.
+/// Maximum number of label names in one list, and matchers in one selector: as many labels as a series may
+/// have. Each is checked for each series.
 const LIST_MAX: usize = 1024;
 
 /// Experimental parts of the language, which a stock Prometheus keeps behind feature flags.
@@ -110,7 +110,7 @@ pub fn parse_selector(text: &str) -> Result<Vec<Matcher>, ParseError> {
 /// Parses a series selector, with chosen gates.
 ///
 /// # Errors
-/// As [`parse_selector`].
+/// Fails like [`parse_selector`].
 pub fn parse_selector_with(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, ParseError> {
     let (matchers, start) = lone_matchers(text, options)?;
     if matchers.iter().all(Matcher::matches_empty) {
@@ -150,7 +150,7 @@ struct QueryParser<'a> {
     last_end: u32,
     nodes: Vec<ExprNode>,
     depth: usize,
-    /// What the compiled patterns take so far.
+    /// The memory of the patterns compiled so far.
     pattern_bytes: usize,
     /// How many aggregations are open around the current token: errors say that they are in one.
     aggregations: usize,
@@ -180,8 +180,8 @@ impl<'a> QueryParser<'a> {
         Ok(parser)
     }
 
-    /// Returns the current token and reads the next one. An error in that one is reported when it is needed, after the
-    /// errors of what stands before it.
+    /// Returns the current token and reads the next one. An error in that one is reported when it is needed,
+    /// after the errors of the text before it.
     fn advance(&mut self) -> QueryToken {
         let token = self.token;
         self.last_end = token.span.end;
@@ -222,7 +222,7 @@ impl<'a> QueryParser<'a> {
         self.fail(self.token.span, format!("unexpected {found}{context}{expected}"))
     }
 
-    /// Fails when the current token is unreadable: for places where Prometheus looks at it before it judges what it has read.
+    /// Fails when the current token is unreadable: used where Prometheus looks ahead before it checks what it has read.
     fn readable(&self) -> Result<(), ParseError> {
         self.fault.clone().map_or(Ok(()), Err)
     }

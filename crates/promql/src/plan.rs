@@ -1,8 +1,8 @@
 //! The plan: on which grid of steps each node is evaluated, and which samples each selector needs.
 //!
-//! All of it is known before any data is: a subquery's grid follows from its parent's, and what does not depend on time
-//! (`@` below, nothing time-dependent above) has a grid of one step, whose result the parent repeats. Grids go from the
-//! root down, evaluation from the leaves up; both are loops over the arena.
+//! All of it is known before any data is: a subquery's grid follows from its parent's, and a node that does not
+//! depend on time (`@` below, nothing time-dependent above) has a grid of one step, whose result the parent
+//! repeats. Grids go from the root down, evaluation from the leaves up; both are loops over the arena.
 
 mod counts;
 pub(crate) mod info;
@@ -21,7 +21,7 @@ use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, Ran
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
 
-/// The most steps of a subquery.
+/// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;
 
 /// Times at which something is evaluated: `start, start + step, ...`.
@@ -69,7 +69,7 @@ pub(crate) enum ResultForm {
     /// Rows, or the states of an aggregation over rows. Rows of other parts may have got the same labels.
     #[default]
     Merged,
-    /// The same over rows that have no equals elsewhere.
+    /// Like `Merged`, for rows that cannot equal rows of other parts.
     MergedApart,
     /// Values, to be put next to those of others.
     Apart,
@@ -93,7 +93,7 @@ pub(crate) struct TimeReference {
 }
 
 impl TimeReference {
-    /// Returns the end of what is looked at from a step; the window is open at `end - range_ms` and closed here.
+    /// Returns the end of a step's window; the window is open at `end - range_ms` and closed here.
     pub(crate) fn window_end(&self, time_ms: TimestampMs) -> TimestampMs {
         self.at_ms.unwrap_or(time_ms).saturating_sub(self.offset_ms)
     }
@@ -133,11 +133,11 @@ impl TimeReference {
 #[derive(Clone, Debug)]
 pub(crate) struct QueryPlan {
     pub(crate) nodes: Vec<NodePlan>,
-    /// What the wanted nodes read; equal requests are one.
+    /// The selects of the wanted nodes; equal requests are merged.
     pub(crate) selects: Vec<SelectRequest>,
     /// The whole query's grid.
     pub(crate) query: StepGrid,
-    /// The end that was asked for; the last step may lie before it.
+    /// The end that was asked for; the last step may be before it.
     pub(crate) query_end_ms: TimestampMs,
     /// How far back instant selectors look.
     pub(crate) lookback_ms: i64,
@@ -184,10 +184,10 @@ impl QueryPlan {
         Ok(plan)
     }
 
-    /// Returns the plan of some nodes alone, each at a stretch of its steps, and of what lies under them.
+    /// Returns the plan of some nodes alone, each at a stretch of its steps, and of the nodes under them.
     ///
     /// # Errors
-    /// As [`QueryPlan::new`].
+    /// Fails like [`QueryPlan::new`].
     pub(crate) fn part(
         &self,
         expr: &Expr,
@@ -231,7 +231,7 @@ impl QueryPlan {
         self.select_wanted(expr);
     }
 
-    /// Notes what the wanted selectors need; equal needs are one.
+    /// Records the selects of the wanted selectors; equal ones are merged.
     fn select_wanted(&mut self, expr: &Expr) {
         self.selects.clear();
         self.nodes.iter_mut().for_each(|node| node.select = None);
@@ -369,7 +369,7 @@ impl QueryPlan {
         Ok(StepGrid { start_ms, step_ms, steps: steps as usize })
     }
 
-    /// Notes what a selector, or a call of `info`, needs; equal needs are one.
+    /// Records the select of a selector or a call of `info`; equal ones are merged.
     fn select(
         &mut self,
         expr: &Expr,

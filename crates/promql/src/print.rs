@@ -1,6 +1,6 @@
 //! The printer: a tree as one line of PromQL that parses to the same tree, as Prometheus prints it (`printer.go`).
 //!
-//! Iterative, with a stack of what is still to print, so depth does not matter.
+//! Iterative, with a stack of pending output, so depth does not matter.
 
 mod pretty;
 
@@ -17,7 +17,7 @@ use crate::ast::{
 use crate::parser::FeatureGate;
 use crate::parser::text::{is_bare_name, quote_bytes};
 
-/// A piece of what is to be printed.
+/// A piece of pending output.
 enum PrintItem {
     Text(String),
     Literal(&'static str),
@@ -31,7 +31,7 @@ impl fmt::Display for Expr {
 }
 
 impl Expr {
-    /// Returns a node with all that lies below it, as PromQL.
+    /// Returns a node with all its descendants, as PromQL.
     pub fn text_of(&self, id: NodeId) -> String {
         let mut text = String::new();
         print(self, id, &mut text).expect("writing to a string cannot fail");
@@ -215,7 +215,7 @@ fn matcher_text(matcher: &model::Matcher, names: FeatureGate) -> String {
     format!("{}{}{}", label_name(&matcher.name, names), matcher.op.as_str(), quote(&matcher.value))
 }
 
-/// Returns what stands after a subquery's expression.
+/// Returns the text after a subquery's expression.
 fn subquery_text(subquery: &SubqueryExpr) -> String {
     let step = subquery.step.as_ref().map(ToString::to_string).unwrap_or_default();
     let at = at_text(subquery.at);

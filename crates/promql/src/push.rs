@@ -1,8 +1,8 @@
 //! Pushdown: parts of a query are evaluated by the processes that hold the data, and only their results travel.
 //!
 //! 1. [`mark`] chooses the nodes: those whose result can be put together from results over divisions of the series.
-//! 2. [`runs`] cuts the steps of each node, division by division, at its seams: what one evaluator holds alone, it
-//!    evaluates; what lies across one is evaluated here, from raw samples, by the same operators.
+//! 2. [`runs`] cuts the steps of each node, division by division, at its seams: an evaluator evaluates the steps whose
+//!    samples it holds alone; steps that cross a seam are evaluated here, from raw samples, by the same operators.
 //! 3. A [`fragment`] goes to each evaluator, with all of its nodes; the answers are tables (`exec::partial`).
 //! 4. The engine merges the tables and evaluates the rest.
 //!
@@ -49,7 +49,7 @@ use crate::plan::{NodePlan, NodeTask, QueryPlan};
 /// an async thread.
 const INLINE_CUT_WORK_MAX: usize = 300;
 
-/// One query on its way to the evaluators.
+/// The pushdown of one query to its evaluators.
 pub(crate) struct QueryPushdown<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) expr: &'a Arc<Expr>,
@@ -59,7 +59,7 @@ pub(crate) struct QueryPushdown<'a> {
     pub(crate) budget: &'a Arc<QueryBudget>,
     /// How many series a selector may match, all parts together.
     pub(crate) series_max: usize,
-    /// What all fragments have in common.
+    /// The fields that all fragments share.
     pub(crate) fragment: PushdownFragment,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct QueryPushdown<'a> {
 #[derive(Default)]
 pub(crate) struct PushdownResults {
     pub(crate) nodes: Vec<PushedNode>,
-    /// Everything but the tables, one an evaluation.
+    /// Everything but the tables, one per evaluation.
     pub(crate) parts: Vec<PartialResult>,
     pub(crate) report: PushReport,
 }
@@ -82,11 +82,11 @@ struct FragmentAnswer {
 }
 
 impl QueryPushdown<'_> {
-    /// Has the nodes evaluated over all partitions. `None` when the parts' results are not enough: the query must then
-    /// be evaluated centrally.
+    /// Sends the nodes to the evaluators of all partitions. `None` when the parts' results are not enough: the
+    /// query must then be evaluated centrally.
     ///
     /// # Errors
-    /// Those that central evaluation would have as well.
+    /// Only errors that central evaluation would also return.
     pub(crate) async fn run(
         &self,
         divisions: Vec<SeriesPartition>,
@@ -97,7 +97,7 @@ impl QueryPushdown<'_> {
         let mut asked = Vec::new();
         for division in &divisions {
             for (at, run) in cuts[&division.seams].iter().enumerate() {
-                // Spans alternate with what lies across the seams between them.
+                // Spans alternate with the steps that cross the seams between them.
                 let evaluator = (at % 2 == 0).then(|| &division.spans[at / 2]);
                 asked.push(self.ask(evaluator, division, run));
             }
@@ -136,7 +136,7 @@ impl QueryPushdown<'_> {
         if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(cut).await }
     }
 
-    /// Has a section evaluated by an evaluator, or here when none can do it.
+    /// Sends a section to an evaluator, or evaluates it here when no evaluator can.
     async fn ask(
         &self,
         evaluator: Option<&Arc<dyn FragmentEvaluator>>,
@@ -183,11 +183,10 @@ impl QueryPushdown<'_> {
         NodeTask { first: ((grid.start_ms - whole.start_ms) / whole.step_ms) as usize, ..task }
     }
 
-    /// Has the whole query evaluated by an evaluator that has everything it selects. `None` when that evaluator cannot
-    /// do it.
+    /// Sends the whole query to an evaluator that has everything it selects. `None` when that evaluator cannot do it.
     ///
     /// # Errors
-    /// Those that central evaluation would have as well.
+    /// Only errors that central evaluation would also return.
     pub(crate) async fn whole(
         &self,
         evaluator: &dyn FragmentEvaluator,
@@ -280,7 +279,7 @@ fn is_final(error: &StorageError) -> bool {
         )
 }
 
-/// Returns how many series parts had for a node of their plan; none when it is no selector.
+/// Returns how many series parts had for a node of their plan; none when it is not a selector.
 fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
     parts
         .iter()

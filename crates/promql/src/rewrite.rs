@@ -1,4 +1,4 @@
-//! A query with one place changed: other conditions of a selector, or another range.
+//! Rewrites one node of a query: the matchers of a selector, or a range.
 
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
@@ -9,7 +9,7 @@ impl Expr {
     /// Returns the query with all conditions of a selector replaced.
     ///
     /// # Panics
-    /// When the node is no selector.
+    /// When the node is not a selector.
     #[must_use]
     pub fn with_matchers(&self, selector: NodeId, mut matchers: Vec<Matcher>) -> Self {
         let mut changed = self.clone();
@@ -32,7 +32,7 @@ impl Expr {
     /// Returns the query with another range for a range selector, in ms.
     ///
     /// # Panics
-    /// When the node is no range selector.
+    /// When the node is not a range selector.
     #[must_use]
     pub fn with_range(&self, range: NodeId, range_ms: i64) -> Self {
         let mut changed = self.clone();
@@ -44,7 +44,7 @@ impl Expr {
     }
 }
 
-/// Returns whether a metric's name may stand before the braces.
+/// Returns whether a metric's name may be written before the braces.
 fn is_bare_metric(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || c == ':';
     name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())

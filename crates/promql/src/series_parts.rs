@@ -1,4 +1,5 @@
-//! The parts of a query that come series by series: what its aggregations, and its operators between vectors, are made of.
+//! The parts of a query that come series by series: the operands of its aggregations and of its operators between
+//! vectors.
 //!
 //! `sum by (job) (rate(a[5m])) / sum(b)` has two, `rate(a[5m])` and `b`. A part has one selector, and each row of its result
 //! has the labels of one series; so a part can be narrowed to one row, or to those that share a label.

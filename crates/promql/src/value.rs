@@ -1,4 +1,4 @@
-//! Results.
+//! The result of a query: its value, annotations and statistics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::explain::QueryExplanation;
 
 use crate::push::PushReport;
 
-/// What a query yields.
+/// The result of a query.
 #[derive(Clone, Debug)]
 pub struct QueryResult {
     /// The value of the whole query.
@@ -27,24 +27,24 @@ pub struct QueryResult {
     pub explanation: Option<Box<QueryExplanation>>,
     /// The parts that other processes evaluated.
     pub pushed: PushReport,
-    /// How many steps were taken from an earlier result; the statistics are of the others.
+    /// How many steps were taken from an earlier result; the statistics cover only the other steps.
     pub reused_steps: usize,
     /// The memory that the value takes, held until the last clone of the result is gone.
     pub memory: Arc<MemoryReservation>,
 }
 
-/// What a query took.
+/// The cost of a query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueryStats {
     /// Series selected, counted once for each distinct selector.
     pub series: u64,
     /// How many samples were decoded from storage.
     pub samples_read: u64,
-    /// The most samples held at a time.
+    /// Peak number of samples held at a time.
     pub samples_peak: u64,
-    /// The most bytes reserved at a time.
+    /// Peak number of bytes reserved at a time.
     pub memory_bytes_peak: u64,
-    /// How long it took until all series were there, and all that others evaluated.
+    /// Time until all series were selected and all pushed-down parts had arrived.
     pub preparation: Duration,
     /// How long the evaluation took after that.
     pub evaluation: Duration,
@@ -67,14 +67,14 @@ pub enum QueryValue {
         /// The text; bytes that are not UTF-8 are replaced.
         value: String,
     },
-    /// One sample a series.
+    /// One sample per series.
     Vector(Vec<VectorSample>),
-    /// Many samples a series.
+    /// Many samples per series.
     Matrix(Vec<MatrixSeries>),
 }
 
 impl QueryValue {
-    /// Returns what the value takes, labels and histograms that it shares left out.
+    /// Returns the size of the value in bytes, without shared labels and histograms.
     pub fn size_bytes(&self) -> u64 {
         match self {
             Self::Scalar { .. } => 0,
@@ -117,7 +117,7 @@ impl VectorSample {
 }
 
 impl MatrixSeries {
-    /// Returns what the series takes, labels that it shares left out.
+    /// Returns the size of the series in bytes, without shared labels.
     pub(crate) fn size_bytes(&self) -> u64 {
         let points = self.points.capacity() * size_of::<(TimestampMs, f64)>();
         let histograms = self.histograms.capacity() * size_of::<(TimestampMs, Arc<FloatHistogram>)>();
@@ -126,7 +126,7 @@ impl MatrixSeries {
     }
 }
 
-/// Returns what is freed when this clone of a histogram goes: nothing while there is another.
+/// Returns how many bytes are freed when this clone of a histogram is dropped: 0 while another clone exists.
 pub(crate) fn unshared_bytes(histogram: &Arc<FloatHistogram>) -> usize {
     if Arc::strong_count(histogram) > 1 { 0 } else { histogram.size_bytes() }
 }

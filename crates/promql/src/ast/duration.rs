@@ -66,7 +66,7 @@ impl DurationSpec {
     /// Returns milliseconds, given the query's step and range.
     ///
     /// # Errors
-    /// [`DurationError`] when arithmetic fails or leaves what 64 bits of nanoseconds hold.
+    /// [`DurationError`] when arithmetic fails or overflows 64 bits of nanoseconds.
     pub fn resolve(&self, step_ms: i64, range_ms: i64) -> Result<i64, DurationError> {
         match self {
             Self::Constant(ms) => Ok(*ms),
@@ -93,7 +93,7 @@ pub(crate) fn seconds_to_ms(seconds: f64) -> Result<i64, DurationError> {
 }
 
 impl DurationExpr {
-    /// Puts a sign before what is there; a plus says nothing.
+    /// Applies a sign to the last operand; a plus has no effect.
     pub(crate) fn sign(&mut self, sign: Option<UnaryOp>) {
         if sign == Some(UnaryOp::Minus) {
             self.ops.push(DurationOp::Minus);
@@ -152,7 +152,7 @@ impl DurationExpr {
 
 /// Prints seconds with units.
 pub(crate) fn format_seconds(seconds: f64) -> String {
-    // The nearest one: 1.001 s is a little less than 1,001 ms.
+    // Round to the nearest: as a float, 1.001 s is a little less than 1,001 ms.
     let ms = (seconds * 1000.0).round() as i64;
     let sign = if ms < 0 { "-" } else { "" };
     format!("{sign}{}", model::time::format_duration_ms(ms.unsigned_abs()))

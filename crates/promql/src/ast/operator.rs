@@ -31,14 +31,14 @@ pub enum BinaryOp {
     And,
     Or,
     Unless,
-    /// `</`: keeps what lies below, of native histograms.
+    /// `</`: keeps the observations of a native histogram below a value.
     TrimUpper,
-    /// `>/`: keeps what lies above, of native histograms.
+    /// `>/`: keeps the observations of a native histogram above a value.
     TrimLower,
 }
 
 impl BinaryOp {
-    /// All of them.
+    /// All binary operators.
     pub const ALL: [Self; 18] = [
         Self::Add,
         Self::Sub,
@@ -153,7 +153,7 @@ pub enum AggregateOp {
 }
 
 impl AggregateOp {
-    /// All of them.
+    /// All aggregation operators.
     pub const ALL: [Self; 14] = [
         Self::Sum,
         Self::Avg,
@@ -199,7 +199,7 @@ impl AggregateOp {
         )
     }
 
-    /// Returns whether one state a group, fed sample by sample, is all that the operator needs.
+    /// Returns whether one state per group, fed sample by sample, is all that the operator needs.
     pub fn folds(self) -> bool {
         matches!(
             self,
@@ -214,7 +214,7 @@ impl AggregateOp {
         )
     }
 
-    /// Returns whether a stock Prometheus has the operator behind a gate.
+    /// Returns whether a stock Prometheus keeps the operator behind a feature flag.
     pub fn is_experimental(self) -> bool {
         matches!(self, Self::LimitK | Self::LimitRatio)
     }

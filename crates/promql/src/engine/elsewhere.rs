@@ -20,7 +20,7 @@ impl QueryRun<'_> {
         QueryExplanation { clusters, ..QueryExplanation::of(expr, plan) }
     }
 
-    /// Has all of the query evaluated by an evaluator that has all of its data. `None` when it cannot.
+    /// Sends the whole query to an evaluator that has all of its data. `None` when that evaluator cannot evaluate it.
     pub(super) async fn elsewhere(
         &self,
         push: &QueryPushdown<'_>,

@@ -1,4 +1,4 @@
-//! What a query would cost, from indexes alone: no sample is read.
+//! Estimates the cost of a query from indexes alone: no sample is read.
 
 use model::TimestampMs;
 use storage::{LabelRequest, Queryable, WantedSamples};
@@ -7,7 +7,7 @@ use super::{Engine, QueryOptions};
 use crate::error::QueryError;
 use crate::plan::QueryPlan;
 
-/// About what a query would cost. Samples are counted as if each series had one at every interval.
+/// The estimated cost of a query. Samples are counted as if each series had one at every interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CostEstimate {
     /// How many series its selectors select together.
@@ -38,7 +38,7 @@ impl Engine {
     /// Estimates what [`Engine::range`] would cost.
     ///
     /// # Errors
-    /// As [`Engine::range`].
+    /// Fails like [`Engine::range`].
     pub async fn estimate_range(
         &self,
         data: &dyn Queryable,

@@ -1,11 +1,11 @@
-//! What an engine is made with, and what one query may choose for itself.
+//! The engine's configuration, and the options of one query.
 
 use std::time::Duration;
 
 use crate::control::QueryControl;
 use crate::parser::ParserOptions;
 
-/// What holds for all queries of an engine.
+/// Settings for all queries of an engine.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     /// How far back an instant selector looks for a sample, in milliseconds.
@@ -28,18 +28,18 @@ pub struct EngineConfig {
     pub use_start_timestamps: bool,
     /// Whether statistics with `stats=all` include the samples of each step (`promql-per-step-stats`).
     pub per_step_stats: bool,
-    /// Which gates of the language are open.
+    /// Which experimental language features are enabled.
     pub parser: ParserOptions,
-    /// The most warnings, and the most infos, in a result; the rest is counted.
+    /// Maximum warnings, and infos, per result; the rest is counted.
     pub annotations_max: usize,
     /// Whether parts of queries are evaluated by the processes that hold the data.
     pub pushdown: bool,
-    /// How many bytes of results of range queries are kept to be used again; 0 for none.
+    /// Size of the cache of range query results, in bytes; 0 disables it.
     pub result_cache_bytes_max: u64,
 }
 
 impl Default for EngineConfig {
-    /// Returns what a stock Prometheus 3 has, and 1 GiB for a query and 4 GiB for all.
+    /// Returns the defaults of Prometheus 3, with 1 GiB per query and 4 GiB for all.
     fn default() -> Self {
         Self {
             lookback_ms: 300_000,
@@ -60,10 +60,10 @@ impl Default for EngineConfig {
     }
 }
 
-/// What all selectors of a query together may cost; `None` for no limit.
+/// Cost limits for all selectors of a query together; `None` for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CostLimits {
-    /// How many series they may select; one that several of them select counts as often.
+    /// Maximum number of selected series; a series counts once for each selector that selects it.
     pub series_max: Option<u64>,
     /// How many samples may be decoded.
     pub samples_read_max: Option<u64>,
@@ -72,7 +72,7 @@ pub struct CostLimits {
 }
 
 impl CostLimits {
-    /// Returns what is allowed by both for series and samples.
+    /// Returns the stricter limits of both for series and samples.
     pub(crate) fn and(self, other: Self) -> Self {
         let least = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         Self {
@@ -83,19 +83,19 @@ impl CostLimits {
     }
 }
 
-/// What one query may choose for itself.
+/// Options that one query may set for itself.
 #[derive(Clone, Debug, Default)]
 pub struct QueryOptions {
     /// Replaces the engine's lookback.
     pub lookback_ms: Option<i64>,
     /// Shortens the engine's timeout.
     pub timeout: Option<Duration>,
-    /// Replaces the engine's choice.
+    /// Overrides the engine's setting.
     pub pushdown: Option<bool>,
-    /// The longest slots that samples may stand for, in milliseconds, and longer ones never; 0 for raw samples only. Without it,
-    /// the engine chooses by steps and windows, and takes coarser ones where there is nothing finer.
+    /// The coarsest resolution allowed, in milliseconds; 0 for raw samples only. Without it, the engine chooses
+    /// by steps and windows, and uses coarser data where there is nothing finer.
     pub resolution_max_ms: Option<i64>,
-    /// Replaces the engine's choice.
+    /// Overrides the engine's setting.
     pub use_start_timestamps: Option<bool>,
     /// Further cost limits of this query, besides the engine's; `timeout` limits its duration.
     pub cost: CostLimits,

@@ -1,4 +1,4 @@
-//! Plans queries: no data yet, and what cannot be evaluated is refused here.
+//! Plans queries without reading data, and refuses those that cannot be evaluated.
 
 use model::TimestampMs;
 
@@ -11,7 +11,7 @@ use crate::plan::{QueryPlan, StepGrid};
 
 /// The longest query that is parsed where the caller runs; a longer one would hold up an async thread.
 const INLINE_QUERY_BYTES_MAX: usize = 4096;
-/// The most steps of a range query, as Prometheus's API has it.
+/// Maximum number of steps of a range query, as in Prometheus's API.
 pub(crate) const STEPS_MAX: i64 = 11_000;
 
 /// Returns whether a query is long, or may hold regular expressions that compile to much more than their text: counted

@@ -1,12 +1,15 @@
-//! Range queries that take steps from earlier results, where no sample behind them has changed since.
+//! Range queries that reuse steps of earlier results, where no sample behind them has changed since.
 //!
-//! 1. [`steps`] says whether each step of a query depends on nothing but its own samples. Only such queries are looked for.
-//! 2. The data tells what has changed since the earlier result was made ([`storage::Queryable::changes`]), before anything is read.
-//! 3. Steps whose samples all lie before the oldest change are taken over. The others are evaluated as a query of their own.
-//! 4. Both are joined, and kept ([`results`]) with the moment of the answer in 2: what came later is looked at again next time.
+//! 1. [`steps`] says whether each step of a query depends on nothing but its own samples. Only such queries are looked
+//!    up in the cache.
+//! 2. The storage reports what has changed since the earlier result was made ([`storage::Queryable::changes`]), before
+//!    anything is read.
+//! 3. Steps whose samples are all before the oldest change are reused. The others are evaluated as a query of their
+//!    own.
+//! 4. Both are joined, and kept ([`results`]) with the mark from step 2: later changes are checked next time.
 //!
-//! Invariant: the result is that of an evaluation of all steps, its warnings and infos included. Those are of a whole
-//! evaluation, so steps are only taken over when the evaluation of the others had the same ones.
+//! Invariant: the result is that of an evaluation of all steps, its warnings and infos included. Annotations belong
+//! to a whole evaluation, so steps are reused only when evaluating the other steps produced the same ones.
 
 mod results;
 mod steps;
@@ -24,7 +27,7 @@ use crate::plan::StepGrid;
 use crate::push::PushReport;
 use crate::value::{MatrixSeries, QueryResult, QueryStats, QueryValue};
 
-/// What the texts of a query's own warnings and infos begin with; others are about the data, and about this moment.
+/// The prefix of a query's own warnings and infos; the others describe the data at this moment.
 const OWN_NOTICE: &str = "PromQL ";
 /// One in this many steps is kept from before the first one that was asked for: the next query may begin a little earlier.
 const EARLIER_SHARE: i64 = 8;
@@ -38,7 +41,7 @@ struct ReusableQuery<'a> {
 /// Runs a range query, with the help of earlier results if its options allow that.
 pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryError> {
     let PlannedQuery { engine, plan, options, .. } = &query;
-    // Whoever chooses where a query is evaluated wants to have it evaluated.
+    // A caller that sets the pushdown option wants a real evaluation.
     let is_usual = options.use_cache && options.pushdown.is_none() && engine.results.is_on();
     if !is_usual || plan.selects.is_empty() || plan.query.steps < 2 || !steps::are_separable(&query.expr) {
         return query.run().await;
@@ -72,7 +75,7 @@ impl ReusableQuery<'_> {
         Ok(result)
     }
 
-    /// Returns how many of the first steps can be taken over.
+    /// Returns how many of the first steps can be reused.
     fn unchanged_steps(&self, known: &CachedResult, until_ms: TimestampMs) -> Result<usize, QueryError> {
         let PlannedQuery { engine, expr, plan, options, .. } = &self.query;
         let grid = plan.query;
@@ -82,13 +85,13 @@ impl ReusableQuery<'_> {
         let there = ((known.last_ms - grid.start_ms) / grid.step_ms) as usize + 1;
         let steps = there.min(grid.steps);
         let steps = steps::before(expr, plan, &engine.config, until_ms, steps)?;
-        // Only an evaluation tells whether the same warnings are still due, and how it went.
+        // Only an evaluation shows whether the same warnings still apply, and yields an explanation.
         let evaluates_some = options.explain || !known.warnings.is_empty() || !known.infos.is_empty();
         Ok(steps.min(grid.steps - usize::from(evaluates_some)))
     }
 
-    /// Evaluates the steps after those that are taken over. `None` when warnings or infos differ: then only an evaluation of all steps
-    /// knows them.
+    /// Evaluates the steps after the reused ones. `None` when warnings or infos differ: then only an evaluation
+    /// of all steps knows them.
     async fn complete(
         &self,
         known: Arc<CachedResult>,
@@ -143,7 +146,7 @@ impl ReusableQuery<'_> {
         })
     }
 
-    /// Keeps a result, unless it lacks something that will be there again.
+    /// Caches a result, unless it lacks data that is only temporarily missing.
     fn keep(&self, mark: DataMark, first_ms: TimestampMs, series: Vec<MatrixSeries>, result: &QueryResult) {
         let notices = result.warnings.iter().chain(&result.infos);
         let is_stale = |by: ReadBy| matches!(by, ReadBy::Stale { .. });

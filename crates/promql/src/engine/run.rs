@@ -24,7 +24,7 @@ use crate::value::{QueryResult, QueryStats};
 /// The part of a query's timeout that is kept back from other clusters, at most.
 const SPARE_MAX: Duration = Duration::from_millis(500);
 
-/// A query that is parsed and planned, and what it is run with.
+/// A query that is parsed and planned, and its options.
 #[derive(Clone)]
 pub(crate) struct PlannedQuery<'a> {
     pub(crate) engine: &'a Engine,
@@ -73,7 +73,7 @@ pub(super) struct QueryRun<'a> {
     pub(super) began: Instant,
 }
 
-/// Tells the workers of a query to stop when the caller goes away.
+/// Stops the workers of a query when the caller goes away.
 pub(crate) struct StopOnDrop(pub(crate) Option<Arc<QueryBudget>>);
 
 impl StopOnDrop {
@@ -213,7 +213,7 @@ impl QueryRun<'_> {
             warnings.extend(part.warnings);
             annotations.extend(part.annotations);
         }
-        // What other processes selected and read for the query is known only now.
+        // The series and samples that other processes read are known only now.
         self.budget.within_cost(stats.series, stats.samples_read)?;
         warnings.sort();
         warnings.dedup();
@@ -235,7 +235,7 @@ impl QueryRun<'_> {
     }
 }
 
-/// Selects what a plan needs: all at the same time.
+/// Runs all selects of a plan concurrently.
 pub(crate) async fn select(
     data: &dyn Queryable,
     plan: &QueryPlan,

@@ -1,4 +1,4 @@
-//! Where work runs that would hold up an async thread. A panic in it becomes an error of its query alone.
+//! Runs work that would block an async thread. A panic in it becomes an error of its query alone.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

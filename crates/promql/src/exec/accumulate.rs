@@ -9,20 +9,20 @@ use model::histogram::{CounterResetHint, HistogramError};
 
 use super::note::{EvalNote, EvalNotes, HistogramOperation};
 
-/// What has been added up so far; at least one histogram.
+/// The running total of at least one histogram.
 #[derive(Clone, Debug)]
 pub(super) struct HistogramTotal {
     /// The sum; or the mean once it is `incremental`.
     total: FloatHistogram,
-    /// What rounding took from `total`.
+    /// The rounding errors of `total`.
     lost: Option<Box<FloatHistogram>>,
     /// How many histograms there were.
     count: f64,
     /// The sum would have overflowed, so the mean itself is kept.
     incremental: bool,
-    /// One was the first after a counter reset.
+    /// Some histogram followed a counter reset.
     reset: bool,
-    /// One was not.
+    /// Some histogram was known not to follow a reset.
     not_reset: bool,
     /// Custom bounds differed.
     reconciled: bool,
@@ -34,10 +34,10 @@ pub(super) struct HistogramTotal {
     zeros: bool,
 }
 
-/// What the buckets of some histograms have in common.
+/// A summary of the bucket layouts of some histograms.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BucketLayout {
-    /// Of exponential buckets.
+    /// The schema of the exponential buckets.
     schema: Option<i32>,
     zero_threshold: f64,
     mixed: bool,
@@ -46,7 +46,7 @@ pub(super) struct BucketLayout {
 }
 
 impl BucketLayout {
-    /// Takes in the histograms of another part.
+    /// Merges in the layout of another part.
     pub(super) fn join(&mut self, other: Self) {
         self.mixed |= other.mixed || self.schema.is_none() != other.schema.is_none();
         self.schemas |= other.schemas || self.schema != other.schema;
@@ -78,13 +78,13 @@ impl HistogramTotal {
         new
     }
 
-    /// Returns about what it takes once something was added.
+    /// Returns its approximate size once a histogram was added.
     pub(super) fn size_bytes(&self) -> usize {
         // The compensation has the layout of the total.
         size_of::<Self>() + 2 * self.total.size_bytes()
     }
 
-    /// Adds a histogram to a sum; tells when this one made the histograms a mix of exponential and custom buckets.
+    /// Adds a histogram to a sum; returns whether it caused a mix of exponential and custom buckets.
     pub(super) fn add(&mut self, histogram: &FloatHistogram) -> bool {
         if self.mixed {
             return false;
@@ -94,7 +94,7 @@ impl HistogramTotal {
         self.add_to_total(histogram)
     }
 
-    /// Adds a histogram to a mean; tells the same.
+    /// Adds a histogram to a mean; returns whether it caused a mix of exponential and custom buckets.
     pub(super) fn add_to_mean(&mut self, histogram: &FloatHistogram) -> bool {
         if self.mixed {
             return false;
@@ -123,13 +123,13 @@ impl HistogramTotal {
         }
     }
 
-    /// Adds what another part has summed up. What both have is no mix of buckets.
+    /// Adds the sum of another part. The two must not mix exponential and custom buckets.
     pub(super) fn merge(&mut self, other: Self) {
         self.count += other.count;
         self.merge_totals(other);
     }
 
-    /// Adds what another part has of a mean. What both have is no mix of buckets.
+    /// Adds the partial mean of another part. The two must not mix exponential and custom buckets.
     pub(super) fn merge_mean(&mut self, mut other: Self) {
         let count = self.count + other.count;
         let fits = (weight(&self.total) + weight(&other.total)).is_finite();
@@ -141,7 +141,7 @@ impl HistogramTotal {
         self.merge_totals(other);
     }
 
-    /// Makes a sum or mean what its histograms contribute to the mean of this many.
+    /// Scales a sum or mean to its share in the mean of `count` histograms.
     fn make_share_of(&mut self, count: f64) {
         let own = self.count;
         let weight = self.count / count;

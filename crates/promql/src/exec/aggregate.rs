@@ -26,12 +26,12 @@ use super::vector::{NAME_LABELS, SeriesMeta, VectorRows};
 use crate::ast::{AggregateExpr, AggregateOp, PositionRange};
 use crate::error::QueryError;
 
-/// What an aggregation returns.
+/// The output form of an aggregation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AggregateOutput {
     /// The finished values of each group.
     Values,
-    /// Themselves, [`AggregateState::CELLS`] cells a step, to be merged with those of other parts.
+    /// The raw states, [`AggregateState::CELLS`] cells per step, to be merged with those of other parts.
     States,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct Aggregation<'a> {
     pub(super) expr: &'a AggregateExpr,
     pub(super) span: PositionRange,
     pub(super) operand_span: PositionRange,
-    /// Where the parameter stands, if there is one.
+    /// The position of the parameter, if there is one.
     pub(super) param_span: PositionRange,
     pub(super) output: AggregateOutput,
     /// Whether the order of rows is that of the query's result.

@@ -17,7 +17,7 @@ pub(crate) enum StopReason {
     Cancelled = 2,
 }
 
-/// What a query holds at the moment, and a flag that stops it. Shared by all of its workers.
+/// A query's current usage, and a flag that stops it. Shared by all of its workers.
 #[derive(Debug)]
 pub(crate) struct QueryBudget {
     samples_max: u64,
@@ -75,7 +75,7 @@ impl QueryBudget {
     pub(crate) async fn stopped(&self) -> QueryError {
         loop {
             let mut woken = std::pin::pin!(self.woken.notified());
-            // From here on a wake-up is not missed, so the flag is looked at after.
+            // From here on a wake-up is not missed, so the flag is checked afterwards.
             woken.as_mut().enable();
             if let Err(error) = self.check() {
                 return error;
@@ -99,7 +99,7 @@ impl QueryBudget {
         self.within_samples(held)
     }
 
-    /// Gives samples back.
+    /// Releases samples that were held.
     pub(crate) fn release(&self, samples: usize) {
         self.held.fetch_sub(samples as u64, Ordering::Relaxed);
     }

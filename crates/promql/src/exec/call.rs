@@ -148,7 +148,7 @@ impl<'a> Evaluator<'a> {
         if matches!(kind, K::Sort | K::SortDesc) {
             vector.remove_histograms();
         }
-        // What is the same at every step is evaluated once, which is no range.
+        // A step-invariant operand is evaluated once, so it does not count as a range.
         if self.plan[arg].end_ms > self.plan[id].grid.start_ms && !self.plan[arg].is_step_invariant {
             let hint = "sort is ineffective for range queries since results are always ordered by labels";
             meter.warn(self.expr.node(id).span, hint);
@@ -219,7 +219,7 @@ impl<'a> Evaluator<'a> {
             match (operands.next(), &self.expr.node(inner).kind) {
                 (Some(NodeResult::Scalar(values)), _) => scalars.push((span, values)),
                 (Some(NodeResult::Subquery(vector, grid)), _) => {
-                    // Prometheus forgets where a subquery stood: its notes point at the start of the query.
+                    // Prometheus loses the position of a subquery: its notes point at the start of the query.
                     let span = PositionRange::default();
                     range =
                         Some(RangeVector { samples: RangeSamples::Computed(vector, grid), reference, span });

@@ -1,6 +1,6 @@
 //! Walks over the plan of a query, children before parents, and evaluates each node from the results of its operands.
 //!
-//! This is the only place that knows the whole query. Operators get what they read, and a [`Meter`].
+//! This is the only module that knows the whole query. Operators get what they read, and a [`Meter`].
 
 use storage::{MemoryReservation, SeriesSet};
 
@@ -24,7 +24,7 @@ pub(super) struct Evaluator<'a> {
     pub(super) expr: &'a Expr,
     pub(super) plan: &'a QueryPlan,
     pub(super) config: &'a EngineConfig,
-    /// By select of the plan.
+    /// The selected series, one set per select of the plan.
     sets: &'a [SeriesSet],
     budget: &'a QueryBudget,
     workers: EvalWorkers,
@@ -60,8 +60,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Evaluates a node, whose children were evaluated before, and keeps its result for its parent. Returns what that took;
-    /// `None` when there was nothing to do.
+    /// Evaluates a node, whose children were evaluated before, and keeps its result for its parent. Returns its
+    /// statistics; `None` when there was nothing to do.
     pub(super) fn evaluate(
         &mut self,
         id: NodeId,
@@ -95,7 +95,7 @@ impl<'a> Evaluator<'a> {
         Ok((meter, operands))
     }
 
-    /// Ends a node: returns what is reserved for its result, and gives back all else.
+    /// Ends a node: returns the reservation for its result, and releases the rest.
     pub(super) fn end(
         &mut self,
         meter: Meter<'_>,
@@ -231,7 +231,7 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    /// Returns what reads the series that were selected for a node.
+    /// Returns a scan of the series that were selected for a node.
     pub(super) fn scan<'m>(&self, id: NodeId, meter: &'m Meter<'_>) -> SeriesScan<'m>
     where
         'a: 'm,
@@ -251,7 +251,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Returns where an argument stands, parentheses around it left out.
+    /// Returns the position of an argument, without the parentheses around it.
     pub(super) fn argument_span(&self, id: NodeId) -> PositionRange {
         self.expr.node(self.expr.unwrap_parens(id)).span
     }
@@ -261,7 +261,7 @@ impl<'a> Evaluator<'a> {
         self.plan.query.step_ms == 0 && self.plan[id].grid.steps == 1
     }
 
-    /// Returns the value of the query, and what is reserved for it.
+    /// Returns the value of the query, and its memory reservation.
     pub(super) fn value(&mut self) -> Result<(QueryValue, MemoryReservation), QueryError> {
         let root = self.expr.root();
         let grid = self.plan.query;

@@ -71,7 +71,7 @@ impl HistogramSample<'_> {
 pub(super) struct HistogramInput<'a> {
     pub(super) vector: &'a VectorRows,
     pub(super) grid: StepGrid,
-    /// Where the vector stands in the query.
+    /// The position of the vector in the query.
     pub(super) span: PositionRange,
     /// Whether annotations name metrics: their names are there when they are removed at the end of the query.
     pub(super) names_metrics: bool,

@@ -1,4 +1,4 @@
-//! Sums that do not lose small terms: Neumaier's improvement of Kahan's summation, as Prometheus has it.
+//! Sums that do not lose small terms: Neumaier's improvement of Kahan's summation, as in Prometheus.
 
 /// A running sum with its compensation.
 #[derive(Clone, Copy, Debug, Default)]

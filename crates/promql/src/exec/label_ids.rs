@@ -1,7 +1,7 @@
 //! Dense ids of label sets: groups of aggregations, match groups of binary operators, equal rows.
 //!
-//! Ids count from 0 in the order of first appearance. A set is only made when it is new: what is left of a series' labels is
-//! looked up as bytes.
+//! Ids count from 0 in the order of first appearance. A set is only made when it is new: the remaining labels
+//! of a series are looked up as bytes.
 
 use hashbrown::HashTable;
 use model::LabelSet;
@@ -13,7 +13,7 @@ pub(super) struct LabelIds {
     ids: HashTable<u32>,
     sets: Vec<LabelSet>,
     scratch: Vec<u8>,
-    /// Found last: rows come sorted, so neighbours are often of one group.
+    /// The id found last: rows are sorted, so neighbours are often in one group.
     last: u32,
 }
 

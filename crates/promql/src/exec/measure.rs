@@ -10,12 +10,12 @@ use super::QueryBudget;
 use super::operands::{HeldResult, NodeResult};
 use crate::plan::{NodePlan, StepGrid};
 
-/// What the evaluation of one node took, its operands left out.
+/// The cost of evaluating one node, without its operands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeStats {
     /// Series of the result.
     pub series: u64,
-    /// Samples of the result; a histogram counts as many.
+    /// Samples of the result; a histogram counts as several.
     pub samples: u64,
     /// How many samples were decoded from storage.
     pub samples_read: u64,
@@ -29,10 +29,10 @@ pub struct NodeStats {
     pub busy: Duration,
 }
 
-/// What was measured of a whole query.
+/// The measurements of a whole query.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueryMeasurements {
-    /// By node; `None` for what was not evaluated by itself.
+    /// By node; `None` for nodes that were not evaluated separately.
     pub(crate) nodes: Vec<Option<NodeStats>>,
     /// By step of the query: the samples that selectors looked at. Empty unless they were to be counted.
     pub(crate) step_samples: Vec<u64>,
@@ -40,8 +40,8 @@ pub(crate) struct QueryMeasurements {
 
 /// Counts the samples that selectors look at, by step of the query.
 ///
-/// An instant selector looks at one sample a series and step, a range selector at all of its window, as in Prometheus.
-/// What is evaluated once for all steps counts at each; what a subquery's steps look at counts at the last.
+/// An instant selector looks at one sample per series and step, a range selector at all of its window, as in
+/// Prometheus. Samples of a step-invariant node count at each step; those of a subquery count at the last.
 #[derive(Debug)]
 pub(super) struct StepSamples {
     query: StepGrid,
@@ -94,7 +94,7 @@ impl<'a> NodeClock<'a> {
         Self { budget, began: Instant::now(), samples_read: budget.samples_read(), busy: budget.busy() }
     }
 
-    /// Returns what the evaluation took, given its result.
+    /// Returns the cost of the evaluation, given its result.
     pub(super) fn stop(self, result: &HeldResult) -> NodeStats {
         let wall = self.began.elapsed();
         let HeldResult { data, samples, memory } = result;

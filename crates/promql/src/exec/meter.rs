@@ -1,8 +1,8 @@
-//! What an operator may do besides compute: reserve memory before it allocates, count samples, add annotations, and see
+//! The meter lets an operator reserve memory before it allocates, count samples, add annotations, and see
 //! whether the query was stopped.
 //!
-//! Each node has a meter of its own. What the node charges adds up until it is evaluated; then exactly what its result takes
-//! stays reserved.
+//! Each node has a meter of its own. The node's charges add up until it is evaluated; then only the size of its
+//! result stays reserved.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,20 +17,20 @@ use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
 use crate::ast::{NodeId, PositionRange};
 use crate::error::QueryError;
 
-/// Counts what one node takes, and collects its annotations. Shared by all workers of the node.
+/// Counts the memory and samples of one node, and collects its annotations. Shared by all workers of the node.
 pub(super) struct Meter<'a> {
     node: NodeId,
     budget: &'a QueryBudget,
-    /// Who may work on the node.
+    /// The threads that may work on the node.
     pub(super) workers: EvalWorkers,
     memory: Mutex<MemoryReservation>,
     annotations: Mutex<QueryAnnotations>,
     is_unmergeable: AtomicBool,
 }
 
-/// What a meter shows when its node is evaluated.
+/// The final state of a meter after its node is evaluated.
 pub(super) struct MeterReading {
-    /// What the result takes; its peak is that of the evaluation.
+    /// The reservation for the result; its peak is that of the evaluation.
     pub(super) memory: MemoryReservation,
     pub(super) annotations: QueryAnnotations,
     /// Set by [`Meter::note_unmergeable`].
@@ -49,7 +49,7 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// Keeps what the result takes, and gives back all else that was charged.
+    /// Keeps the reservation for the result, and releases all other charges.
     pub(super) fn finish(self, result_bytes: u64) -> Result<MeterReading, QueryError> {
         let mut memory = self.memory.into_inner();
         memory.resize(result_bytes)?;
@@ -75,17 +75,17 @@ impl<'a> Meter<'a> {
         Ok(self.memory.lock().grow(bytes as u64)?)
     }
 
-    /// Gives back bytes that were charged and are freed before the node ends.
+    /// Releases bytes that were charged and are freed before the node ends.
     pub(super) fn give_back(&self, bytes: usize) {
         self.memory.lock().shrink(bytes as u64);
     }
 
-    /// Returns a guard for what one worker holds while it works on a block.
+    /// Returns a guard for the memory that one worker holds while it works on a block.
     pub(super) fn block_memory(&self) -> MemoryReservation {
         self.budget.memory.empty()
     }
 
-    /// Keeps for the node what a worker's block results in.
+    /// Adds the memory of a block's result to the node's reservation.
     pub(super) fn keep_block(&self, block: MemoryReservation) {
         self.memory.lock().absorb(block);
     }
@@ -100,7 +100,7 @@ impl<'a> Meter<'a> {
         self.budget.hold(samples)
     }
 
-    /// Gives samples back that were held.
+    /// Releases samples that were held.
     pub(super) fn release(&self, samples: usize) {
         self.budget.release(samples);
     }

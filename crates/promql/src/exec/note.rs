@@ -4,7 +4,7 @@ use model::histogram::{CombineNotes, HistogramError};
 
 use crate::annotation::AnnotationLevel;
 
-/// What combined histograms.
+/// The operation that combined histograms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HistogramOperation {
     Addition,
@@ -35,9 +35,9 @@ pub(super) enum EvalNote {
     NotCounter,
     /// A counter where a gauge is expected.
     NotGauge,
-    /// Histograms of a window with floats were passed over.
+    /// Histograms of a window with floats were ignored.
     IgnoredInWindow,
-    /// Histograms were passed over by an aggregation of this name.
+    /// Histograms were ignored by an aggregation of this name.
     IgnoredInAggregation(&'static str),
     /// Custom bounds differed.
     Reconciled(HistogramOperation),

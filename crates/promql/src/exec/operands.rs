@@ -13,7 +13,7 @@ use crate::value::MatrixSeries;
 /// The result of a node.
 #[derive(Debug)]
 pub(super) enum NodeResult {
-    /// One float a step.
+    /// One float per step.
     Scalar(Vec<f64>),
     Vector(VectorRows),
     /// A table at the steps of a subquery, which are not those of its parent.
@@ -24,7 +24,7 @@ pub(super) enum NodeResult {
 }
 
 impl NodeResult {
-    /// Returns what a result takes, labels that it shares with what was selected left out.
+    /// Returns the size of a result in bytes, without labels that it shares with the selected series.
     pub(super) fn size_bytes(&self) -> u64 {
         match self {
             Self::Scalar(values) => size_of_val(values.as_slice()) as u64,
@@ -34,7 +34,7 @@ impl NodeResult {
         }
     }
 
-    /// Returns as how many samples a table counts.
+    /// Returns the number of samples that a table counts as.
     pub(super) fn samples(&self) -> usize {
         match self {
             Self::Vector(vector) | Self::Subquery(vector, _) => vector.samples(),
@@ -59,7 +59,7 @@ impl NodeResult {
 /// A result that waits for its node's parent.
 pub(super) struct HeldResult {
     pub(super) data: NodeResult,
-    /// As how many samples it counts.
+    /// The number of samples that it counts as.
     pub(super) samples: usize,
     pub(super) memory: MemoryReservation,
 }
@@ -68,7 +68,7 @@ pub(super) struct HeldResult {
 #[derive(Default)]
 pub(super) struct Operands {
     results: VecDeque<Option<NodeResult>>,
-    /// What the results take, which is held until the node is evaluated.
+    /// The reservations of the results, held until the node is evaluated.
     memory: Vec<MemoryReservation>,
 }
 

@@ -1,12 +1,12 @@
-//! A node over parts of the series: what each part leaves, and how that becomes the node's result over all series.
+//! Evaluates a node over parts of the series, and merges the partial results into the result over all series.
 //!
-//! 1. Each evaluator evaluates the nodes of a fragment over its part ([`execute_part`]): rows stay rows, aggregations
-//!    leave their states. All of it is a table, with one or more cells a step ([`cells_of`]).
+//! 1. Each evaluator evaluates the nodes of a fragment over its part ([`execute_part`]): rows stay rows,
+//!    aggregations leave their states. All of it is a table, with one or more cells per step ([`cells_of`]).
 //! 2. The tables travel as frames ([`frame`]).
 //! 3. The caller merges the tables, always in the same order, and evaluates the nodes above.
 //!
-//! Which nodes these can be is decided in [`crate::push`]. What a part cannot see is whether labels of its rows, once
-//! some were taken away or overwritten, are those of a row of another part: it then says so, and nothing of it is used.
+//! [`crate::push`] chooses the nodes. After labels were removed or overwritten, a part cannot see whether one
+//! of its rows equals a row of another part: it then reports that, and its result is not used.
 
 mod frame;
 pub(super) mod histogram;
@@ -39,18 +39,18 @@ use crate::value::QueryStats;
 /// The result of an evaluation over a part of the series.
 #[derive(Debug, Default)]
 pub(crate) struct PartialResult {
-    /// One a task.
+    /// One table per task.
     pub(crate) tables: Vec<PartialTable>,
     pub(crate) annotations: QueryAnnotations,
     /// How many series each select of the part's plan had.
     pub(crate) selected: Vec<u64>,
-    /// Those of the storage.
+    /// The warnings of the storage.
     pub(crate) warnings: Vec<String>,
     pub(crate) stats: QueryStats,
     /// The tables must not be used: rows of this part may have got labels that rows of another part have, where that
     /// matters.
     pub(crate) unmergeable: bool,
-    /// What the tables take.
+    /// The memory reserved for the tables.
     pub(crate) memory: Option<MemoryReservation>,
 }
 
@@ -60,13 +60,13 @@ impl PartialResult {
         self.tables.iter().map(|table| table.row_count() as u64).sum()
     }
 
-    /// Returns what the tables take.
+    /// Returns the size of the tables in bytes.
     pub(crate) fn size_bytes(&self) -> u64 {
         self.memory.as_ref().map_or(0, MemoryReservation::bytes)
     }
 }
 
-/// What a node leaves over some of its steps and some of its series.
+/// A node's partial result over some of its steps and some of its series.
 #[derive(Debug, Default)]
 pub(crate) struct PartialTable {
     /// Rows, or the states of aggregations of floats.
@@ -202,7 +202,7 @@ fn writes_labels(kind: &NodeKind) -> bool {
 }
 
 impl Evaluator<'_> {
-    /// Returns what a task leaves, and what is reserved for it; others may have evaluated its node.
+    /// Returns a task's table and its memory reservation; other processes may have evaluated its node.
     fn table(
         &mut self,
         task: &NodeTask,
@@ -221,7 +221,7 @@ impl Evaluator<'_> {
         Ok((table, memory))
     }
 
-    /// Evaluates a node to what is merged with that of other parts.
+    /// Evaluates a node to states that are merged with those of other parts.
     fn states(
         &self,
         id: NodeId,
@@ -247,7 +247,7 @@ pub(super) fn rows_of(data: Option<NodeResult>, meter: &Meter<'_>) -> Result<Par
     let Some(NodeResult::Vector(vector)) = data else {
         unreachable!("only nodes that yield vectors are pushed as rows")
     };
-    // It is on its way out, but counts like any other result.
+    // The table is about to be sent, but counts like any other result.
     let samples = vector.samples();
     meter.hold(samples)?;
     meter.release(samples);

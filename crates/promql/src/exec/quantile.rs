@@ -22,14 +22,14 @@ pub(super) fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let (_, lower, above) = values.select_nth_unstable_by(rank as usize, nan_first);
     let weight = rank - rank.floor();
     if weight == 0.0 {
-        // Infinity times nothing would be NaN.
+        // Infinity times zero would be NaN.
         return *lower;
     }
     let upper = above.iter().copied().min_by(nan_first).unwrap_or(*lower);
     *lower * (1.0 - weight) + upper * weight
 }
 
-/// Warns of each quantile that is not between 0 and 1; `span` is where they stand.
+/// Warns of each quantile that is not between 0 and 1; `span` is their position.
 pub(super) fn warn_of_unusual(quantiles: &[f64], span: PositionRange, meter: &Meter<'_>) {
     for q in quantiles.iter().filter(|q| !(0.0..=1.0).contains(*q)) {
         meter.warn(span, warning(*q));

@@ -38,7 +38,7 @@ use crate::plan::{StepGrid, TimeReference};
 
 /// The samples of one step: floats, histograms or both, but at least one.
 pub(super) struct RangeWindow<'a> {
-    /// Of the floats: milliseconds, ascending.
+    /// The times of the floats: milliseconds, ascending.
     pub(super) times: &'a [TimestampMs],
     pub(super) values: &'a [f64],
     /// Whether any float of the series is below the one before it.
@@ -47,7 +47,7 @@ pub(super) struct RangeWindow<'a> {
     pub(super) starts: &'a [TimestampMs],
     /// How many hidden samples each float stands for besides itself; empty when there are none.
     pub(super) hidden: &'a [u32],
-    /// At other times than the floats.
+    /// The histograms, whose times differ from those of the floats.
     pub(super) histograms: HistogramsSeen<'a>,
     /// The start of the window, which does not belong to it.
     pub(super) start_ms: TimestampMs,
@@ -69,7 +69,7 @@ pub(super) struct RangeVector<'a> {
     pub(super) samples: RangeSamples<'a>,
     /// How the windows follow from the steps.
     pub(super) reference: TimeReference,
-    /// Where it stands in the query.
+    /// Its position in the query.
     pub(super) span: PositionRange,
 }
 
@@ -80,7 +80,7 @@ pub(super) enum RangeSamples<'a> {
     Computed(VectorRows, StepGrid),
 }
 
-/// A scalar argument at each step, and where it stands in the query.
+/// A scalar argument at each step, and its position in the query.
 pub(super) type ScalarArgument = (PositionRange, Vec<f64>);
 
 /// A call of a function with a range vector.
@@ -111,7 +111,7 @@ impl<'a> RangeCall<'a> {
         Ok(Self { kind, grid, compute, range, scalars, meter })
     }
 
-    /// Returns what reads the series, unless a subquery has computed them.
+    /// Returns the scan of the series, unless a subquery has computed them.
     pub(super) fn scan(&self) -> Option<&SeriesScan<'a>> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => Some(scan),
@@ -316,7 +316,7 @@ impl RangeSamples<'_> {
         }
     }
 
-    /// Reads all samples of a series, without staleness markers: floats into `out`, histograms are returned.
+    /// Reads all samples of a series, without staleness markers: reads floats into `out` and returns the histograms.
     fn read(&self, index: usize, out: &mut Samples) -> Result<HistogramSeries, QueryError> {
         match self {
             Self::Stored(scan) => {
@@ -363,7 +363,7 @@ fn window_of<'a>(
 
 /// Returns whether any value is below the one before it; counters seldom are, and one pass says so for all windows.
 fn falls(values: &[f64]) -> bool {
-    // No early end, so that several are compared at a time.
+    // No early exit, so that several are compared at a time.
     values.windows(2).fold(false, |falls, pair| falls | (pair[1] < pair[0]))
 }
 

@@ -1,4 +1,4 @@
-//! Tables to results.
+//! Converts tables to query results.
 
 use model::{LabelSet, TimestampMs};
 
@@ -6,7 +6,7 @@ use super::vector::{VectorRows, is_absent};
 use crate::plan::StepGrid;
 use crate::value::{MatrixSeries, QueryValue, VectorSample};
 
-/// Returns what the result of a table takes.
+/// Returns the size in bytes of a table's result.
 pub(super) fn size_bytes(vector: &VectorRows) -> usize {
     let points = vector.samples() * size_of::<(TimestampMs, f64)>();
     points + vector.series.len() * size_of::<MatrixSeries>().max(size_of::<VectorSample>())

@@ -30,7 +30,7 @@ pub(super) fn vector_of_rows(
 struct FilledRows {
     indexes: Vec<u32>,
     values: Vec<f64>,
-    /// One a row, or empty when no row has a histogram.
+    /// One per row, or empty when no row has a histogram.
     histograms: Vec<Cells>,
 }
 
@@ -106,7 +106,7 @@ impl FilledRows {
     }
 }
 
-/// Returns what decoded samples take.
+/// Returns the size of decoded samples in bytes.
 pub(super) fn samples_bytes(samples: &Samples) -> u64 {
     let columns =
         samples.timestamps.capacity() + samples.floats.capacity() + samples.start_timestamps.capacity();

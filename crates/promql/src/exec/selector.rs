@@ -19,10 +19,10 @@ use crate::error::QueryError;
 use crate::plan::{NodePlan, StepGrid, TimeReference};
 use crate::value::MatrixSeries;
 
-/// What a decoded float takes: its time and its value.
+/// The size of a decoded float: its time and its value.
 const SAMPLE_BYTES: u64 = 16;
 
-/// What a selector yields for a sample.
+/// The part of a sample that a selector yields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SelectorOutput {
     /// The value of the sample.
@@ -37,11 +37,11 @@ pub(super) enum SelectorOutput {
 pub(super) struct SeriesScan<'a> {
     pub(super) series: &'a [QuerySeries],
     pub(super) plan: &'a NodePlan,
-    /// That of the plan, with what is known of the series.
+    /// The plan's time reference, completed with the resolution of the selected series.
     pub(super) reference: TimeReference,
     /// The times of all samples that are read.
     pub(super) range: TimeRange,
-    /// Where the selector stands in the query.
+    /// The position of the selector in the query.
     pub(super) span: PositionRange,
     pub(super) use_start_timestamps: bool,
     /// Where the samples that each step looks at are counted, if they are.
@@ -53,7 +53,7 @@ pub(super) struct SeriesScan<'a> {
 pub(super) fn range_to_read(request: &SelectRequest, coarse: Option<DownsampledSpan>) -> TimeRange {
     let TimeRange { start, end } = request.range;
     match (request.aggregate, coarse) {
-        // The slot that is the newest one of a step may end as long before it as it is long.
+        // The newest slot of a step may end up to one slot length before the step.
         (SlotAggregate::Last, Some(coarse)) => {
             TimeRange::new(start.saturating_sub(coarse.resolution_ms), end)
         }
@@ -62,7 +62,7 @@ pub(super) fn range_to_read(request: &SelectRequest, coarse: Option<DownsampledS
 }
 
 impl SeriesScan<'_> {
-    /// Returns what the selector yields at each step.
+    /// Returns the selector's output at each step.
     pub(super) fn vector(&self, output: SelectorOutput) -> Result<VectorRows, QueryError> {
         vector_of_rows(
             self.series.len(),
@@ -73,7 +73,7 @@ impl SeriesScan<'_> {
         )
     }
 
-    /// Fills the row of a series with what the selector yields.
+    /// Fills the row of a series with the selector's output.
     pub(super) fn fill(
         &self,
         series: &QuerySeries,
@@ -118,7 +118,7 @@ impl SeriesScan<'_> {
         out.clear();
         let more = series.samples.sample_count_max().saturating_sub(out.timestamps.capacity());
         if more > 0 {
-            // There must be room for what decoding adds; the worker holds the buffer's bytes.
+            // There must be room for the decoded samples; the worker holds the buffer's bytes.
             self.meter.block_memory().grow(more as u64 * SAMPLE_BYTES)?;
         }
         series.samples.read(self.range, out)?;
@@ -193,7 +193,7 @@ fn fill_instant(
     });
 }
 
-/// The same for a series that has histograms.
+/// Puts the newest sample on each step, for a series that has histograms.
 fn fill_mixed(
     samples: &Samples,
     reference: &TimeReference,
@@ -216,7 +216,7 @@ fn fill_mixed(
     });
 }
 
-/// Returns what is yielded of a sample when that is a time.
+/// Returns a sample's timestamp or start timestamp, if the selector yields one of those.
 fn time_of(samples: &Samples, index: usize, what: SelectorOutput) -> Option<f64> {
     let time_ms = match what {
         SelectorOutput::Value => return None,

@@ -1,9 +1,9 @@
-//! Vectors: a table of floats, one row a series, one column a step, and native histograms next to it.
+//! Vectors: a table of floats, one row per series, one column per step, and native histograms next to it.
 //!
 //! A cell without a float holds the staleness marker's bits: no other result has them, since selectors turn markers
-//! into absence and arithmetic only yields NaNs of its own. Histograms lie in cells of their own, next to rows that
-//! have any; where there is one, there is no float, so that what only knows floats passes over histograms. A vector
-//! without histograms has no such cells at all. Rows without any sample are left out.
+//! into absence and arithmetic only yields NaNs of its own. Histograms are stored in cells of their own, next to
+//! rows that have any; where there is one, there is no float, so code that handles only floats skips histograms. A
+//! vector without histograms has no such cells at all. Rows without any sample are left out.
 
 mod names;
 mod row;
@@ -21,7 +21,7 @@ pub(super) use self::row::{
     unshared_bytes,
 };
 
-/// What a cell without a float holds.
+/// The value of a cell without a float.
 pub(super) const ABSENT: f64 = f64::from_bits(model::STALE_NAN_BITS);
 
 /// Returns whether a cell holds no float.
@@ -43,13 +43,13 @@ impl SeriesMeta {
     }
 }
 
-/// Rows of samples, one a series.
+/// Rows of samples, one per series.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VectorRows {
     pub(super) series: Vec<SeriesMeta>,
     pub(super) steps: usize,
     pub(super) values: Vec<f64>,
-    /// One a row, or empty when no row has a histogram.
+    /// One per row, or empty when no row has a histogram.
     pub(super) histograms: Vec<Cells>,
 }
 
@@ -161,7 +161,7 @@ impl VectorRows {
         self.presence(0..self.series.len() as u32)
     }
 
-    /// Returns how many samples there are; a histogram counts as many.
+    /// Returns how many samples there are; a histogram counts as several.
     pub(super) fn samples(&self) -> usize {
         let floats = self.values.iter().filter(|value| !is_absent(**value)).count();
         let cells = self.histograms.iter().flatten().flat_map(|cells| cells.iter().flatten());
@@ -176,7 +176,7 @@ impl VectorRows {
         }
     }
 
-    /// Returns what the table takes, labels and histograms that it shares left out.
+    /// Returns the size of the table in bytes, without shared labels and histograms.
     pub(super) fn size_bytes(&self) -> u64 {
         let labels: usize = self.series.iter().map(|series| series.labels.unshared_bytes()).sum();
         let rows =
@@ -192,7 +192,7 @@ impl VectorRows {
         }
     }
 
-    /// Puts a float in the place of every sample, given its step.
+    /// Replaces every sample with a float, given its step.
     pub(super) fn replace_by(&mut self, value: impl Fn(usize) -> f64) {
         self.map_steps(|step, _| value(step));
         for (index, cells) in std::mem::take(&mut self.histograms).into_iter().enumerate() {
@@ -223,7 +223,7 @@ impl VectorRows {
         }
     }
 
-    /// Leaves of a row only the samples at steps whose mark is `keep`.
+    /// Keeps only the samples of a row at steps whose mark is `keep`.
     pub(super) fn mask(&mut self, index: usize, marks: &[bool], keep: bool) {
         for (value, mark) in self.row_mut(index).iter_mut().zip(marks) {
             if *mark != keep {

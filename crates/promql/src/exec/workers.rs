@@ -1,4 +1,4 @@
-//! Who evaluates a plan. Waking another thread takes longer than a query of a few series does.
+//! Chooses the threads that evaluate a plan. Waking another thread takes longer than a query of a few series does.
 
 use storage::SeriesSet;
 
@@ -7,7 +7,7 @@ use crate::ast::{Expr, NodeKind};
 use crate::function::FunctionKind;
 use crate::plan::QueryPlan;
 
-/// The most that an async thread evaluates itself, as estimated with the costs below.
+/// The longest work that an async thread evaluates itself, as estimated with the costs below.
 const INLINE_NANOS_MAX: usize = 300_000;
 /// Cost of a row in one node: its labels, above all.
 const ROW_NANOS: usize = 200;
@@ -15,7 +15,7 @@ const ROW_NANOS: usize = 200;
 const CELL_NANOS: usize = 4;
 /// Cost of decoding a sample.
 const SAMPLE_NANOS: usize = 5;
-/// Cost of a sample in each window that it lies in.
+/// Cost of a sample in each window that contains it.
 const WINDOW_SAMPLE_NANOS: usize = 2;
 /// Cost of a byte of input; this is what counts large histograms and labels.
 const BYTE_NANOS: usize = 1;
@@ -50,7 +50,7 @@ impl EvalWorkers {
     }
 }
 
-/// Returns about how long an evaluation takes at most; `None` when it is long, or its size does not tell.
+/// Returns about how long an evaluation takes at most; `None` when it is long, or cannot be estimated from its size.
 fn estimate_nanos(expr: &Expr, plan: &QueryPlan, sets: &[SeriesSet], pushed: &[PushedNode]) -> Option<usize> {
     let tables = || pushed.iter().flat_map(|node| &node.pieces).map(|piece| &piece.table);
     let selected: usize = sets.iter().map(|set| set.series.len()).sum();

@@ -1,4 +1,4 @@
-//! Reset hints as storage gives them: tests load histograms, and expect to read what a database makes of their hints.
+//! Reset hints as storage gives them: tests load histograms, and expect to read the hints that a database would return.
 //!
 //! Counter histograms are kept in runs without resets. The first of a run reads as unknown, since its predecessor is
 //! unknown, the others as not reset. Gauges stay gauges. A run ends with a reset, a change of layout, a gauge or a

@@ -96,7 +96,7 @@ impl MemoryStorage {
         self.snapshot_until(TimestampMs::MAX)
     }
 
-    /// Returns the present content without what is later than a time, ms.
+    /// Returns the present content without samples later than a time, ms.
     pub fn snapshot_until(&self, last_ms: TimestampMs) -> Arc<dyn Queryable> {
         Arc::new(MemoryView { series: Arc::clone(&self.series), last_ms })
     }
@@ -117,7 +117,7 @@ impl StoredSeries {
     }
 }
 
-/// What a query reads from.
+/// A snapshot of the series for one query.
 struct MemoryView {
     series: Arc<BTreeMap<LabelSet, Arc<StoredSeries>>>,
     last_ms: TimestampMs,

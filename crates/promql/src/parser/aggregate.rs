@@ -80,7 +80,7 @@ impl QueryParser<'_> {
     fn grouping_label(&mut self) -> Result<String, ParseError> {
         let token = self.token;
         let label = match token.kind {
-            // Names of metrics may stand here, colons included, unless names have a wider meaning.
+            // Names of metrics are allowed here, colons included, unless names have a wider meaning.
             TokenKind::Identifier | TokenKind::MetricIdentifier => {
                 let label = self.text(token.span);
                 let names = self.options.unquoted_utf8_names;

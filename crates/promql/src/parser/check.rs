@@ -12,7 +12,7 @@ use crate::ast::{
 use crate::error::ParseError;
 use crate::function::{FunctionArity, FunctionKind, FunctionSpec};
 
-/// Checks the types of all nodes. Returns the operators whose matching has no meaning, since one side is no vector.
+/// Checks the types of all nodes. Returns the operators whose matching has no meaning, since one side is not a vector.
 pub(super) fn check(query: &str, expr: &Expr) -> Result<Vec<NodeId>, ParseError> {
     let types = Vec::with_capacity(expr.nodes.len());
     let mut unmatched = Vec::new();
@@ -42,7 +42,7 @@ fn data_label_selectors(expr: &Expr) -> HashSet<NodeId> {
 struct TypeChecker<'a> {
     query: &'a str,
     expr: &'a Expr,
-    /// Of the nodes so far.
+    /// The types of the nodes checked so far.
     types: Vec<ValueType>,
     data_labels: HashSet<NodeId>,
 }
@@ -138,7 +138,7 @@ impl TypeChecker<'_> {
         }
         let vectors = (left, right) == (ValueType::Vector, ValueType::Vector);
         let fills = matching.fill_left.is_some() || matching.fill_right.is_some();
-        // Without labels it says nothing, and is left out.
+        // A matching without labels has no effect, and is left out.
         if !vectors && !matching.labels.is_empty() {
             return self.fail(span, "vector matching only allowed between instant vectors");
         }

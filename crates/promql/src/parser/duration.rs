@@ -8,7 +8,7 @@ use crate::error::ParseError;
 /// How tightly the operand of a sign binds in a duration: only `^` binds tighter.
 const SIGN_OPERAND: u8 = 7;
 
-/// Where a duration stands, for error texts.
+/// The context of a duration, for error texts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DurationContext {
     Range,
@@ -34,7 +34,7 @@ impl DurationContext {
 }
 
 impl QueryParser<'_> {
-    /// Parses the duration of a range or of a subquery's step: longer than nothing.
+    /// Parses the duration of a range or of a subquery's step: it must be positive.
     pub(super) fn bracket_duration(&mut self, context: DurationContext) -> Result<DurationSpec, ParseError> {
         let start = self.token.span;
         let mut expr = DurationExpr::default();
@@ -47,8 +47,8 @@ impl QueryParser<'_> {
         }
     }
 
-    /// Parses one operand with at most one sign. A parenthesis without a sign, or two signs, begin an expression that goes on as
-    /// far as it can: in Prometheus, `x offset (1m) * 2` is offset by two minutes, `x offset 1m * 2` by one.
+    /// Parses one operand with at most one sign. A parenthesis without a sign, or two signs, begin an expression that
+    /// extends as far as it can: in Prometheus, `x offset (1m) * 2` is offset by two minutes, `x offset 1m * 2` by one.
     pub(super) fn offset_duration(&mut self) -> Result<DurationSpec, ParseError> {
         let start = self.token.span;
         let mut expr = DurationExpr::default();
@@ -170,7 +170,7 @@ impl QueryParser<'_> {
                 self.advance();
                 self.duration(expr, 0, context)?;
                 self.close_paren(context)?;
-                // Of several pairs around one operand, one is kept.
+                // Keep only one of several pairs of parentheses around one operand.
                 if expr.ops.last() != Some(&DurationOp::Paren) {
                     expr.ops.push(DurationOp::Paren);
                 }

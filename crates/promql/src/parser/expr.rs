@@ -1,4 +1,4 @@
-//! Expressions: operators by precedence, and what stands between them.
+//! Expressions: operators by precedence, and their operands.
 
 use super::text;
 use super::token::{Keyword, TokenKind};

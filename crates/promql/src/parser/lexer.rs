@@ -1,9 +1,9 @@
 //! Text to tokens, one at a time, since the reading depends on what is open.
 //!
-//! Three modes: statements; inside braces, where every word is a label; in brackets up to the first number, where only
-//! durations may stand. What follows that number is read like a statement again, with other meanings for words and colons.
-//! The lexer keeps the count of open parentheses, so an unclosed one is reported at the end of the text.
-//! Linear time: no token is read twice.
+//! Three modes: statements; inside braces, where every word is a label; in brackets up to the first number,
+//! where only durations are allowed. What follows that number is read like a statement again, with other
+//! meanings for words and colons. The lexer keeps the count of open parentheses, so an unclosed one is reported
+//! at the end of the text. Linear time: no token is read twice.
 
 use super::FeatureGate;
 use super::token::{Keyword, QueryToken, TokenKind};
@@ -48,7 +48,7 @@ impl<'a> QueryLexer<'a> {
         }
     }
 
-    /// Reads the next token; [`TokenKind::End`] for ever after the last.
+    /// Reads the next token; [`TokenKind::End`] forever after the last.
     pub(crate) fn next(&mut self) -> Result<QueryToken, ParseError> {
         self.skip_space();
         let start = self.offset;
@@ -90,7 +90,7 @@ impl<'a> QueryLexer<'a> {
                 let quoted = model::labels::quote(c.encode_utf8(&mut [0; 4]));
                 if c == '"' { "'\"'".to_owned() } else { format!("'{}'", &quoted[1..quoted.len() - 1]) }
             }
-            // As Go prints what stands for the end of the input.
+            // Go prints this character for the end of the input.
             None => "'\u{fffd}'".to_owned(),
         }
     }
@@ -156,7 +156,7 @@ impl<'a> QueryLexer<'a> {
                 self.parens += 1;
                 TokenKind::LeftParen
             }
-            // The place is the one after it, as in Prometheus.
+            // Report the position after the character, as Prometheus does.
             b')' if self.parens == 0 => {
                 return self.fail(self.offset + 1, "unexpected right parenthesis ')'");
             }
@@ -229,7 +229,7 @@ impl<'a> QueryLexer<'a> {
         }
     }
 
-    /// Reads a number, or a number with units. What is accepted here is only shaped like one; values are checked later.
+    /// Reads a number, or a number with units. Only the syntax is checked here; values are checked later.
     fn number(&mut self) -> Result<TokenKind, ParseError> {
         let start = self.offset;
         if self.numeral() {
@@ -242,8 +242,8 @@ impl<'a> QueryLexer<'a> {
         self.fail(start, format!("bad number or duration syntax: {text}"))
     }
 
-    /// Reads digits, underscores, one dot and one exponent, in the orders that Prometheus takes; returns whether they are a
-    /// number as a whole.
+    /// Reads digits, underscores, one dot and one exponent, in the orders that Prometheus accepts; returns
+    /// whether they are a number as a whole.
     fn numeral(&mut self) -> bool {
         let hex = self.accept(b'0') && (self.accept(b'x') || self.accept(b'X'));
         let is_digit = |byte: u8| if hex { byte.is_ascii_hexdigit() } else { byte.is_ascii_digit() };
@@ -281,7 +281,7 @@ impl<'a> QueryLexer<'a> {
         !self.peek().is_some_and(is_word)
     }
 
-    /// Returns whether the current character may follow a dot, an underscore or an exponent's letter; passes over one
+    /// Returns whether the current character may follow a dot, an underscore or an exponent's letter; skips one
     /// that may not.
     fn may_follow(&mut self, byte: u8) -> bool {
         let wrong = match self.peek() {
@@ -375,7 +375,7 @@ impl<'a> QueryLexer<'a> {
         })
     }
 
-    /// Reads what stands in brackets up to the first number.
+    /// Reads the text in brackets up to the first number.
     fn duration(&mut self) -> Result<TokenKind, ParseError> {
         let start = self.offset;
         let Some(byte) = self.peek() else {
@@ -392,7 +392,7 @@ impl<'a> QueryLexer<'a> {
             return Ok(TokenKind::Keyword(word));
         }
         Ok(match byte {
-            // The place is the one after it, as in Prometheus.
+            // Report the position after the character, as Prometheus does.
             b':' if !self.has_duration => {
                 return self.fail(start + 1, "unexpected colon before duration in duration expression");
             }
@@ -420,7 +420,7 @@ impl<'a> QueryLexer<'a> {
         })
     }
 
-    /// Reads a colon or a word that stands in brackets, after the first number.
+    /// Reads a colon or a word in brackets, after the first number.
     fn bracket_word(&mut self, byte: u8) -> Result<TokenKind, ParseError> {
         let start = self.offset;
         if byte == b':' {
@@ -453,7 +453,7 @@ impl<'a> QueryLexer<'a> {
         byte.is_ascii_alphabetic() || byte == b'_' || self.letter().is_some()
     }
 
-    /// Returns the length of the current character when it is a letter beyond ASCII that may stand in a name.
+    /// Returns the length of the current character when it is a letter beyond ASCII that is allowed in a name.
     fn letter(&self) -> Option<usize> {
         if self.unquoted_utf8_names == FeatureGate::Closed || self.peek()?.is_ascii() {
             return None;

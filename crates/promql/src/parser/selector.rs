@@ -90,7 +90,7 @@ impl QueryParser<'_> {
             return self
                 .fail(label.span, format!("regular expressions of one query may take {most} MiB in all"));
         }
-        // What follows is read last: a fault in it comes after one in the matcher.
+        // Read the next token last, so that an error in the matcher is reported first.
         self.advance();
         Ok(matcher)
     }

@@ -1,4 +1,4 @@
-//! Literals: what strings, numbers and durations say, and which names need quotes.
+//! Literals: the values of strings, numbers and durations, and which names need quotes.
 
 use super::FeatureGate;
 
@@ -94,7 +94,7 @@ fn simple_escape(escape: u8) -> u8 {
     }
 }
 
-/// Quotes bytes like Go's `%q`: what is not UTF-8 becomes `\x..`.
+/// Quotes bytes like Go's `%q`: invalid UTF-8 becomes `\x..`.
 pub(crate) fn quote_bytes(bytes: &[u8]) -> String {
     let mut quoted = String::from("\"");
     for chunk in bytes.utf8_chunks() {
@@ -108,7 +108,7 @@ pub(crate) fn quote_bytes(bytes: &[u8]) -> String {
     quoted
 }
 
-/// Returns whether a label's name may stand without quotes.
+/// Returns whether a label's name may be written without quotes.
 pub(crate) fn is_bare_name(name: &str, unquoted_utf8_names: FeatureGate) -> bool {
     if unquoted_utf8_names == FeatureGate::Closed {
         return model::labels::is_legacy_label_name(name);
@@ -143,7 +143,7 @@ pub(super) fn parse_number(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Returns whether each underscore stands between digits, or between the prefix and the first one.
+/// Returns whether each underscore is between digits, or between the prefix and the first one.
 fn separates_digits(text: &str, is_hex: bool) -> bool {
     let bytes = text.as_bytes();
     let is_digit = |at: usize| {

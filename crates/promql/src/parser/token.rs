@@ -1,8 +1,8 @@
-//! Tokens, keywords, and how error texts call them.
+//! Tokens, keywords, and their names in error texts.
 
 use crate::ast::{AggregateOp, BinaryOp, PositionRange};
 
-/// What the lexer found.
+/// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenKind {
     End,
@@ -138,7 +138,7 @@ impl TokenKind {
         }
     }
 
-    /// Returns how an error text calls the token, given its text.
+    /// Returns the token's name for error texts, given its text.
     pub(crate) fn describe(self, text: &str) -> String {
         match self {
             Self::End => "end of input".to_owned(),

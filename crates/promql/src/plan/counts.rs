@@ -1,5 +1,5 @@
-//! Which selectors are asked for no more of native histograms than counts and sums: those below `histogram_count`,
-//! `histogram_sum` or `histogram_avg`, or below what looks at no values at all, that nothing on the way needs the buckets of.
+//! Finds the selectors that need only counts and sums of native histograms: those below `histogram_count`,
+//! `histogram_sum` or `histogram_avg`, or below a node that ignores values, if no node in between needs the buckets.
 
 use crate::ast::{AggregateOp, BinaryOp, Expr, NodeKind};
 use crate::function::FunctionKind as K;
@@ -10,7 +10,7 @@ enum BucketNeed {
     Open,
     /// Counts and sums, unless something below needs more.
     Counts,
-    /// Buckets, whatever stands below.
+    /// Buckets, regardless of the nodes below.
     Buckets,
 }
 
@@ -21,7 +21,7 @@ pub(super) fn mark(expr: &Expr) -> Vec<bool> {
     for (id, node) in expr.nodes().rev() {
         let own = needs[id.index()];
         let below = match &node.kind {
-            // A subquery forgets what is known of resets, and finds them again by the buckets.
+            // A subquery loses the reset hints, and detects resets again from the buckets.
             NodeKind::Subquery(_) => BucketNeed::Buckets,
             NodeKind::Binary(binary) if binary.op.is_trim() => BucketNeed::Buckets,
             // Histograms with equal counts and sums may still differ.

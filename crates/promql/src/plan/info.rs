@@ -1,4 +1,4 @@
-//! What `info()` reads besides its operand: the info metrics, at the operand's times.
+//! Plans the series that `info()` reads besides its operand: the info metrics, at the operand's times.
 //!
 //! Which info series meets which base series is known only when both are there. All that is known before are the matchers
 //! on the metric and its data labels, and conditions on the identifying labels that every base series satisfies.
@@ -12,11 +12,11 @@ use super::{QueryPlan, TimeReference};
 use crate::ast::{Expr, NodeId, NodeKind, ValueType};
 use crate::function::FunctionKind;
 
-/// The labels that tie an info series to the series it tells about.
+/// The labels that tie an info series to the series it describes.
 pub(crate) const IDENTIFYING: [&str; 2] = ["instance", "job"];
-/// The metric that is meant when none is named.
+/// The default metric when none is named.
 const METRIC_DEFAULT: &str = "target_info";
-/// The metrics that are meant when some are only excluded.
+/// The metrics to select when the matchers only exclude names.
 const METRICS_UNLESS_EXCLUDED: &str = ".+_info";
 
 /// Returns the conditions of a call's second argument, those on the name among them.
@@ -40,12 +40,12 @@ pub(crate) fn name_matchers(expr: &Expr, args: &[NodeId]) -> Vec<Matcher> {
     names
 }
 
-/// Returns what to select for a call.
+/// Returns the matchers to select for a call.
 pub(super) fn matchers(expr: &Expr, args: &[NodeId]) -> Vec<Matcher> {
     let mut matchers = name_matchers(expr, args);
     let data = data_matchers(expr, args).iter().filter(|matcher| *matcher.name != *METRIC_NAME);
     matchers.extend(data.cloned());
-    // What a selector asks of the identifying labels holds for the info series as well: theirs are the same.
+    // A selector's matchers on the identifying labels also hold for the info series, which have the same values.
     if let NodeKind::Selector(base) = &expr.node(expr.unwrap_parens(args[0])).kind {
         let identifying = base.matchers.iter().filter(|matcher| IDENTIFYING.contains(&&*matcher.name));
         matchers.extend(identifying.cloned());
@@ -126,7 +126,7 @@ fn is_same_time(one: TimeReference, other: TimeReference) -> bool {
         && one.window_end(TimestampMs::ZERO) == other.window_end(TimestampMs::ZERO)
 }
 
-/// Tells of each node whether it is a vector or a range of one.
+/// Returns for each node whether it is a vector or a range of one.
 fn yields_series(expr: &Expr) -> Vec<bool> {
     let mut yields: Vec<bool> = Vec::with_capacity(expr.nodes.len());
     for (_, node) in expr.nodes() {

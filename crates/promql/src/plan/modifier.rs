@@ -1,10 +1,11 @@
-//! Which functions take ranges that are `anchored` or `smoothed`. The others would see samples outside of the range.
+//! Checks which functions accept ranges that are `anchored` or `smoothed`. The others would see samples outside of the
+//! range.
 
 use crate::ast::{Expr, ExprNode, NodeKind, RangeMode};
 use crate::error::QueryError;
 use crate::function::FunctionKind as K;
 
-/// Refuses functions that do not know a range's modifier.
+/// Refuses functions that do not support a range's modifier.
 pub(super) fn check(expr: &Expr, node: &ExprNode) -> Result<(), QueryError> {
     let NodeKind::Call(function, args) = &node.kind else { return Ok(()) };
     for arg in args {

@@ -1,5 +1,5 @@
-//! The plan of one node, and what of it follows from the query alone: which nodes their parents evaluate, and which have the
-//! same value at all steps.
+//! The plan of one node, and the part that follows from the query alone: which nodes their parents evaluate,
+//! and which have the same value at all steps.
 
 use model::TimestampMs;
 
@@ -13,9 +13,9 @@ use crate::function::FunctionKind;
 pub(crate) struct NodePlan {
     /// The steps at which it is evaluated.
     pub(crate) grid: StepGrid,
-    /// The end of the query or subquery around it; the last step may lie before that.
+    /// The end of the query or subquery around it; the last step may be before that.
     pub(crate) end_ms: TimestampMs,
-    /// The steps for which it needs its operands: those of `grid`, but for a subquery.
+    /// The steps for which it needs its operands: those of `grid`, except for a subquery.
     pub(crate) operand_grid: StepGrid,
     /// How the times of samples follow from the steps; of selectors, ranges, subqueries and calls of `info`.
     pub(crate) reference: TimeReference,
@@ -34,8 +34,8 @@ pub(crate) struct NodePlan {
     pub(super) slots: SlotRequest,
 }
 
-/// Returns what follows from the query alone. Parents evaluate these nodes: selectors under a range and directly under
-/// `timestamp`, and under aggregations that fold, selectors and functions of range selectors.
+/// Returns the node plans that follow from the query alone. Parents evaluate these nodes: selectors under a range
+/// and directly under `timestamp`, and under aggregations that fold, selectors and functions of range selectors.
 pub(super) fn plans(expr: &Expr, query: StepGrid, query_end_ms: TimestampMs) -> Vec<NodePlan> {
     let node = |(is_step_invariant, counts_only)| NodePlan {
         grid: query,

@@ -1,8 +1,9 @@
-//! What each selector needs of downsampled data: which aggregate of a slot stands for its samples, and how long slots
-//! may be for that to do as well as raw samples.
+//! Chooses downsampled data for each selector: the aggregate that represents a slot's samples, and the coarsest
+//! resolution that is as good as raw samples.
 //!
-//! Slots of a fifth of a step or of a window change neither by much more than the scrapes' own timing does. One query at one
-//! time is about what is true then, so it prefers raw samples; so does every function that no aggregate answers exactly.
+//! Slots of a fifth of a step or of a window change neither by much more than the scrapes' own timing does. An instant
+//! query asks for the state at one time, so it prefers raw samples; so does every function that no aggregate answers
+//! exactly.
 
 use model::SlotAggregate;
 use storage::ResolutionRange;
@@ -14,7 +15,7 @@ use crate::function::FunctionKind;
 /// How many slots a step and a window have at least.
 const SLOTS_MIN: i64 = 5;
 
-/// What a selector needs of downsampled data.
+/// The downsampled data that a selector needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRequest {
     pub(super) aggregate: SlotAggregate,
@@ -23,11 +24,11 @@ pub(super) struct SlotRequest {
 }
 
 impl SlotRequest {
-    /// What an instant selector needs.
+    /// The request of an instant selector.
     pub(super) const LAST: Self = Self { aggregate: SlotAggregate::Last, exact: true };
 }
 
-/// Notes what the selectors of ranges need.
+/// Records the requests of range selectors.
 pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
     for (_, node) in expr.nodes() {
         match &node.kind {

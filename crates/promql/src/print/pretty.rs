@@ -9,12 +9,12 @@ use crate::ast::{Expr, NodeId, NodeKind, UnaryOp};
 
 /// The longest text that stays on one line, in bytes.
 const COLUMNS_MAX: usize = 100;
-/// What one level is indented by.
+/// The indentation of one level.
 const INDENT: &str = "  ";
 /// The longest result, in bytes.
 const RESULT_BYTES_MAX: usize = 16 << 20;
 
-/// What is still to be printed.
+/// Output that is still to be printed.
 enum PrettyItem {
     Text(String),
     Literal(&'static str),
@@ -29,12 +29,12 @@ enum PrettyItem {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LeadingIndent {
     Indented,
-    /// It stands after something.
+    /// The node follows other text on its line.
     Bare,
 }
 
 impl Expr {
-    /// Returns the query as Prometheus formats it; `None` when that were longer than 16 MiB.
+    /// Returns the query as Prometheus formats it; `None` when the result would be longer than 16 MiB.
     pub fn prettify(&self) -> Option<String> {
         let lengths = lengths(self);
         let mut text = String::new();

@@ -1,8 +1,8 @@
-//! Which nodes each cluster can evaluate for itself: those whose rows keep labels by which clusters differ.
+//! Finds the nodes that each cluster can evaluate for itself: those whose rows keep labels by which clusters differ.
 //!
-//! Rows of different clusters then never meet: not in a group, not in a match, and not as two rows that became equal.
-//! So the result over all clusters is the union of their results, whatever lies below. Only constructs that are listed
-//! here count as such.
+//! Rows of different clusters then never meet: not in a group, not in a match, and not as two rows that became
+//! equal. So the result over all clusters is the union of their results, whatever the nodes below are. Only
+//! constructs that are listed here count as such.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ use crate::ast::{
 };
 use crate::function::{FunctionKind, FunctionSpec};
 
-/// How many labels are looked at: one bit each.
+/// Maximum number of labels considered: one bit each.
 const NAMES_MAX: usize = 64;
 
 /// The labels by which clusters differ.
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterKeys {
     names: Vec<String>,
-    /// For each pair of clusters, which of the labels tell them apart.
+    /// For each pair of clusters, which of the labels distinguish them.
     pairs: Vec<u64>,
 }
 
@@ -65,7 +65,8 @@ impl ClusterKeys {
     }
 }
 
-/// Returns for each node which labels its rows keep, where those tell clusters apart. `classes` says which nodes need no data.
+/// Returns for each node which labels its rows keep, where those distinguish clusters. `classes` says which nodes need
+/// no data.
 pub(super) fn kept(expr: &Expr, keys: &ClusterKeys, classes: &[NodeClass]) -> Vec<Option<Mask>> {
     let mut kept: Vec<Option<Mask>> = Vec::with_capacity(expr.nodes.len());
     for (_, node) in expr.nodes() {
@@ -101,7 +102,7 @@ pub(super) fn can_merge(kind: &NodeKind) -> bool {
     }
 }
 
-/// Returns whether what parts of a group leave can be merged.
+/// Returns whether the partial states of a group can be merged.
 pub(super) fn has_states(op: AggregateOp) -> bool {
     op.folds()
         || matches!(
@@ -110,7 +111,7 @@ pub(super) fn has_states(op: AggregateOp) -> bool {
         )
 }
 
-/// What is known of the nodes below one.
+/// Facts about the nodes below the current one.
 struct NodeFacts<'a> {
     expr: &'a Expr,
     keys: &'a ClusterKeys,
@@ -127,7 +128,7 @@ impl NodeFacts<'_> {
         self.classes[id.index()] == NodeClass::Free
     }
 
-    /// Returns the labels that a node's rows keep; `None` where clusters have more to do with one another.
+    /// Returns the labels that a node's rows keep; `None` if rows of different clusters can interact.
     fn mask(&self, kind: &NodeKind) -> Option<Mask> {
         match kind {
             NodeKind::Number(_) | NodeKind::Duration(_) | NodeKind::String(_) => None,
@@ -145,7 +146,7 @@ impl NodeFacts<'_> {
         }
     }
 
-    /// Two vectors: rows find each other within a cluster when they match on labels that tell clusters apart.
+    /// Two vectors: rows find each other within a cluster when they match on labels that distinguish clusters.
     fn matched(&self, binary: &BinaryExpr, lhs: Mask, rhs: Mask) -> Option<Mask> {
         let matching = &binary.matching;
         let listed = self.keys.bits(|name| matching.labels.contains(name));

@@ -1,11 +1,11 @@
 //! A fragment: which nodes of which query to evaluate, at which of their steps, and the bytes that say so.
 //!
 //! The whole query travels, not a piece of it: the receiver parses the same text with the same options and gets the
-//! same tree, so a node is named by its position, annotations keep their places, and there is no second language to
+//! same tree, so a node is named by its position, annotations keep their positions, and there is no second language to
 //! keep in step. A hash over the tree shows when the two parsers disagree after all; such a fragment is not evaluated.
 //!
-//! Bytes: version, then base-128 numbers and texts in the order of [`PushdownFragment::encode`]. What only clusters are asked for has a
-//! version of its own, so that shards of the release before still answer what they know.
+//! Bytes: version, then base-128 numbers and texts in the order of [`PushdownFragment::encode`]. Fragments that
+//! only clusters receive have their own version, so that shards of the previous release still answer the others.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use crate::plan::{NodeTask, ResultForm, StepGrid};
 /// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
 /// versions do not share the work on one query.
 const VERSION: u64 = 4;
-/// The same of fragments with whole queries, or with tasks whose rows are kept apart.
+/// The version of fragments with whole queries, or with tasks whose rows are kept apart.
 const CLUSTERS_VERSION: u64 = 5;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
@@ -38,7 +38,7 @@ pub(crate) struct PushdownFragment {
     pub(crate) end_ms: TimestampMs,
     /// None for the whole query.
     pub(crate) tasks: Vec<NodeTask>,
-    /// The values of external labels that the caller counts on, for what is kept apart by them.
+    /// The values of external labels that the caller relies on to keep rows apart.
     pub(crate) cluster: ClusterLabels,
     /// The hash of the syntax tree, made by [`hash_of`].
     pub(crate) tree_hash: u64,
@@ -50,7 +50,7 @@ pub(crate) struct PushdownFragment {
     pub(crate) timeout_ms: u64,
 }
 
-/// What of an engine's configuration a result depends on.
+/// The engine settings that a result depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FragmentSettings {
     pub(crate) lookback_ms: i64,
@@ -62,8 +62,8 @@ pub(crate) struct FragmentSettings {
 }
 
 impl FragmentSettings {
-    /// Takes them from a configuration and a query's own lookback and resolution. All fields are named here, so that a new one cannot be
-    /// forgotten.
+    /// Copies the settings from a configuration and a query's own lookback and resolution. All fields are named
+    /// here, so that a new one cannot be forgotten.
     pub(crate) fn of(config: &EngineConfig, lookback_ms: i64, resolution_max_ms: Option<i64>) -> Self {
         let EngineConfig {
             lookback_ms: _,
@@ -150,7 +150,7 @@ impl FragmentSettings {
     }
 }
 
-/// Why bytes are no fragment that can be evaluated here.
+/// Why bytes are not a fragment that can be evaluated here.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FragmentError {
     #[error("the fragment has version {found}, this process evaluates {VERSION} and {CLUSTERS_VERSION}")]
@@ -274,7 +274,7 @@ fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<C
     Ok(cluster)
 }
 
-/// Returns a hash of a tree that is the same in all processes: over its printed form and the place of each node.
+/// Returns a hash of a tree that is the same in all processes: over its printed form and the position of each node.
 pub(crate) fn hash_of(expr: &Expr) -> u64 {
     let mut hash = Xxh3Default::new();
     hash.update(expr.to_string().as_bytes());
@@ -339,7 +339,7 @@ mod tests {
         assert!(matches!(refused, Err(FragmentError::Version { found }) if found == CLUSTERS_VERSION + 1));
     }
 
-    /// Clusters of two releases read one another's fragments: these bytes may only get company.
+    /// Clusters of two releases read one another's fragments: add cases, but never change these bytes.
     #[test]
     fn bytes_are_those_of_earlier_releases() {
         let small = |tasks: Vec<NodeTask>, cluster: ClusterLabels| {

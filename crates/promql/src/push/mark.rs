@@ -1,14 +1,14 @@
-//! Which nodes may be evaluated by the processes that hold the data: the topmost ones whose result over all series
-//! follows from their results over any division of the series.
+//! Finds the nodes that may be evaluated by the processes that hold the data: the topmost ones whose result
+//! over all series follows from their results over any division of the series.
 //!
-//! Three kinds of nodes are told apart. *Free* ones need no data: everyone can evaluate them, so they are parameters and
+//! There are three kinds of nodes. *Free* ones need no data: any process can evaluate them, so they are parameters and
 //! never worth pushing themselves. *Rows* come series by series: the result over all series is the union of the results
 //! over the parts. *Merged* ones reduce rows, and leave states that can be merged. Everything else is *central*.
 //!
-//! Where the parts are clusters that differ in a label, whatever keeps that label is evaluated by each for itself
-//! ([`super::apart`]), and what merges such rows leaves states.
+//! Where the parts are clusters that differ in a label, each cluster evaluates the nodes that keep that label
+//! ([`super::apart`]), and nodes that merge such rows leave states.
 //!
-//! Only what is listed here is pushed; an unknown construct is evaluated centrally.
+//! Only the constructs listed here are pushed; an unknown construct is evaluated centrally.
 
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
@@ -19,8 +19,8 @@ use crate::engine::EngineConfig;
 use crate::function::{FunctionKind, FunctionSpec};
 use crate::plan::{QueryPlan, ResultForm};
 
-/// How many pushed nodes times nodes of the query there may be: where a pushed node's steps are cut is found by passes
-/// over the whole query. What is beyond is no query that a person wrote, and is evaluated centrally.
+/// Maximum of pushed nodes times nodes of the query: cutting a pushed node's steps takes passes over the whole
+/// query. No hand-written query is larger; larger ones are evaluated centrally.
 const CUT_WORK_MAX: usize = 100_000;
 
 /// How a node can be evaluated over parts of the series.
@@ -52,8 +52,8 @@ pub(super) fn classes(expr: &Expr, config: &EngineConfig) -> Vec<NodeClass> {
     classes
 }
 
-/// Returns the nodes to push, in the order of the arena; none lies under another. None at all when they are too many. `keys` are
-/// the labels by which parts differ, if they do.
+/// Returns the nodes to push, in the order of the arena; none is under another. None at all when they are too
+/// many. `keys` are the labels by which parts differ, if they do.
 pub(crate) fn pushable(
     expr: &Expr,
     plan: &QueryPlan,
@@ -97,7 +97,7 @@ pub(crate) fn pushable(
 
 /// Returns whether a node is evaluated as a step of its own.
 pub(super) fn is_whole(expr: &Expr, plan: &QueryPlan, id: NodeId) -> bool {
-    // Nor is there anything in parentheses around what their parent evaluates itself.
+    // Parentheses around an inlined node are not a separate step either.
     let is_inlined = plan[expr.unwrap_parens(id)].is_inlined;
     plan[id].grid.steps > 0 && plan[id].is_wanted && !is_inlined
 }
@@ -143,8 +143,8 @@ fn rows_or_free(class: NodeClass) -> NodeClass {
     if class == NodeClass::Merged { NodeClass::Central } else { class }
 }
 
-/// The class of what takes the metric names of its operand away. With several names, rows of different parts may become
-/// equal, which only a look at all of them can tell.
+/// The class of a node that removes the metric names of its operand. With several names, rows of different
+/// parts may become equal, which only central evaluation can detect.
 fn unnamed(operand: NodeClass, config: &EngineConfig) -> NodeClass {
     match operand {
         NodeClass::Rows { one_name: false } if !config.delayed_name_removal => NodeClass::Central,

@@ -10,7 +10,7 @@ pub struct PushReport {
     pub runs: Vec<PushedRun>,
 }
 
-/// What one evaluator did.
+/// The work of one evaluator.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PushedRun {
     /// The name of the evaluator.
@@ -23,14 +23,14 @@ pub struct PushedRun {
     pub samples_read: u64,
     /// Rows of the answer.
     pub rows: u64,
-    /// Bytes of the answer; 0 for what was evaluated here.
+    /// Bytes of the answer; 0 if it was evaluated here.
     pub bytes: u64,
     /// How long it took, network included.
     pub seconds: f64,
 }
 
 impl PushedRun {
-    /// The owner of what the engine evaluated itself, from raw samples.
+    /// The owner name of parts that the engine evaluated itself, from raw samples.
     pub const HERE: &'static str = "here";
 
     pub(super) fn take(&mut self, tasks: &[NodeTask], parts: &[PartialResult]) {

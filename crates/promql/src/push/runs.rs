@@ -1,5 +1,6 @@
-//! Cuts the steps of nodes at seams: before the first one, across it, after it, and so on. Where the side after a seam is needed
-//! anyway and has the samples of the earlier steps too, it gets them all: each side that is asked selects the series anew.
+//! Cuts the steps of nodes at seams: before the first one, across it, after it, and so on. Where the side after a seam
+//! is needed anyway and has the samples of the earlier steps too, it gets them all: each side that is asked selects the
+//! series again.
 //!
 //! The samples that a step needs follow from the plan of that step alone. They move forward with the steps, or stay, so
 //! the steps that need nothing beyond a seam come first, and the steps that need nothing before it come last.
@@ -23,8 +24,8 @@ pub(super) struct SpanPlan {
     pub(super) plan: Arc<QueryPlan>,
 }
 
-/// By the seams of a division: what lies before the first one, across it, after it, and so on for each further one. What
-/// lies across two at once counts with the first.
+/// By the seams of a division: the steps before the first one, across it, after it, and so on for each further
+/// one. Steps that cross two at once count with the first.
 pub(super) type Cuts = BTreeMap<Vec<Seam>, Vec<SpanPlan>>;
 
 /// Cuts nodes at the seams of all divisions.

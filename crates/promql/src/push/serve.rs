@@ -1,7 +1,7 @@
 //! The other end of a fragment: evaluates its nodes over the series that are here, or the whole query.
 //!
-//! Who holds the data in several places hands the nodes on: what lies below them is pushed further, and states are merged into
-//! states.
+//! An evaluator whose data is spread over several processes forwards the nodes: their operands are pushed down
+//! further, and states are merged into states.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +28,9 @@ struct PlannedFragment {
     /// With the settings and limits of the fragment.
     engine: Engine,
     expr: Arc<Expr>,
-    /// That of the whole query.
+    /// The plan of the whole query.
     whole: QueryPlan,
-    /// That of the tasks.
+    /// The plan of the tasks.
     plan: Arc<QueryPlan>,
     fragment: PushdownFragment,
 }
@@ -43,7 +43,7 @@ impl Engine {
     /// evaluation.
     ///
     /// # Errors
-    /// `Invalid` for bytes that are no fragment; else as [`Engine::range`].
+    /// `Invalid` for bytes that are not a fragment; else as [`Engine::range`].
     pub async fn evaluate_fragment(
         &self,
         data: Arc<dyn Queryable>,
@@ -101,8 +101,8 @@ impl Engine {
         Ok(Some(PlannedFragment { engine, expr: Arc::new(expr), whole, plan, fragment }))
     }
 
-    /// Selects and evaluates tasks. `plan` is that of the tasks; what is decoded counts in the budget. The result cannot be merged
-    /// with that of others when a series has another value of an external label than `cluster` says.
+    /// Selects and evaluates tasks. `plan` is that of the tasks; decoded samples count in the budget. The result cannot
+    /// be merged with that of others when a series has another value of an external label than `cluster` says.
     pub(super) async fn evaluate_part(
         &self,
         data: Arc<dyn Queryable>,
@@ -133,7 +133,7 @@ fn unmergeable(plan: &QueryPlan) -> PartialResult {
     PartialResult { unmergeable: true, selected: vec![0; plan.selects.len()], ..PartialResult::default() }
 }
 
-/// Returns whether all series have the external labels that the caller counts on.
+/// Returns whether all series have the external labels that the caller relies on.
 fn has_labels(sets: &[SeriesSet], cluster: &ClusterLabels) -> bool {
     let mut series = sets.iter().flat_map(|set| &set.series);
     cluster.is_empty()
@@ -153,7 +153,7 @@ impl PlannedFragment {
         };
         let mut result = query.run().await?;
         let told = data.reads();
-        // Those of the storage come first.
+        // The warnings of the storage come first.
         result.warnings.splice(0..0, told.iter().filter_map(ShardRead::warning));
         on_workers(EvalWorkers::for_bytes(result.memory.bytes()), move || Ok(encode_whole(&result))).await
     }
@@ -219,7 +219,7 @@ impl PlannedFragment {
         let mut whole = on_workers(workers, execute).await?;
         whole.warnings = warnings;
         whole.stats.series = series;
-        // How many there may be was looked at here.
+        // The series limit was already checked here.
         whole.selected = vec![0; self.plan.selects.len()];
         for part in parts {
             whole.stats.series = whole.stats.series.saturating_add(part.stats.series);
@@ -230,7 +230,8 @@ impl PlannedFragment {
         Ok(Some(whole))
     }
 
-    /// Has others leave states of a node of which states are wanted here, though its rows are kept apart there.
+    /// Asks other evaluators for a node's states when states are needed here, even though its rows are kept apart
+    /// there.
     fn leave_states(&self, chosen: &mut NodeToPush) {
         let task = self.fragment.tasks.iter().find(|task| task.node == chosen.node);
         let is_merged = task.is_some_and(|task| task.form != ResultForm::Apart);

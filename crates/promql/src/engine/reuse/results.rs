@@ -1,4 +1,4 @@
-//! Results of range queries that may be used again, within a budget of bytes. Those that were used least recently go first.
+//! Caches results of range queries within a budget of bytes. Evicts the least recently used first.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::value::MatrixSeries;
 /// One result takes at most one in this many bytes of the budget.
 const RESULT_SHARE: u64 = 8;
 
-/// What the steps of a result depend on beside the samples.
+/// Everything that the steps of a result depend on, besides the samples.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ResultKey {
     query: Arc<str>,
@@ -138,7 +138,7 @@ impl KeptResults {
     }
 }
 
-/// Returns what series take, labels and histograms that others share included.
+/// Returns the size of series in bytes, including shared labels and histograms.
 pub(super) fn size_bytes(series: &[MatrixSeries]) -> u64 {
     let histograms = |one: &MatrixSeries| -> usize {
         one.histograms.iter().map(|(_, histogram)| size_of::<TimestampMs>() + histogram.size_bytes()).sum()

@@ -1,4 +1,4 @@
-//! Which steps of a range query stand on their own, and which samples they need.
+//! Finds whether the steps of a range query are independent, and which samples they need.
 
 use model::TimestampMs;
 
@@ -9,7 +9,7 @@ use crate::function::FunctionKind;
 use crate::plan::{NodeTask, QueryPlan, ResultForm};
 use crate::push::needed;
 
-/// Larger queries are always evaluated whole: what a step needs is found by passes over the query.
+/// Larger queries are always evaluated whole: finding a step's samples takes passes over the query.
 const NODES_MAX: usize = 500;
 
 /// Returns whether each step's result follows from its own time and samples: nothing may refer to the start or end of the range.
@@ -49,7 +49,7 @@ pub(super) fn before(
         let task = NodeTask { node: expr.root(), first, steps: 1, form: ResultForm::Merged };
         plan.part(expr, &[task], config).map(|part| needed(&part))
     };
-    // What steps need moves forward with them, or stays.
+    // The time range that a step needs never moves backwards from step to step.
     let mut from = 0;
     let mut to = steps;
     while from < to {

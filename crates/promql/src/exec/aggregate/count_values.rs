@@ -52,7 +52,7 @@ pub(super) fn evaluate(
                 let Some(cell) = cell else { continue };
                 let text = if is_kept { cell.to_string() } else { String::new() };
                 if !row_of_text.contains_key(&text) {
-                    // Here, in the labels, and where labels are found.
+                    // The text is stored three times: here, in the labels, and in the index of labels.
                     kept.grow(3 * text.len() as u64)?;
                     kept.make_room(&mut vector.values, vector.steps)?;
                 }

@@ -1,4 +1,4 @@
-//! Aggregations that keep one state a group and step: `sum avg min max count group stddev stdvar`, and `quantile`.
+//! Aggregations that keep one state per group and step: `sum avg min max count group stddev stdvar`, and `quantile`.
 
 use std::ops::Range;
 
@@ -93,8 +93,8 @@ pub(super) fn quantiles(
     Ok(vector)
 }
 
-/// Computes one row for each group, empty ones too, of this many cells a step; `compute` gets the group's rows, a
-/// stretch of steps and where the results go.
+/// Computes one row for each group, empty ones too, of this many cells per step; `compute` gets the group's
+/// rows, a stretch of steps and where the results go.
 fn per_group(
     input: &VectorRows,
     groups: RowGroups,

@@ -1,5 +1,5 @@
-//! Native histograms in aggregations that keep one state a group and step. The floats are folded next to them, as if
-//! there were no histograms; in the end both are put together.
+//! Native histograms in aggregations that keep one state per group and step. The floats are folded next to
+//! them, as if there were no histograms; in the end both are put together.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -22,13 +22,13 @@ const GROUPS_MIN: usize = 16;
 /// The sum of a group's histograms at each step.
 pub(in super::super) type Sums = Vec<Option<Box<HistogramTotal>>>;
 
-/// What a group has seen of histograms, by step.
+/// The histogram state of a group, by step.
 enum GroupHistograms {
-    /// `sum` and `avg`.
+    /// The state of `sum` and `avg`.
     Accumulated(Sums),
-    /// `count` and `group`.
+    /// The state of `count` and `group`.
     Counted(Vec<u32>),
-    /// The other operators: they pass over histograms.
+    /// The other operators: they ignore histograms.
     Ignored,
 }
 
@@ -41,7 +41,7 @@ impl GroupHistograms {
         }
     }
 
-    /// Adds the rows of a group in order. `mixed` is told of rows whose kind of buckets differs from those before.
+    /// Adds the rows of a group in order. `mixed` is called for rows whose kind of buckets differs from those before.
     fn add(&mut self, op: AggregateOp, rows: &GroupRows<'_>, mixed: &(impl Fn(usize) + Sync)) {
         match self {
             Self::Accumulated(states) => {
@@ -60,7 +60,7 @@ impl GroupHistograms {
         }
     }
 
-    /// Puts the results of a group beside, or in the place of, what its floats came to.
+    /// Writes the histogram results of a group next to, or instead of, its float results.
     fn finish(self, op: AggregateOp, values: &mut [f64], notes: &mut EvalNotes) -> Cells {
         match self {
             Self::Accumulated(sums) => Some(finish_sums(op, sums, values, notes)),
@@ -79,8 +79,8 @@ impl GroupHistograms {
     }
 }
 
-/// Puts the sums or means of a group's histograms in the place of what its floats came to; there is neither where it has
-/// both.
+/// Replaces a group's float results with the sums or means of its histograms; a step that has both kinds gets
+/// no result.
 pub(in super::super) fn finish_sums(
     op: AggregateOp,
     sums: Sums,
@@ -108,10 +108,10 @@ pub(in super::super) fn finish_sums(
 /// The rows of one group.
 struct GroupRows<'a> {
     rows: &'a [u32],
-    /// Of all rows.
+    /// The histograms of all rows.
     histograms: &'a [Cells],
     meter: &'a Meter<'a>,
-    /// What states that were made take.
+    /// The size of newly created states.
     new_bytes: &'a AtomicUsize,
 }
 
@@ -153,7 +153,7 @@ impl GroupRows<'_> {
     }
 }
 
-/// The histograms of all groups; of most operators none.
+/// The histogram states of all groups; most operators have none.
 pub(super) struct HistogramFold {
     op: AggregateOp,
     steps: usize,
@@ -165,7 +165,8 @@ impl HistogramFold {
         Self { op, steps, groups: Vec::new() }
     }
 
-    /// Adds rows, given those of each group; `mixed` is told of rows whose kind of buckets differs from those before.
+    /// Adds rows, given those of each group; `mixed` is called for rows whose kind of buckets differs from those
+    /// before.
     pub(super) fn add(
         &mut self,
         rows_of: &[Vec<u32>],
@@ -191,7 +192,7 @@ impl HistogramFold {
         meter.charge(new_bytes.into_inner())
     }
 
-    /// Adds the results to a table of what the floats came to, one row a group. Returns those that stay states.
+    /// Adds the results to the table of float results, one row per group. Returns the sums that remain states.
     pub(super) fn finish(
         self,
         span: PositionRange,

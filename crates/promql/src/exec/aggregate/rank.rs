@@ -1,4 +1,4 @@
-//! Aggregations that keep whole series: `topk bottomk limitk`. Of equal samples, those are kept whose labels come first.
+//! Aggregations that keep whole series: `topk bottomk limitk`. Ties go to the series whose labels sort first.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ fn rank(op: AggregateOp, count: usize, candidates: &mut Vec<(f64, u32)>) {
         _ => Ordering::Equal,
     };
     if count < candidates.len() {
-        // Selecting is not stable, so it only finds the bar; ties at the bar stay for the sort.
+        // Selecting is not stable, so it only finds the threshold; ties at the threshold stay for the sort.
         let bar = *candidates.clone().select_nth_unstable_by(count, order).1;
         candidates.retain(|candidate| order(candidate, &bar).is_le());
     }

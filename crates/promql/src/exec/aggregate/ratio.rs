@@ -1,7 +1,7 @@
 //! `limit_ratio`: a share of the series, chosen by their labels alone.
 //!
-//! A series lies at a fixed place in `0..1`, its hash over 2^64; a ratio r keeps the places below r, and -r the places
-//! from 1 - r on. So r and r - 1 are complements, and a series that is kept stays kept as the ratio grows.
+//! A series has a fixed position in `0..1`, its hash over 2^64; a ratio r keeps the positions below r, and -r the
+//! positions from 1 - r on. So r and r - 1 are complements, and a series that is kept stays kept as the ratio grows.
 
 use model::float::format_general;
 
@@ -10,17 +10,17 @@ use crate::error::QueryError;
 use crate::exec::meter::Meter;
 use crate::exec::vector::VectorRows;
 
-/// Returns the place of a hash in `0..=1`.
+/// Returns the position of a hash in `0..=1`.
 fn place(hash: u64) -> f64 {
     hash as f64 / u64::MAX as f64
 }
 
-/// Returns whether a ratio of -1 to 1 keeps a place.
+/// Returns whether a ratio of -1 to 1 keeps a position.
 fn keeps(ratio: f64, place: f64) -> bool {
     if ratio < 0.0 { place >= 1.0 + ratio } else { place < ratio }
 }
 
-/// Evaluates `limit_ratio`; `span` is where the ratio stands.
+/// Evaluates `limit_ratio`; `span` is the position of the ratio.
 pub(super) fn evaluate(
     ratios: &[f64],
     span: PositionRange,

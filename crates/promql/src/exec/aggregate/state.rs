@@ -1,10 +1,10 @@
-//! The states of aggregations that keep one a group and step.
+//! The states of aggregations that keep one state per group and step.
 
 use crate::exec::kahan::{KahanSum, RunningMean};
 
-/// What one group has seen at one step.
+/// The state of one group at one step.
 pub(in super::super) trait AggregateState: Copy + Send {
-    /// How many floats it is when it travels.
+    /// The number of floats in its serialised form.
     const CELLS: usize;
 
     fn first(value: f64) -> Self;
@@ -15,11 +15,11 @@ pub(in super::super) trait AggregateState: Copy + Send {
     fn ship(self, cells: &mut [f64]) {
         cells[0] = self.finish();
     }
-    /// Reads what was shipped.
+    /// Reads a serialised state.
     fn unship(cells: &[f64]) -> Self {
         Self::first(cells[0])
     }
-    /// Adds what another part of the group has seen.
+    /// Merges the state of another part of the group.
     fn merge(&mut self, other: Self) {
         self.add(other.finish());
     }
@@ -149,7 +149,7 @@ impl AggregateState for GroupState {
     }
 }
 
-/// Population variance, as Welford has it.
+/// Population variance, by Welford's algorithm.
 #[derive(Clone, Copy)]
 pub(in super::super) struct VarianceState {
     count: f64,

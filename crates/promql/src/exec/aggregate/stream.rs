@@ -220,7 +220,7 @@ fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_remove
     groups
 }
 
-/// Returns whether series stay different when their names go.
+/// Returns whether series stay different without their names.
 fn share_one_name(series: &[QuerySeries]) -> bool {
     let Some(first) = series.first() else { return true };
     let [name, others @ ..] = NAME_LABELS.map(|label| first.labels.get(label));

@@ -17,7 +17,7 @@ use crate::exec::vector::{ABSENT, Cells, VectorRow, cells_bytes, histogram_sampl
 /// The rows of some series, in series order, without the empty ones.
 pub(super) struct WaveRows {
     blocks: Vec<RowBlock>,
-    /// One a row, or empty when no row has a histogram.
+    /// One per row, or empty when no row has a histogram.
     pub(super) histograms: Vec<Cells>,
 }
 
@@ -89,7 +89,7 @@ impl WaveRows {
         self.len() * steps + cells.map(|histogram| histogram_samples(histogram)).sum::<usize>()
     }
 
-    /// Returns what was charged for the rows.
+    /// Returns the bytes charged for the rows.
     pub(super) fn charged_bytes(&self) -> usize {
         let floats: usize = self.blocks.iter().map(|block| block.values.capacity()).sum();
         floats * size_of::<f64>() + self.histograms.iter().map(cells_bytes).sum::<u64>() as usize
@@ -123,7 +123,7 @@ const STRIDE_STEPS: usize = 32;
 
 /// Returns the steps from the first float to the last, widened to whole strides; none without a float.
 fn filled_steps(values: &[f64]) -> Range<usize> {
-    // No early end, so that several are compared at a time.
+    // No early exit, so that several are compared at a time.
     let is_filled = |stride: &[f64]| {
         stride.iter().fold(0, |bits, value| bits | (value.to_bits() ^ ABSENT.to_bits())) != 0
     };

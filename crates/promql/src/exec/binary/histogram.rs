@@ -19,7 +19,7 @@ pub(super) enum BinaryOperand<'a> {
 }
 
 impl<'a> BinaryOperand<'a> {
-    /// Returns what a row has at a step.
+    /// Returns a row's sample at a step.
     pub(super) fn of(value: f64, cells: Option<&'a [Cell]>, step: usize) -> Option<Self> {
         match cells.and_then(|cells| cells[step].as_ref()) {
             Some(histogram) => Some(Self::Histogram(histogram)),
@@ -36,7 +36,7 @@ impl<'a> BinaryOperand<'a> {
 }
 
 impl VectorRows {
-    /// Returns what a row has at a step.
+    /// Returns a row's sample at a step.
     pub(super) fn operand(&self, row: u32, step: usize) -> Option<BinaryOperand<'_>> {
         let row = row as usize;
         BinaryOperand::of(self.row(row)[step], self.cells(row), step)

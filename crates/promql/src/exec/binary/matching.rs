@@ -77,7 +77,7 @@ struct StandIns {
     one: Option<Vec<f64>>,
 }
 
-/// A row of one side of a match group; what `fill` puts in is not real.
+/// A row of one side of a match group; a row that `fill` adds is not real.
 struct SideRow<'a> {
     labels: &'a LabelSet,
     values: &'a [f64],
@@ -133,7 +133,7 @@ pub(super) fn evaluate(
         many_present: OnceLock::new(),
         meter,
     };
-    // Before anything is computed, also without a partner: the one side must be unique all the same.
+    // Check before computing, even without a partner: the "one" side must always be unique.
     in_blocks(groups.len(), GROUPS_BLOCK, meter, |block| {
         groups[block].iter().try_for_each(|group| matcher.check_one_side(group))
     })?;
@@ -222,7 +222,7 @@ impl GroupMatcher<'_> {
         }
     }
 
-    /// The same where either row has histograms.
+    /// Computes a row where either side has histograms.
     fn compute_mixed(&self, many: &SideRow<'_>, one: &SideRow<'_>, row: &mut VectorRow) {
         row.clear();
         let (left, right) = if self.swapped { (one, many) } else { (many, one) };
@@ -233,7 +233,7 @@ impl GroupMatcher<'_> {
         }
     }
 
-    /// Returns what `fill` puts where one side is missing and the other is not.
+    /// Returns the `fill` values for steps where only one side is missing.
     fn stand_ins(&self, many: &[u32], one: &[u32]) -> StandIns {
         let matching = &self.binary.matching;
         let (many_fill, one_fill) = if self.swapped {
@@ -250,8 +250,8 @@ impl GroupMatcher<'_> {
         }
     }
 
-    /// Tells at which steps the many side of a match group has samples that need no stand-in. Where the other side's sample has
-    /// a result with none of them, since their types do not fit, it counts as unmatched.
+    /// Returns the steps at which the many side of a match group has samples that need no stand-in. Where the other
+    /// side's sample has a result with none of them, since their types do not fit, it counts as unmatched.
     fn met(&self, many: &[u32], one: &[u32]) -> Vec<bool> {
         let mut met = self.many.presence(many.iter().copied());
         if !self.many.has_histograms() && !self.one.has_histograms() {
@@ -290,7 +290,7 @@ impl GroupMatcher<'_> {
             let pair = (present.next(), present.next());
             if let (Some(first), Some(second)) = pair {
                 if !self.takes_place(step) {
-                    // Where others have series of the other side, this is an error.
+                    // This is an error if another part has series of the other side.
                     self.meter.note_unmergeable();
                     continue;
                 }

@@ -14,8 +14,8 @@ struct CivilDate {
     day: i64,
 }
 
-/// Returns whole seconds. What 64 bits do not hold, and NaN, is 2^63: the least number there is, which Prometheus's
-/// calendar (on amd64) takes for one more than the greatest.
+/// Returns whole seconds. NaN and values beyond 64 bits become 2^63: on amd64 Go converts them to the smallest
+/// integer, which Prometheus's calendar treats as one more than the greatest.
 fn whole(seconds: f64) -> i128 {
     const BOUND: f64 = 9_223_372_036_854_775_808.0;
     if seconds.abs() < BOUND { seconds as i128 } else { 1 << 63 }
@@ -56,7 +56,7 @@ fn day_of_year(date: &CivilDate) -> i64 {
     (1..date.month).map(|month| days_in_month(&CivilDate { month, ..*date })).sum::<i64>() + date.day
 }
 
-/// Prints a time as RFC 3339 has it, `2006-01-02T15:04:05Z`; milliseconds are cut off.
+/// Prints a time in RFC 3339, `2006-01-02T15:04:05Z`; milliseconds are cut off.
 pub(in crate::exec) fn text(time_ms: TimestampMs) -> String {
     let seconds = i128::from(time_ms.0 / 1000);
     let CivilDate { year, month, day } = date(seconds.div_euclid(SECONDS_PER_DAY) as i64);
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(part(K::DayOfWeek, leap), 4.0);
         assert_eq!(part(K::Hour, leap), 23.0);
         assert_eq!(part(K::Minute, leap), 59.0);
-        // What is no time at all is one second after the last one.
+        // An invalid time counts as one second after the greatest one.
         for nothing in [f64::NAN, f64::INFINITY, 1e300, i64::MIN as f64] {
             assert_eq!(part(K::Year, nothing), 292_277_026_596.0);
             assert_eq!(part(K::DayOfYear, nothing), 339.0);

@@ -1,8 +1,8 @@
-//! `info()`: series with the data labels of the info series that tell about them.
+//! `info()`: adds to series the data labels of the info series that describe them.
 //!
-//! 1. The info series are read as times: of each, when the sample that a step sees was taken.
+//! 1. The info series are read as times: for each step, the timestamp of the sample that it sees.
 //! 2. Info series of one metric and equal identifying labels compete at each step; the newest sample wins.
-//! 3. A base series meets one winner a metric. Where the winners change, the result goes on under other labels.
+//! 3. A base series meets one winner per metric. Where the winners change, the result continues under other labels.
 //!
 //! Series that are info series themselves, by the conditions on the name, pass as they are.
 
@@ -22,7 +22,7 @@ use crate::plan::info::IDENTIFYING;
 /// At a step, the row of the info series that won.
 type Winner = Option<u32>;
 
-/// What base series are joined with.
+/// The info series that base series are joined with.
 struct InfoJoin<'a> {
     infos: &'a VectorRows,
     /// By identifying labels: for each metric, in order of names, the winner at each step.

@@ -2,7 +2,7 @@
 
 use crate::function::FunctionKind as K;
 
-/// Returns the smaller; NaN when either is, and -0 before 0, as Go has it.
+/// Returns the smaller; NaN when either is, and -0 before 0, as in Go.
 pub(in crate::exec) fn go_min(a: f64, b: f64) -> f64 {
     match () {
         () if a == f64::NEG_INFINITY || b == f64::NEG_INFINITY => f64::NEG_INFINITY,
@@ -18,7 +18,7 @@ pub(in crate::exec) fn go_min(a: f64, b: f64) -> f64 {
     }
 }
 
-/// Returns the greater; NaN when either is, and 0 before -0, as Go has it.
+/// Returns the greater; NaN when either is, and 0 before -0, as in Go.
 pub(in crate::exec) fn go_max(a: f64, b: f64) -> f64 {
     match () {
         () if a == f64::INFINITY || b == f64::INFINITY => f64::INFINITY,

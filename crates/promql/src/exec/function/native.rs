@@ -6,7 +6,7 @@ use crate::exec::histogram::native;
 use crate::exec::vector::{ABSENT, VectorRows};
 use crate::function::FunctionKind as K;
 
-/// Evaluates such a function; floats are passed over.
+/// Evaluates such a function; floats are ignored.
 pub(in super::super) fn evaluate(kind: K, input: &VectorRows) -> VectorRows {
     let read: fn(&FloatHistogram) -> f64 = match kind {
         K::HistogramCount => |histogram| histogram.count,

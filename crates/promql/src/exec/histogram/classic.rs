@@ -1,12 +1,13 @@
-//! What PromQL reads off one classic histogram: cumulative counts by upper bound (Prometheus, `promql/quantile.go`).
+//! Quantiles and fractions of one classic histogram: cumulative counts by upper bound (Prometheus,
+//! `promql/quantile.go`).
 
-/// Counts of neighbours that differ by less than this share are taken for equal: floats were added in another order.
+/// Counts of neighbours that differ by less than this share count as equal: floats were added in another order.
 const SMALL_DIFFERENCE: f64 = 1e-12;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClassicBucket {
     pub(super) upper_bound: f64,
-    /// Of all observations up to the bound.
+    /// The number of observations up to the bound.
     pub(super) count: f64,
 }
 
@@ -43,7 +44,7 @@ pub(super) fn fraction(lower: f64, upper: f64, buckets: &[ClassicBucket]) -> f64
     (rank_of(upper, buckets) - rank_of(lower, buckets)) / last.count
 }
 
-/// Returns how many observations lie below a value.
+/// Returns how many observations are below a value.
 fn rank_of(value: f64, buckets: &[ClassicBucket]) -> f64 {
     let total = buckets[buckets.len() - 1].count;
     // The first bucket begins at zero when it ends above it.
@@ -54,7 +55,7 @@ fn rank_of(value: f64, buckets: &[ClassicBucket]) -> f64 {
             return rank.min(total);
         }
         if bucket.upper_bound > value {
-            // Nothing is known of where observations lie in a bucket without a lower bound: all below.
+            // The distribution in a bucket without a lower bound is unknown: count all observations as below.
             let share =
                 if start.is_infinite() { 1.0 } else { (value - start) / (bucket.upper_bound - start) };
             return (rank + (bucket.count - rank) * share).min(total);
@@ -101,7 +102,8 @@ pub(super) fn quantile(
     start + (end - start) * (rank / count)
 }
 
-/// Raises counts that are below the one before them; tells where, unless all were below by no more than a rounding error.
+/// Raises counts that are below the one before them; returns where, unless all were below by no more than a rounding
+/// error.
 fn make_monotonic(buckets: &mut [ClassicBucket]) -> Option<ForcedMonotonicity> {
     let mut raised: Option<ForcedMonotonicity> = None;
     let mut before: f64 = buckets[0].count;

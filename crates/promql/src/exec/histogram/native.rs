@@ -1,23 +1,23 @@
-//! What PromQL reads off one native histogram: quantiles, fractions, variance (Prometheus, `promql/quantile.go` and
+//! Statistics of one native histogram: quantiles, fractions, variance (Prometheus, `promql/quantile.go` and
 //! `promql/functions.go`).
 //!
-//! Observations are taken to be spread evenly in a custom bucket and in the zero bucket, and evenly by their logarithm in an
-//! exponential one. NaN observations are counted but lie in no bucket; a histogram that has some has a NaN sum, as has one that
-//! observed both infinities.
+//! Observations are assumed to be spread evenly in a custom bucket and in the zero bucket, and evenly by their
+//! logarithm in an exponential one. NaN observations are counted but are in no bucket; a histogram that has
+//! some has a NaN sum, as has one that observed both infinities.
 
 use model::FloatHistogram;
 use model::histogram::HistogramBucket;
 
 use crate::exec::kahan::KahanSum;
 
-/// What the reader of a number should know because of NaN observations.
+/// A caveat about a result that NaN observations affect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::exec) enum NanNote {
-    /// The quantile lies among them, so it is NaN.
+    /// The quantile falls among the NaN observations, so it is NaN.
     QuantileIsNan,
-    /// They are taken for larger than all others, so the quantile is higher than without them.
+    /// NaN observations count as larger than all others, so the quantile is higher than without them.
     QuantileIsSkewed,
-    /// They are in no fraction.
+    /// NaN observations are in no fraction.
     NotInFraction,
 }
 
@@ -64,7 +64,7 @@ pub(in crate::exec) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, Opt
         }
     }
     let Some(bucket) = within(bucket, histogram) else {
-        // Nothing is known of where observations lie in a custom bucket without a bound.
+        // The distribution in a custom bucket without a bound is unknown.
         return (if bucket.lower.is_infinite() { bucket.upper } else { bucket.lower }, None);
     };
     // Sums of counts may be a rounding error above the count.
@@ -83,11 +83,11 @@ pub(in crate::exec) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, Opt
     (interpolated(&bucket, rank / bucket.count, histogram), note)
 }
 
-/// What a histogram without buckets is searched in.
+/// The placeholder bucket for a histogram without buckets.
 const NO_BUCKET: HistogramBucket =
     HistogramBucket { lower: 0.0, upper: 0.0, lower_inclusive: false, upper_inclusive: false, count: 0.0 };
 
-/// Narrows a bucket to where its observations are taken to be; `None` when that is unknown.
+/// Narrows a bucket to where its observations are assumed to be; `None` when that is unknown.
 ///
 /// The zero bucket of a histogram with observations of one sign ends at zero; so does a first custom bucket that ends above it.
 fn within(mut bucket: HistogramBucket, histogram: &FloatHistogram) -> Option<HistogramBucket> {
@@ -113,7 +113,7 @@ fn one_sided(zero: &mut HistogramBucket, histogram: &FloatHistogram) {
     }
 }
 
-/// Returns the value that a share of a bucket's observations lies below.
+/// Returns the value below which a given share of a bucket's observations falls.
 fn interpolated(bucket: &HistogramBucket, share: f64, histogram: &FloatHistogram) -> f64 {
     if histogram.uses_custom_buckets() || (bucket.lower <= 0.0 && bucket.upper >= 0.0) {
         return bucket.lower + (bucket.upper - bucket.lower) * share;
@@ -171,7 +171,8 @@ pub(in crate::exec) fn fraction(
     ((at_most_all(below_upper) - at_most_all(below_lower)) / histogram.count, note)
 }
 
-/// Returns how many observations lie below a value, if the value lies below the end of a bucket with `rank` of them before.
+/// Returns how many observations are below a value, if the value is below the end of a bucket that has `rank`
+/// observations before it.
 fn rank_in(bucket: &HistogramBucket, value: f64, rank: f64, linear: bool) -> Option<f64> {
     if bucket.lower >= value {
         return Some(rank);
@@ -189,7 +190,7 @@ fn rank_in(bucket: &HistogramBucket, value: f64, rank: f64, linear: bool) -> Opt
     Some(rank + bucket.count * bucket.logarithmic_share(value))
 }
 
-/// Returns the variance of all observations, each taken for the middle of its bucket.
+/// Returns the variance of all observations, each assumed to be at the middle of its bucket.
 pub(in crate::exec) fn variance(histogram: &FloatHistogram) -> f64 {
     let mean = histogram.sum / histogram.count;
     let mut squares = KahanSum::new(0.0);
@@ -207,7 +208,7 @@ pub(in crate::exec) fn variance(histogram: &FloatHistogram) -> f64 {
     squares.raw() / histogram.count
 }
 
-/// Returns the standard deviation of all observations, each taken for the middle of its bucket.
+/// Returns the standard deviation of all observations, each assumed to be at the middle of its bucket.
 pub(in crate::exec) fn deviation(histogram: &FloatHistogram) -> f64 {
     variance(histogram).sqrt()
 }
@@ -279,7 +280,7 @@ mod tests {
         check(&histogram, 0.5, 7.5);
         // The last bucket has no end.
         assert_eq!(quantile(0.9, &histogram), (10.0, None));
-        // The first one has no begin.
+        // The first bucket has no lower bound.
         assert_eq!(quantile(0.1, &custom(&[-5.0, 5.0], &[4.0, 4.0])), (-5.0, None));
         assert_eq!(quantile(0.5, &custom(&[], &[4.0])).0, f64::INFINITY);
     }

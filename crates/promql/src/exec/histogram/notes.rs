@@ -15,7 +15,7 @@ const MONOTONICITY_LINK: &str =
 /// How many digits of the largest difference are printed.
 const DIFFERENCE_DIGITS: usize = 2;
 
-/// Something about one sample.
+/// A note about one sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SampleNote {
     Raised(ForcedMonotonicity),
@@ -91,7 +91,7 @@ impl RaisedSamples {
     }
 }
 
-/// Returns the warning of a label that is no bound.
+/// Returns the warning for a label that is not a valid bound.
 pub(super) fn bad_bound(bound: &str, name: &str) -> String {
     let bound = model::labels::quote(bound);
     format!("bucket label \"le\" is missing or has a malformed value of {bound}{}", of_metric(name))

@@ -1,10 +1,11 @@
 //! Tables as frames: bytes of bounded size, column by column.
 //!
 //! A frame is a kind and a body. `ROWS`: the task, the number of cells and of rows; then the rows' labels, each with a
-//! flag for a name that is to go; then, row by row, which cells are there, these cells as eight bytes each, and the native
-//! histograms with their cells. `SUMS`: see [`super::sums`]. `END`, the last: statistics, warnings, annotations. Several evaluations may follow one another.
+//! flag for a name that is to be dropped; then, row by row, which cells are there, these cells as eight bytes each, and
+//! the native histograms with their cells. `SUMS`: see [`super::sums`]. `END`, the last: statistics, warnings,
+//! annotations. Several evaluations may follow one another.
 //!
-//! Bytes of a peer are not trusted: what does not fit the tasks is an error.
+//! Bytes of a peer are not trusted: anything that does not fit the tasks is an error.
 
 use std::sync::Arc;
 
@@ -27,14 +28,14 @@ pub(super) const SUMS: u8 = 3;
 pub(super) const FRAME_BYTES: usize = 1 << 20;
 /// All cells of a row are there.
 const FULL: u8 = 0;
-/// A bitmap says which.
+/// A bitmap says which cells are present.
 const SPARSE: u8 = 1;
 /// Native histograms follow the floats; added to one of the others.
 const HISTOGRAMS: u8 = 2;
-/// The flag of a row whose name is to go.
+/// The flag of a row whose name is to be dropped.
 pub(super) const DROP_NAME: u8 = 1;
 
-/// Why frames are no answer to a fragment.
+/// Why frames are not a valid answer to a fragment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("a frame is damaged: {0}")]

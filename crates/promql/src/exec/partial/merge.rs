@@ -66,7 +66,7 @@ impl Evaluator<'_> {
                 absent_everywhere(pieces, merger.steps)
             }
             NodeKind::Aggregate(aggregate) if matches!(aggregate.op, A::TopK | A::BottomK | A::LimitK) => {
-                // What is kept of all is among what is kept of each part.
+                // The series that are kept overall are among those that each part keeps.
                 let kept = merger.union(pieces)?;
                 let aggregation = self.aggregation(id, aggregate, AggregateOutput::Values, meter);
                 aggregation.aggregate_table(operands.next(), kept)?.rows
@@ -79,7 +79,7 @@ impl Evaluator<'_> {
         Ok(NodeResult::Vector(vector))
     }
 
-    /// Merges the pieces of a node into what can be merged once more.
+    /// Merges the pieces of a node into a table that can be merged again.
     pub(super) fn merged_table(
         &self,
         pushed: PushedNode,
@@ -93,7 +93,7 @@ impl Evaluator<'_> {
                 op @ AggregateOp::Avg => return merger.states::<RunningMean>(op, pushed.pieces),
                 op @ AggregateOp::Stdvar => return merger.states::<VarianceState>(op, pushed.pieces),
                 op @ AggregateOp::Stddev => return merger.states::<DeviationState>(op, pushed.pieces),
-                // The states of all others are their values.
+                // For all other operators the state is the value.
                 _ => {}
             },
             NodeKind::Call(function, _) if function.kind == FunctionKind::Scalar => {
@@ -115,14 +115,14 @@ struct PieceMerger<'a> {
 /// The merged groups of an aggregation.
 struct MergedGroups<S> {
     series: Vec<SeriesMeta>,
-    /// Of floats, by group and step.
+    /// The float states, by group and step.
     states: Vec<Option<S>>,
-    /// Of histograms, by group; the last ones may have none.
+    /// The histogram sums, by group; the last groups may have none.
     sums: Vec<Option<Sums>>,
 }
 
 impl PieceMerger<'_> {
-    /// Returns what the groups of an aggregation come to; `span` is the operand's.
+    /// Returns the results of an aggregation's groups; `span` is the operand's.
     fn groups(
         &self,
         op: AggregateOp,
@@ -151,7 +151,7 @@ impl PieceMerger<'_> {
         pieces: Vec<TablePiece>,
     ) -> Result<VectorRows, QueryError> {
         let MergedGroups { series, states, sums } = self.merged_groups::<S>(op, pieces)?;
-        // Once for the values, once for them in order.
+        // Charge twice: for the values, and for their sorted copy.
         self.meter.charge(2 * states.len() * size_of::<f64>())?;
         let values = vec![ABSENT; states.len()];
         let mut vector = VectorRows { series, steps: self.steps, values, histograms: Vec::new() };
@@ -342,7 +342,7 @@ fn only_samples(pieces: &[TablePiece], steps: usize) -> Vec<f64> {
     values
 }
 
-/// Returns what `scalar` has seen in all pieces: a value and the number of samples at each step.
+/// Returns the merged state of `scalar` over all pieces: a value and the number of samples at each step.
 fn seen_together(pieces: &[TablePiece], steps: usize) -> VectorRows {
     let mut row = vec![ABSENT; steps * SCALAR_CELLS];
     for TablePiece { first, table } in pieces.iter().filter(|piece| !piece.table.rows.series.is_empty()) {

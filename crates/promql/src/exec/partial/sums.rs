@@ -1,7 +1,7 @@
 //! States of `sum` and `avg` over native histograms: they travel in rows of their own, next to those of the floats.
 //!
-//! A frame's body: the task, the number of runs; each run is a flag for a name that is to go, labels, the number of states,
-//! and each state with its step. A row that is long goes on in the next frame, under the same labels.
+//! A frame's body: the task, the number of runs; each run is a flag for a name that is to be dropped, labels, the
+//! number of states, and each state with its step. A long row continues in the next frame, under the same labels.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ use crate::exec::vector::SeriesMeta;
 #[derive(Debug)]
 pub(in super::super) struct SumRow {
     pub(in super::super) series: SeriesMeta,
-    /// One a step.
+    /// One sum per step.
     pub(in super::super) sums: Sums,
 }
 

@@ -1,7 +1,7 @@
 //! The result of a whole query as frames, sent by an evaluator that has all of the data.
 //!
-//! The first frame holds warnings, infos, statistics, the type of the value and how many series there are; scalars and texts
-//! stand in it. Series follow in frames of bounded size.
+//! The first frame holds warnings, infos, statistics, the type of the value and how many series there are;
+//! scalars and texts are stored in it. Series follow in frames of bounded size.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const MATRIX: u8 = 3;
 #[derive(Debug)]
 pub(crate) struct RemoteResult {
     pub(crate) value: QueryValue,
-    /// Those of the storage, then those of the query.
+    /// The warnings of the storage, then those of the query.
     pub(crate) warnings: [Vec<String>; 2],
     pub(crate) infos: Vec<String>,
     pub(crate) series: u64,
@@ -91,7 +91,7 @@ fn push_sample(out: &mut Vec<u8>, sample: &VectorSample) {
     }
 }
 
-/// Times come as distances, all of them before the values: so they compress to next to nothing.
+/// Times are written as deltas, all of them before the values: so they compress to next to nothing.
 fn push_times(out: &mut Vec<u8>, times: impl ExactSizeIterator<Item = TimestampMs>) {
     push_unsigned(out, times.len() as u64);
     let mut last = TimestampMs::ZERO;

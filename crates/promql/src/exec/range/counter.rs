@@ -52,7 +52,7 @@ fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, 
         }
     }
     if counts_from_ms.is_some() {
-        // It was zero then.
+        // The counter was zero at that time.
         change += first;
     }
     let falls_short = counter && counts_from_ms.is_none() && change > 0.0 && first >= 0.0;
@@ -61,11 +61,11 @@ fn extrapolated_factor(window: &RangeWindow<'_>, counter: bool) -> Option<(f64, 
     Some((change, growth(window, &sampled, to_zero)))
 }
 
-/// What part of a window its samples cover.
+/// The part of a window that its samples cover.
 pub(super) struct WindowCoverage {
     pub(super) first_ms: TimestampMs,
     pub(super) last_ms: TimestampMs,
-    /// One less than there are samples.
+    /// The number of samples minus one.
     pub(super) gaps: usize,
     /// When the first sample was zero, if that is known and in the window.
     pub(super) counts_from_ms: Option<TimestampMs>,
@@ -83,7 +83,7 @@ pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero
     let mut covered = seconds(sampled.first_ms, sampled.last_ms);
     let gap = if sampled.gaps == 0 { 0.0 } else { covered / sampled.gaps as f64 };
     if let Some(from_ms) = sampled.counts_from_ms {
-        // There is nothing to guess.
+        // The start is known, so nothing is extrapolated.
         covered = seconds(from_ms, sampled.last_ms);
         to_start = 0.0;
     } else if to_start >= gap * EXTRAPOLATION_GAPS_MAX {
@@ -116,7 +116,7 @@ pub(super) fn resets(window: &RangeWindow<'_>) -> Option<f64> {
     let reset = |index: &usize| {
         values[*index] < values[*index - 1] || start_time::is_reset(window.times, window.starts, *index)
     };
-    // Those before the first sample are not between any two.
+    // Hidden resets before the first sample are not between two samples of the window.
     let hidden = window.hidden.get(1..).unwrap_or_default();
     Some((1..values.len()).filter(reset).count() as f64 + total(hidden))
 }

@@ -1,4 +1,4 @@
-//! Which samples each step's window has.
+//! Finds the samples of each step's window.
 
 use std::ops::Range;
 

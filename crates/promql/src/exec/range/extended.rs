@@ -1,5 +1,5 @@
-//! Ranges that are `anchored` or `smoothed`: what the borders' values are, and what changed between them (Prometheus,
-//! `promql/functions.go`). Nothing is extrapolated.
+//! Ranges that are `anchored` or `smoothed`: the values at the borders, and the change between them
+//! (Prometheus, `promql/functions.go`). Nothing is extrapolated.
 
 pub(in super::super) mod native;
 
@@ -34,7 +34,8 @@ fn per_second(window: &RangeWindow<'_>, change: f64) -> f64 {
     change / ((window.end_ms - window.start_ms) as f64 / 1000.0)
 }
 
-/// Returns the change from the value at the window's start to that at its end; `None` when all that is known comes after it.
+/// Returns the change from the value at the window's start to that at its end; `None` when all known samples come after
+/// it.
 fn change(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> Option<f64> {
     let first = BorderSample::of(window, 0);
     // A counter that was zero before the end has a value there.
@@ -44,7 +45,7 @@ fn change(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> Option<f6
         return None;
     }
     let WindowBorders { left, right, inside } = borders(window, mode, counter);
-    // What a counter had reached before each of its resets.
+    // The sum of the counter's values before each of its resets.
     let mut lost = 0.0;
     if counter {
         let mut before = left;
@@ -121,15 +122,15 @@ fn borders(window: &RangeWindow<'_>, mode: RangeMode, counter: bool) -> WindowBo
     }
 }
 
-/// The samples next to a border, one of which there is.
+/// The samples next to a border; at least one exists.
 struct BorderNeighbours {
-    /// At or before it.
+    /// The last sample at or before the border.
     before: Option<BorderSample>,
     after: Option<BorderSample>,
 }
 
 impl BorderNeighbours {
-    /// Returns what the series is taken to have been at the border.
+    /// Returns the estimated value of the series at the border.
     fn at(
         self,
         window: &RangeWindow<'_>,
@@ -167,7 +168,7 @@ impl BorderNeighbours {
     }
 }
 
-/// Returns the value between two points; a counter that fell in between began again at zero.
+/// Returns the value between two points; a counter that fell in between restarted at zero.
 pub(in super::super) fn interpolate(
     from: (TimestampMs, f64),
     to: (TimestampMs, f64),

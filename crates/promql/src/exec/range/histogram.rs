@@ -109,7 +109,7 @@ fn change(seen: HistogramsSeen<'_>, counter: bool, notes: &mut EvalNotes) -> Opt
     if schema < change.schema {
         change.reduce_resolution(schema);
     }
-    // Resets are counted one by one here, so that hints differ means nothing.
+    // Resets are counted one by one here, so conflicting hints do not matter.
     notes.combined(change.sub(first), HistogramOperation::Subtraction).then_some(())?;
     while counter && next <= last {
         if seen.resets[next] {

@@ -42,7 +42,7 @@ pub(super) fn integral(window: &RangeWindow<'_>) -> Option<f64> {
     Some(area.value())
 }
 
-/// Returns the mean of two numbers and what its last digit lost.
+/// Returns the mean of two numbers and its rounding error.
 fn mean(a: f64, b: f64) -> [f64; 2] {
     let sum = |a: f64, b: f64| {
         let mut sum = KahanSum::new(a);

@@ -1,4 +1,4 @@
-//! Windows that hold histograms: which function does what with them.
+//! Evaluates functions over windows that hold histograms.
 
 use std::ops::Range;
 use std::sync::Arc;

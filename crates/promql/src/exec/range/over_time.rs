@@ -46,7 +46,7 @@ pub(super) fn count(window: &RangeWindow<'_>) -> Option<f64> {
     Some(window.values.len() as f64 + total(window.hidden))
 }
 
-/// Adds up what samples stand for besides themselves.
+/// Returns the total of the hidden counts.
 pub(super) fn total(hidden: &[u32]) -> f64 {
     hidden.iter().map(|hidden| u64::from(*hidden)).sum::<u64>() as f64
 }
@@ -59,7 +59,7 @@ pub(super) fn first(window: &RangeWindow<'_>) -> Option<f64> {
     window.values.first().copied()
 }
 
-/// Population variance in one pass, as Welford has it, compensated.
+/// Population variance in one pass, by Welford's algorithm, compensated.
 pub(super) fn stdvar(window: &RangeWindow<'_>) -> Option<f64> {
     let mut mean = KahanSum::default();
     let mut squares = KahanSum::default();

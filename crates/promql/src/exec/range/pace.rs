@@ -4,7 +4,7 @@
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
 
-/// How many samples lie between two checks: a few milliseconds of work.
+/// Number of samples between two checks: a few milliseconds of work.
 const CHECK_SAMPLES: usize = 1 << 18;
 /// A histogram counts as this many floats.
 const FLOATS_PER_HISTOGRAM: usize = 64;

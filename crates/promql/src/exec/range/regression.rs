@@ -5,7 +5,7 @@ use model::TimestampMs;
 use super::RangeWindow;
 use crate::exec::kahan::KahanSum;
 
-/// A line through samples: its slope a second, and its value at a chosen time.
+/// A line through samples: its slope per second, and its value at a chosen time.
 struct RegressionLine {
     slope: f64,
     intercept: f64,
@@ -51,7 +51,7 @@ pub(super) fn predict_linear(window: &RangeWindow<'_>) -> Option<f64> {
     Some(line.slope * window.params[0] + line.intercept)
 }
 
-/// Says what is wrong with the factors of smoothing, if anything is.
+/// Returns a message if a smoothing factor is invalid.
 pub(super) fn invalid_factor(params: &[f64; 2]) -> Option<String> {
     let names = [("smoothing", "sf"), ("trend", "tf")];
     let mut factors = names.into_iter().zip(params);

@@ -24,7 +24,7 @@ pub(in super::super) struct HistogramSeries {
     resets: Vec<bool>,
 }
 
-/// Those that a window sees.
+/// The histograms in one window.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in super::super) struct HistogramsSeen<'a> {
     pub(in super::super) times: &'a [TimestampMs],
@@ -66,7 +66,7 @@ impl HistogramSeries {
 pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
     let found = std::mem::take(&mut samples.histograms);
     let mut histograms = HistogramSeries::default();
-    // A staleness marker is a NaN. No early end, so that several are compared at a time.
+    // A staleness marker is a NaN. No early exit, so that several are compared at a time.
     if found.is_empty() && !samples.floats.iter().fold(false, |any, value| any | value.is_nan()) {
         return histograms;
     }
@@ -102,8 +102,8 @@ pub(in super::super) fn split(samples: &mut Samples) -> HistogramSeries {
     histograms
 }
 
-/// Returns the histograms of a subquery's row. Steps may skip samples, so what is known of resets between neighbours is not
-/// true any more.
+/// Returns the histograms of a subquery's row. Steps may skip samples, so the reset hints between neighbours no
+/// longer hold.
 pub(super) fn cells_to_histograms(cells: &[Cell], grid: &StepGrid) -> HistogramSeries {
     let present = || cells.iter().enumerate().filter_map(|(step, cell)| Some((step, cell.as_ref()?)));
     HistogramSeries {

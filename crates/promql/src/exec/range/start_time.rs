@@ -5,14 +5,14 @@ use model::TimestampMs;
 use super::cursor::WindowCursor;
 use crate::plan::{StepGrid, TimeReference};
 
-/// Returns whether the counter began again between the sample at a position and the one before it. There may be no
-/// starts.
+/// Returns whether the counter restarted between the sample at a position and the one before it. There may be
+/// no starts.
 pub(super) fn is_reset(times: &[TimestampMs], starts: &[TimestampMs], index: usize) -> bool {
     let Some(starts) = starts.get(index - 1..=index) else { return false };
     began_again((times[index - 1], starts[0]), (times[index], starts[1]))
 }
 
-/// Returns whether the counter began again between two samples, given the times and starts of both.
+/// Returns whether the counter restarted between two samples, given the times and starts of both.
 pub(super) fn began_again(
     (before, before_start): (TimestampMs, TimestampMs),
     (time, start): (TimestampMs, TimestampMs),

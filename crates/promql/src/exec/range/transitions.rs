@@ -14,7 +14,7 @@ pub(super) struct StartedSample<'a> {
     pub(super) point: WindowSample<'a>,
 }
 
-/// Counts what `resets`, or else `changes`, counts; samples in time order.
+/// Counts resets, or changes for any other function; the samples are in time order.
 pub(super) fn count(kind: FunctionKind, points: &[StartedSample<'_>]) -> f64 {
     let counts = match kind {
         FunctionKind::Resets => is_reset,

@@ -9,7 +9,7 @@ use crate::error::QueryError;
 use crate::exec::label_ids::LabelIds;
 use crate::exec::meter::Meter;
 
-/// The labels that go when a metric's name goes.
+/// The labels that are removed together with a metric's name.
 pub(in super::super) const NAME_LABELS: [&str; 3] = [METRIC_NAME, "__type__", "__unit__"];
 
 impl VectorRows {

@@ -1,4 +1,4 @@
-//! One row of a vector while it is made, and the native histograms that lie next to a row's floats.
+//! One row of a vector while it is made, and the native histograms that are stored next to a row's floats.
 
 use std::sync::Arc;
 
@@ -10,18 +10,18 @@ use crate::value;
 /// A native histogram at a step, or none.
 pub(in super::super) type Cell = Option<Arc<FloatHistogram>>;
 
-/// The native histograms of a row, one cell a step; `None` when it has none at all.
+/// The native histograms of a row, one cell per step; `None` when it has none at all.
 pub(in super::super) type Cells = Option<Box<[Cell]>>;
 
 /// How many bytes of a native histogram count as one sample.
 const BYTES_PER_SAMPLE: usize = 16;
 
-/// Returns as how many samples a native histogram counts.
+/// Returns the number of samples that a native histogram counts as.
 pub(in super::super) fn histogram_samples(histogram: &FloatHistogram) -> usize {
     histogram.size_bytes().div_ceil(BYTES_PER_SAMPLE)
 }
 
-/// Returns a histogram with something done to it.
+/// Returns a changed copy of a histogram.
 pub(in super::super) fn changed(
     histogram: &FloatHistogram,
     change: impl FnOnce(&mut FloatHistogram),
@@ -31,14 +31,14 @@ pub(in super::super) fn changed(
     Arc::new(changed)
 }
 
-/// Returns what the cells of a row take.
+/// Returns the size of a row's cells in bytes.
 pub(in super::super) fn cells_bytes(cells: &Cells) -> u64 {
     let histograms = cells.iter().flat_map(|cells| cells.iter().flatten());
     let heap: usize = histograms.map(|histogram| histogram.size_bytes()).sum();
     (heap + cells.as_ref().map_or(0, |cells| size_of_val(&**cells))) as u64
 }
 
-/// Returns what is freed when the cells of a row go.
+/// Returns how many bytes are freed when a row's cells are dropped.
 pub(in super::super) fn unshared_bytes(cells: &Cells) -> usize {
     let histograms = cells.iter().flat_map(|cells| cells.iter().flatten());
     let heap: usize = histograms.map(value::unshared_bytes).sum();

@@ -76,7 +76,7 @@ impl RangeCall<'_> {
         }
     }
 
-    /// Returns what a rate, an increase or a delta is.
+    /// Returns the rate, increase or delta of a range.
     fn change(
         &self,
         seen: HistogramsSeen<'_>,
@@ -127,9 +127,10 @@ impl RangeCall<'_> {
     }
 }
 
-/// Returns what a counter had reached before each of its resets, if there were any; `None` when that cannot be added up.
+/// Returns the sum of a counter's values before each of its resets, if there were any; `None` when that cannot be added
+/// up.
 ///
-/// `spans_first`: the left border lies between the first two samples, so a reset between them is in its value already.
+/// `spans_first`: the left border is between the first two samples, so a reset between them is in its value already.
 fn lost_by_resets(
     seen: HistogramsSeen<'_>,
     left: &FloatHistogram,
@@ -160,8 +161,8 @@ fn lost_by_resets(
     Some(lost)
 }
 
-/// Returns the histogram between two others; a counter that was reset in between began again at zero. `None` when exponential
-/// and custom buckets meet.
+/// Returns the histogram between two others; a counter that was reset in between restarted at zero. `None` when
+/// exponential and custom buckets meet.
 pub(in crate::exec) fn interpolate(
     from: (TimestampMs, &FloatHistogram),
     to: (TimestampMs, &FloatHistogram),
