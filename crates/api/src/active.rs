@@ -1,4 +1,5 @@
-//! `/api/v1/status/active_queries` and `top_queries`: what runs or waits, how to stop it, and what the last ones cost.
+//! `/api/v1/status/active_queries` and `top_queries`: lists and cancels running and waiting queries, and reports the
+//! cost of recent ones.
 
 use std::sync::Arc;
 
@@ -8,10 +9,10 @@ use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;
 
-/// How many texts are listed unless a limit is given.
+/// Default number of query texts to list.
 const TOP_DEFAULT: usize = 100;
 
-/// Lists them, the oldest first.
+/// Lists the running and waiting queries, oldest first.
 pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let active = served.queries.active();
     Ok(ApiAnswer::new(active.len() * 8, move |json| {
@@ -29,7 +30,7 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, 
     }))
 }
 
-/// Lists what the queries that ended lately cost by their text, the dearest first.
+/// Lists the cost of recent queries by query text, most expensive first.
 pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
     let mut costs = served.queries.costs();
@@ -51,7 +52,7 @@ pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnsw
     }))
 }
 
-/// Stops the one whose id stands in the path.
+/// Cancels the query whose id is in the path.
 pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let id = &params.path;
     let fault = |_| ApiError::parameter("id", format!("{id:?} is not the id of a query"));

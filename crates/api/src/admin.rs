@@ -1,4 +1,4 @@
-//! `/api/v1/admin/tsdb/*`: what changes or ends stored data, for those who switched it on.
+//! `/api/v1/admin/tsdb/*`: endpoints that change or delete stored data, if the operator enabled them.
 //!
 //! Source: Prometheus `web/api/v1/api.go` (`deleteSeries`, `cleanTombstones`, `snapshot`), version 3.
 

@@ -1,13 +1,13 @@
-//! Bodies that are compressed.
+//! Decompresses request bodies within a size limit.
 
 use std::io::Read;
 
 use axum::body::Bytes;
 
-/// Reads what a decompressor yields, up to a limit.
+/// Reads a decompressor's output, up to a limit.
 ///
 /// # Errors
-/// What is wrong with the compressed bytes, or that there are too many.
+/// A message when the compressed bytes are invalid or the output is too large.
 pub(crate) fn decompress(reader: impl Read, bytes_max: usize) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
     let read = reader.take(bytes_max as u64 + 1).read_to_end(&mut bytes);

@@ -1,8 +1,9 @@
 //! `/api/v1/query_changes`: from a spike in a graph to the series that made it.
 //!
-//! A query is taken apart into what comes series by series (`promql::SeriesPart`). Each part is evaluated at two times, where the
-//! data is as far as queries are; then its series are ranked by how much they changed. A series that is not there counts as 0.
-//! Labels that most of the change has in common, and few of the series, are named first: they are the likely cause.
+//! A query is split into parts that yield individual series (`promql::SeriesPart`). Each part is evaluated at two
+//! times, pushed down to the data like any query; then its series are ranked by how much they changed. A series that is
+//! absent counts as 0. Labels that most of the change has in common, and few of the series, are named first: they are
+//! the likely cause.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -19,13 +20,13 @@ use crate::query::{options, reach};
 use crate::query_api::QueryApi;
 use crate::sources::{Asked, Steps};
 
-/// How many parts of a query are looked at.
+/// Maximum number of parts analysed per query.
 const PARTS_MAX: usize = 4;
-/// How far back the other time is unless somebody says.
+/// Default distance to the earlier time.
 const RANGE_MS: i64 = 60_000;
 const LIMIT_DEFAULT: usize = 20;
 const LIMIT_MAX: usize = 1000;
-/// Labels are compared over so many of the series that changed the most.
+/// Labels are compared over this many of the series that changed the most.
 const COMPARED_MAX: usize = 10_000;
 const LABELS_MAX: usize = 5;
 /// A label is named when its share of the change is larger than its share of the series by at least this.
@@ -55,12 +56,12 @@ impl Moved {
     }
 }
 
-/// What the series with one label have in common.
+/// A label that several of the changed series share.
 struct SharedLabel {
     labels: LabelSet,
     query: String,
     series: usize,
-    /// Its share of all that changed, from 0 to 1.
+    /// Its share of the total change, from 0 to 1.
     share: f64,
 }
 

@@ -1,15 +1,17 @@
-//! `/api/v1/status/cluster` and `/api/v1/status/blocks`, ours: members, shards with their replicas, jobs; and the catalogue
-//! of blocks.
+//! `/api/v1/status/cluster` and `/api/v1/status/blocks` (specific to Norn): members, shards with their
+//! replicas, jobs; and the catalogue of blocks.
 //!
-//! `cluster` takes no parameters and answers `name`, `externalLabels`, `version` (of the control state), `level` (what members may
-//! write), `nextLevel` (why it is not higher, where a higher one is to come), `members`, `control` (replicas of the control group),
-//! `shards` and `jobs`. `release` and `level` of a member are there once the control group's leader knows them. Of a replica that did not answer only `node`, `name`, `live` and
-//! `leaving` are there, and a warning names it. `blocks` takes `limit` (1 to 10,000, 1,000 unless told) and `offset`; it answers `total` and
-//! `blocks`, those that end last first. Times are ms since the epoch.
+//! `cluster` takes no parameters and returns `name`, `externalLabels`, `version` (of the control state), `level` (what
+//! members may write), `nextLevel` (why it is not higher, where a higher one is to come), `members`, `control`
+//! (replicas of the control group), `shards` and `jobs`. `release` and `level` of a member are there once the control
+//! group's leader knows them. A replica that did not answer has only `node`, `name`, `live` and `leaving`, and a
+//! warning names it. `blocks` takes `limit` (1 to 10,000, default 1,000) and `offset`; it returns `total` and `blocks`,
+//! latest end first. Times are ms since the epoch.
 //!
-//! `/api/v1/status/limits` takes `limit` (1 to 1,000, 100 unless told). It answers `label`, `series` and `limit` of all series,
-//! `fullIngesters`, and `values` of the label, those with the most series first: `value`, `series`, `limit`, `refuses` (new ones), `grown` in
-//! `grownSeconds`, `metrics` (estimated) and `labels` (of the first metric, those with the most values first). A limit of 0 is none.
+//! `/api/v1/status/limits` takes `limit` (1 to 1,000, default 100). It returns `label`, `series` and `limit` of all
+//! series, `fullIngesters`, and `values` of the label, those with the most series first: `value`, `series`, `limit`,
+//! `refuses` (new ones), `grown` in `grownSeconds`, `metrics` (estimated) and `labels` (of the first metric, those with
+//! the most values first). A limit of 0 means no limit.
 
 use std::sync::Arc;
 
@@ -20,18 +22,18 @@ use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::{BlockStatus, ClusterStatus, ReplicaStatus, SeriesLimits};
 
-/// How many blocks are told when the caller does not say.
+/// Default number of blocks per response.
 const BLOCKS_DEFAULT: usize = 1000;
-/// The most blocks that are told at once.
+/// Maximum number of blocks per response.
 const BLOCKS_MAX: usize = 10_000;
-/// How many values of the limited label are told when the caller does not say.
+/// Default number of values of the limited label per response.
 const VALUES_DEFAULT: usize = 100;
-/// The most values that are told at once.
+/// Maximum number of values per response.
 const VALUES_MAX: usize = 1000;
 /// About how many JSON elements a member, a replica or a block has.
 const ELEMENTS_PER_ENTRY: usize = 12;
 
-/// Answers `/api/v1/status/cluster`.
+/// Returns the members, shards and jobs for `/api/v1/status/cluster`.
 pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let mut status = served.cluster.cluster().await?;
     let warnings = std::mem::take(&mut status.warnings);
@@ -41,7 +43,7 @@ pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswe
     Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
-/// Answers how much of each series limit is used.
+/// Returns how much of each series limit is used.
 pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let values_max = number(&params, "limit", 1, VALUES_MAX, VALUES_DEFAULT)?;
     let mut limits = served.cluster.limits(values_max).await?;
@@ -51,11 +53,11 @@ pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
-/// Answers `/api/v1/status/blocks`.
+/// Returns a page of the catalogue for `/api/v1/status/blocks`.
 pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = number(&params, "limit", 1, BLOCKS_MAX, BLOCKS_DEFAULT)?;
     let offset = number(&params, "offset", 0, usize::MAX, 0)?;
-    // What sorts is part of the writing, which is done off the async threads when it weighs much.
+    // Sorting is part of the writing, which runs off the async threads for large answers.
     Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
         let page = served.cluster.blocks(offset, limit);
         json.object(|json| {
@@ -67,7 +69,7 @@ pub(crate) async fn blocks(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     }))
 }
 
-/// `/api/v1/status/tsdb/blocks`: the newest blocks that queries read, in Prometheus's words.
+/// `/api/v1/status/tsdb/blocks`: the newest blocks that queries read, in Prometheus's format.
 pub(crate) async fn tsdb_blocks(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     Ok(ApiAnswer::new(BLOCKS_MAX * ELEMENTS_PER_ENTRY, move |json| {
         let mut page = served.cluster.blocks(0, BLOCKS_MAX);

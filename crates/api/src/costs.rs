@@ -1,4 +1,4 @@
-//! What the queries that ended lately cost, by their text: which one to mend first.
+//! The cost of recent queries, grouped by query text: shows which query to optimise first.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use model::TimestampMs;
 
-/// How many queries that ended are remembered.
+/// Number of finished queries that are remembered.
 const ENDED_MAX: usize = 10_000;
 
-/// What one query cost.
+/// The cost of one query.
 #[derive(Clone, Debug)]
 pub(crate) struct EndedQuery {
     pub(crate) text: Arc<str>,
@@ -21,30 +21,30 @@ pub(crate) struct EndedQuery {
     pub(crate) succeeded: bool,
 }
 
-/// What the queries of one text cost together.
+/// The total cost of the queries with one text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryCost {
     /// The text, cut when it is long.
     pub text: Arc<str>,
-    /// How often it was asked.
+    /// How often it ran.
     pub count: u64,
     /// How often it had no result: an error, or its caller went away.
     pub failed: u64,
-    /// How long all of them ran.
+    /// Total evaluation time.
     pub evaluated: Duration,
-    /// How long the longest ran.
+    /// Longest evaluation time.
     pub slowest: Duration,
-    /// How long all of them waited for their turn.
+    /// Total time in the queue.
     pub queued: Duration,
-    /// How many samples all of them decoded.
+    /// Total number of samples decoded.
     pub samples_read: u64,
-    /// The most bytes that one of them held at a time.
+    /// Highest peak memory of one query, in bytes.
     pub peak_bytes: u64,
     /// When the last one ended, ms since the epoch.
     pub last_ms: TimestampMs,
 }
 
-/// The queries that ended last, the newest at the end.
+/// The most recently finished queries, newest last.
 #[derive(Debug, Default)]
 pub(crate) struct Ended(VecDeque<EndedQuery>);
 
@@ -56,7 +56,7 @@ impl Ended {
         self.0.push_back(query);
     }
 
-    /// Returns what each text cost, the one that ran longest in all first.
+    /// Returns the cost of each text, longest total evaluation time first.
     pub(crate) fn costs(&self) -> Vec<QueryCost> {
         let mut by_text = HashMap::<&Arc<str>, QueryCost>::new();
         for query in &self.0 {

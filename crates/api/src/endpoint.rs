@@ -1,4 +1,4 @@
-//! From a request to an answer: parameters in, Prometheus's envelope out, compressed when the caller takes gzip.
+//! From a request to an answer: parameters in, Prometheus's envelope out, compressed when the caller accepts gzip.
 //!
 //! Large results are written and compressed off the async threads. When the caller goes away, the handler's future is
 //! dropped, and the query with it.
@@ -39,7 +39,7 @@ pub(crate) struct ApiAnswer {
 }
 
 impl ApiAnswer {
-    /// Creates an answer from what writes its `data`; `weight` is about how many elements that has.
+    /// Creates an answer from a closure that writes its `data`; `weight` is about how many elements that has.
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
         Self { weight, write: Box::new(write), warnings: Vec::new(), infos: Vec::new() }
     }
@@ -88,7 +88,7 @@ where
     route_on(MethodFilter::POST, served, handler)
 }
 
-/// Serves a handler that changes stored data and has nothing to answer, for POST and PUT.
+/// Serves a handler that changes stored data and returns no body, for POST and PUT.
 pub(crate) fn admin_route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
@@ -158,7 +158,7 @@ pub(crate) fn compress(body: &[u8]) -> Vec<u8> {
     encoder.finish().expect("writing to memory cannot fail")
 }
 
-/// Answers an error.
+/// Returns the response for an error.
 pub(crate) fn refuse(error: &ApiError) -> Response {
     let (status, error_type) = error.status();
     if status == 500 && !matches!(error, ApiError::AdminDisabled) {
@@ -180,7 +180,7 @@ fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
     (status, headers, body).into_response()
 }
 
-/// Returns whether a caller takes compressed answers.
+/// Returns whether a caller accepts compressed answers.
 pub(crate) fn takes_gzip(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|part| {

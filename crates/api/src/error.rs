@@ -1,4 +1,4 @@
-//! Why a request has no result, and what HTTP makes of it.
+//! Errors of a request, and their HTTP status.
 
 use model::ErrorKind;
 use promql::QueryError;
@@ -15,7 +15,7 @@ pub enum ApiError {
     Parameter {
         /// Name of the parameter.
         name: &'static str,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
     /// The engine could not answer.
@@ -24,18 +24,18 @@ pub enum ApiError {
     /// The data could not be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Every place for a running query was taken for longer than a query may take.
+    /// The query timed out while it waited for a permit to run.
     #[error(
         "query timed out in query queue: it waited for the {timeout} that --query.timeout or the parameter timeout allows, \
          while --query.max-concurrency={concurrency_max} queries ran"
     )]
     QueueTimeout {
-        /// How long the query might take.
+        /// The query's timeout.
         timeout: String,
         /// How many queries run at once.
         concurrency_max: usize,
     },
-    /// Every place for a running query and every place to wait for one is taken.
+    /// All permits to run are in use, and the queue is full.
     #[error(
         "too many queries: --query.max-concurrency={concurrency_max} run and --query.max-queued={queued_max} wait for their \
          turn: try again later"
@@ -46,13 +46,13 @@ pub enum ApiError {
         /// How many may wait.
         queued_max: usize,
     },
-    /// What was asked for changes stored data, which nobody switched on.
+    /// The request changes stored data, but the admin API is disabled.
     #[error("admin APIs disabled")]
     AdminDisabled,
-    /// What was asked for is not there.
+    /// The requested resource does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// A fault of ours.
+    /// A bug in Norn.
     #[error("{0}")]
     Internal(String),
 }

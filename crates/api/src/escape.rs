@@ -1,4 +1,5 @@
-//! Names outside the classic character set, for those who cannot read them: in URL paths, and in what older scrapers get.
+//! Escapes names outside the classic character set for clients that cannot read them: in URL paths, and for older
+//! scrapers.
 //!
 //! With the scheme `values` a name begins with `U__`; `__` stands for `_`, and `_HEX_` for a character by its code point.
 //!
@@ -10,7 +11,7 @@ use std::fmt::Write as _;
 use config::EscapingScheme;
 use model::labels::is_legacy_metric_name;
 
-/// Most digits of a code point.
+/// Maximum number of digits of a code point.
 const DIGITS_MAX: usize = 6;
 
 /// Writes a name with classic characters only; as it is with [`EscapingScheme::AllowUtf8`].

@@ -15,7 +15,7 @@ use crate::params::Params;
 use crate::query::{options, reach, steps};
 use crate::query_api::QueryApi;
 
-/// How much of a node's text is shown; where it stands is told in full.
+/// Maximum length of a node's text in the output; its position is always reported in full.
 const TEXT_BYTES_MAX: usize = 80;
 /// About how many JSON elements a node has.
 const ELEMENTS_PER_NODE: usize = 10;
@@ -23,7 +23,7 @@ const ELEMENTS_PER_NODE: usize = 10;
 /// Explains `query` at `time`, or from `start` to `end` in steps of `step`; runs it unless `analyze=false`.
 pub(crate) async fn explain(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let query = params.get("query").to_owned();
-    // What all of the query takes is asked for.
+    // An explanation needs the cost of the whole query.
     let options =
         QueryOptions { explain: true, use_cache: false, ..options(&params, served.queries.engine())? };
     let is_range = !params.get("step").is_empty();
@@ -72,7 +72,7 @@ pub(crate) fn write(
     json.object(|json| {
         json.text("query", query);
         if reused_steps > 0 {
-            // The rest is about the others.
+            // The rest of the explanation covers the steps that were not cached.
             json.count("cachedSteps", reused_steps);
         }
         json.count("root", explanation.nodes.len().saturating_sub(1));

@@ -1,4 +1,4 @@
-//! How clients outside see this process: the URL under which it is reached, and which web pages may ask it.
+//! How clients outside see this process: the URL under which it is reached, and which web pages may call it.
 //!
 //! Source: Prometheus `web/api/v1/api.go` (`getGlobalURL`), `util/httputil/cors.go`.
 
@@ -21,7 +21,7 @@ pub struct External {
     pub url: String,
     /// The port that it listens on, if it scrapes targets itself: those on its machine are shown as reached from outside.
     pub port: Option<u16>,
-    /// A matcher of origins whose web pages may ask; `None` for all.
+    /// A matcher of origins whose web pages may call the API; `None` for all.
     pub origins: Option<Arc<Matcher>>,
 }
 
@@ -50,7 +50,7 @@ impl External {
     }
 }
 
-/// Lets web pages of the allowed origins ask, and answers their preflight requests.
+/// Allows requests from web pages of the allowed origins, and answers their preflight requests.
 pub(crate) async fn cross_origin(
     State(origins): State<Option<Arc<Matcher>>>,
     request: Request,
@@ -61,7 +61,7 @@ pub(crate) async fn cross_origin(
     let mut response =
         if is_preflight { StatusCode::NO_CONTENT.into_response() } else { next.run(request).await };
     let headers = response.headers_mut();
-    // Caches must know it also of answers to others.
+    // Caches need this header on responses to other origins too.
     headers.append(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = origin {
         for (name, value) in [

@@ -1,4 +1,4 @@
-//! `/api/v1/features`: what this server can and what of it is on, by category, with Prometheus's names.
+//! `/api/v1/features`: the features of this server and which of them are enabled, by category, with Prometheus's names.
 //!
 //! Source: Prometheus `util/features`, and the names that its parts register.
 
@@ -15,7 +15,7 @@ use crate::query_api::QueryApi;
 
 type Category = BTreeMap<&'static str, bool>;
 
-/// What does not depend on how the process was started, by category.
+/// Features that do not depend on how the process was started, by category.
 const FIXED: [(&str, &[(&str, bool)]); 7] = [
     (
         "api",

@@ -1,8 +1,8 @@
 //! `/federate`: the newest sample of each series that `match[]` selects, for another Prometheus to scrape.
 //!
-//! The caller's `Accept` decides over the format and over names outside the classic character set ([`FederateFormat`]). Labels
-//! include external labels, and `instance` also where there is none, so that the scraper gives none of its own. Series that ended
-//! are left out.
+//! The caller's `Accept` selects the format and the escaping of names outside the classic character set
+//! ([`FederateFormat`]). Labels include external labels, and `instance` also where there is none, so that the
+//! scraper adds none of its own. Series that ended are left out.
 //!
 //! Source: Prometheus `web/federate.go`.
 

@@ -12,7 +12,7 @@ use http::header;
 
 /// The largest form body, as in Go's `ParseForm`.
 const FORM_BYTES_MAX: usize = 10 << 20;
-/// The most parameters of one request.
+/// Maximum number of parameters of one request.
 const PARAMS_MAX: usize = 10_000;
 
 type Pairs = Vec<(String, String)>;
@@ -20,7 +20,7 @@ type Pairs = Vec<(String, String)>;
 /// Returns the pairs of a request, those of the body first.
 ///
 /// # Errors
-/// What is wrong with body or URL.
+/// A message when the body or the URL is invalid.
 pub(crate) async fn read(request: Request) -> Result<Pairs, String> {
     let (parts, body) = request.into_parts();
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());

@@ -1,7 +1,8 @@
 //! `/api/v1/query_hints`: why a query has no result, and which one would.
 //!
-//! The causes are looked for in the order in which they hide one another: a selector without series (gone, misspelled, or with a label
-//! value that is), a range too short for two samples, a condition that nothing meets. The first that is found is told.
+//! The causes are checked in the order in which they hide one another: a selector without series (gone, misspelled, or
+//! with a misspelled label value), a range too short for two samples, a condition that nothing meets. The first cause
+//! found is reported.
 
 use std::sync::Arc;
 
@@ -20,17 +21,17 @@ use crate::query::{options, reach};
 use crate::query_api::QueryApi;
 use crate::sources::{Asked, Reach, Steps};
 
-/// How many selectors of a query are looked at.
+/// Maximum number of selectors checked per query.
 const SELECTORS_MAX: usize = 8;
 const HINTS_MAX: usize = 3;
 /// How far back earlier samples are looked for, and in which steps.
 const PAST_MS: i64 = 86_400_000;
 const PAST_STEP_MS: i64 = 300_000;
-/// Names are proposed that were there this long ago.
+/// Only names that existed within this time are suggested.
 const NAMES_MS: i64 = 3_600_000;
-/// How like a name must be to be proposed, by Jaro and Winkler.
+/// Minimum Jaro-Winkler similarity of a suggested name.
 const LIKENESS_MIN: f64 = 0.86;
-/// Over which time the distance of samples is measured.
+/// The time over which the sample interval is measured.
 const MEASURED_MS: i64 = 600_000;
 /// Ranges that people write, ms.
 const RANGES_MS: [i64; 8] = [15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 1_800_000, 3_600_000];
@@ -38,9 +39,9 @@ const RANGES_MS: [i64; 8] = [15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 
 /// One line for a person.
 struct Hint {
     text: String,
-    /// What would have a result.
+    /// A query that would have a result.
     query: String,
-    /// When it would, if not at the time that was asked for.
+    /// The time at which it would have one, if not the requested time.
     time_ms: Option<TimestampMs>,
 }
 
@@ -150,7 +151,7 @@ impl EmptyQuery<'_> {
         Ok(hints)
     }
 
-    /// Finds the condition without which there are series, and proposes values that there are.
+    /// Finds the condition without which there are series, and suggests existing values.
     async fn wrong_label(&self, selector: NodeId, matchers: &[Matcher]) -> Result<Vec<Hint>, ApiError> {
         for wrong in matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME) {
             let others: Vec<Matcher> = matchers.iter().filter(|matcher| *matcher != wrong).cloned().collect();
@@ -254,7 +255,7 @@ impl EmptyQuery<'_> {
         })
     }
 
-    /// Returns whether there were series with these labels lately.
+    /// Returns whether there were series with these labels recently.
     async fn matches(&self, matchers: &[Matcher]) -> Result<bool, ApiError> {
         let request = LabelRequest { limit: Some(1), ..self.request(matchers.to_vec()) };
         let run = async |data: Arc<dyn Queryable>| Ok(data.series(&request).await?);
@@ -273,7 +274,7 @@ impl EmptyQuery<'_> {
     }
 }
 
-/// Returns those of `known` that look like what was written, the most similar first.
+/// Returns the entries of `known` that resemble the written text, most similar first.
 fn alike<'a>(written: &str, known: &'a [String]) -> Vec<&'a str> {
     let likeness = |name: &String| {
         if name.starts_with(written) { 1.0 } else { strsim::jaro_winkler(written, name) }

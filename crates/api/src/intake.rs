@@ -1,7 +1,8 @@
-//! What all ways to push samples share: how many at once, what is appended, and what the sender is told.
+//! The code that all push protocols share: the concurrency limit, appending, and the response to the sender.
 //!
-//! Order: a handler takes a slot before it reads a body, decodes it, and gives the samples to [`Intake::push`]. The result
-//! says what a sender must know: stored; refused for good, with counts and the first reasons; or to be sent again later.
+//! Order: a handler takes a slot before it reads a body, decodes it, and gives the samples to [`Intake::push`]. The
+//! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
+//! again later.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -20,16 +21,16 @@ use crate::write::labels::replica_of;
 
 /// How many requests are held in memory at once; more wait with their bodies unread.
 const REQUESTS_MAX: usize = 128;
-/// How long a body may take to arrive, since it holds a place that others wait for.
+/// How long a body may take to arrive, since it holds a permit that others wait for.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// When a sender may try again.
 const RETRY_AFTER_SECONDS: &str = "1";
-/// How many limits are named to one sender, beside the one of the first refused sample.
+/// Maximum number of limits reported to one sender, besides that of the first refused sample.
 const LIMITS_TOLD_MAX: usize = 5;
-/// How many families are remembered as told; beyond, all are forgotten and told again.
+/// Maximum number of families remembered as stored; beyond it, all are forgotten and stored again.
 const FAMILIES_MAX: usize = 100_000;
 
-/// How samples came.
+/// The protocol by which samples arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Protocol {
     /// Remote write, first message.
@@ -60,17 +61,17 @@ pub trait PushObserver: Send + Sync {
     fn pushed(&self, protocol: Protocol, pushed: &Pushed);
 }
 
-/// Elects whom to listen to of HA pairs: Prometheus servers that send the same series.
+/// Elects the replica whose samples are accepted in each HA pair: Prometheus servers that send the same series.
 #[async_trait]
 pub trait HaPairs: Send + Sync {
-    /// Returns the elected replica of a pair, of which one is heard now.
+    /// Records that a replica of a pair sent samples, and returns the pair's elected replica.
     ///
     /// # Errors
     /// Kind `Invalid` when there are too many pairs; `Unavailable` when it cannot be known now.
     async fn hear(&self, pair: &str, replica: &str) -> Result<String, StorageError>;
 }
 
-/// Takes pushes. One a process, shared by all protocols.
+/// Accepts pushes. One per process, shared by all protocols.
 pub struct Intake {
     appender: Arc<dyn Appender>,
     pairs: Arc<dyn HaPairs>,
@@ -80,7 +81,7 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Makes an intake over whatever takes the samples.
+    /// Creates an intake that writes to an appender.
     pub fn new(
         appender: Arc<dyn Appender>,
         pairs: Arc<dyn HaPairs>,
@@ -95,10 +96,10 @@ impl Intake {
         self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Waits for a body, but not for ever.
+    /// Waits for a body, but not forever.
     ///
     /// # Errors
-    /// What the sender is told when it takes too long.
+    /// The response for the sender when the body takes too long.
     pub(crate) async fn in_time<T>(
         &self,
         protocol: Protocol,
@@ -112,7 +113,7 @@ impl Intake {
         })
     }
 
-    /// Appends what was decoded; `invalid` says what was left out on the way.
+    /// Appends the decoded samples; `invalid` describes what the decoder left out.
     pub async fn push(&self, protocol: Protocol, request: WriteRequest, invalid: Option<String>) -> Pushed {
         let pushed = match self.passed_over(&request).await {
             Ok(None) => self.append(protocol, request).await,
@@ -137,8 +138,8 @@ impl Intake {
         pushed
     }
 
-    /// Tells what becomes of a request from a replica that is not listened to; `None` when it is. The first series speaks for
-    /// all.
+    /// Returns the outcome for a request from a replica that is not elected; `None` for the elected one. The
+    /// first series identifies the replica.
     async fn passed_over(&self, request: &WriteRequest) -> Result<Option<Pushed>, StorageError> {
         let first = request.series.first().and_then(|series| replica_of(&series.labels));
         let Some((pair, replica)) = first else { return Ok(None) };
@@ -149,7 +150,7 @@ impl Intake {
         let count =
             |of: fn(&SeriesWrite) -> usize| request.series.iter().map(|series| of(series) as u64).sum();
         Ok(Some(Pushed {
-            // The elected replica has sent the same ones. A sender that is told of none takes it for a failure.
+            // The elected replica has sent the same samples. A sender treats a count of zero as a failure.
             samples: count(|series| series.samples.len()),
             histograms: count(|series| series.histograms.len()),
             exemplars: count(|series| series.exemplars.len()),
@@ -163,7 +164,7 @@ impl Intake {
     async fn append(&self, protocol: Protocol, mut request: WriteRequest) -> Result<Pushed, StorageError> {
         let told = self.told.keep_new(&mut request.metadata);
         let exemplars = request.series.iter().map(|series| series.exemplars.len() as u64).sum();
-        // Who wants to know how many of each kind were written has each kind written by itself.
+        // If the protocol reports written counts by kind, append each kind separately.
         let apart = match protocol {
             Protocol::RemoteWrite2 => take_histograms(&mut request.series),
             Protocol::RemoteWrite1 | Protocol::Otlp | Protocol::Pushgateway => Vec::new(),
@@ -204,34 +205,34 @@ fn take_histograms(series: &mut Vec<SeriesWrite>) -> Vec<SeriesWrite> {
     taken
 }
 
-/// What became of a push.
+/// The outcome of a push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pushed {
     /// Samples that are stored, or were already; with remote write 1.0 histograms among them.
     pub samples: u64,
     /// Number of histograms that were stored.
     pub histograms: u64,
-    /// Exemplars that were handed on; what becomes of one is not told.
+    /// Exemplars that were passed on; their individual outcome is not reported.
     pub exemplars: u64,
     /// Samples and histograms that cannot be stored.
     pub refused: u64,
-    /// What the sender must know.
+    /// The verdict for the sender.
     pub fate: PushVerdict,
 }
 
-/// What a sender must know of a push.
+/// The verdict on a push, as reported to the sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PushVerdict {
     /// Everything is stored.
     #[default]
     Stored,
-    /// Some can never be, for this reason. The rest is stored.
+    /// Some samples can never be stored, for this reason. The rest is stored.
     Refused(String),
-    /// It comes from a replica of an HA pair while another is listened to.
+    /// The push comes from a replica of an HA pair that is not elected.
     PassedOver(String),
     /// The same push may succeed later.
     Later(String),
-    /// It failed for a reason that is no fault of the sender.
+    /// It failed for a reason that is not the sender's fault.
     Failed(String),
 }
 
@@ -242,7 +243,7 @@ impl Pushed {
     }
 
     fn failed(error: &StorageError) -> Self {
-        // Buffers are full, or this process stops: another moment or another process will take it.
+        // Buffers are full, or this process stops: a retry, here or at another process, can succeed.
         let is_passing = matches!(error.kind, ErrorKind::LimitExceeded | ErrorKind::Cancelled);
         let retry = proto::error::row_of(error.kind).retry || is_passing;
         let fate = match error.kind {
@@ -289,7 +290,7 @@ impl Pushed {
     }
 }
 
-/// Says when to try again, where that may help.
+/// Adds `Retry-After` where a retry may help.
 pub(crate) fn with_pause(mut response: Response) -> Response {
     if response.status() == StatusCode::SERVICE_UNAVAILABLE {
         let value = HeaderValue::from_static(RETRY_AFTER_SECONDS);
@@ -303,7 +304,8 @@ pub(crate) fn answer(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
 }
 
-/// Says what of a request cannot ever be stored, in the words that Prometheus has for the first of it; `None` when all was.
+/// Describes the samples that can never be stored, with Prometheus's message for the first one; `None` when all were
+/// stored.
 fn refusal(outcome: &AppendOutcome) -> Option<String> {
     let counts = [
         (outcome.out_of_order, "out of order"),
@@ -336,7 +338,7 @@ struct StoredMetadata {
 }
 
 impl StoredMetadata {
-    /// Removes what is stored; returns the fingerprints of the rest, to be noted once it is stored.
+    /// Removes metadata that is already stored; returns the fingerprints of the rest, to be noted once it is stored.
     fn keep_new(&self, metadata: &mut Vec<MetricMetadata>) -> Vec<u64> {
         let mut new = Vec::new();
         let known = self.known.lock();

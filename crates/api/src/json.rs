@@ -24,7 +24,7 @@ impl JsonWriter {
         Self { bytes: Vec::with_capacity(bytes) }
     }
 
-    /// Returns what was written.
+    /// Returns the written bytes.
     pub(crate) fn finish(self) -> Vec<u8> {
         self.bytes
     }
@@ -39,7 +39,7 @@ impl JsonWriter {
         self.bytes.push(b'"');
         let bytes = text.as_bytes();
         let mut start = 0;
-        // Few texts need an escape. No early end, so that several bytes are compared at a time.
+        // Few texts need an escape. No early exit, so that several bytes are compared at a time.
         let is_plain = bytes
             .iter()
             .fold(true, |plain, byte| plain & (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\'));

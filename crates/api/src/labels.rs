@@ -1,4 +1,4 @@
-//! What series there are: label names, label values, label sets, metadata.
+//! Endpoints for label names, label values, label sets and metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) async fn names(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
     Ok(texts(served.queries.read(reach(&params), run).await?))
 }
 
-/// `/api/v1/label/{name}/values`: the same.
+/// `/api/v1/label/{name}/values`: optional `match[]`, `start`, `end`, `limit`.
 pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let name = unescape(&params.path);
     if name.is_empty() {
@@ -31,7 +31,7 @@ pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     Ok(texts(served.queries.read(reach(&params), run).await?))
 }
 
-/// `/api/v1/series`: the same, and at least one `match[]`.
+/// `/api/v1/series`: at least one `match[]`; optional `start`, `end`, `limit`.
 pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     if params.all("match[]").next().is_none() {
         return Err(ApiError::BadData("no match[] parameter provided".to_owned()));
@@ -87,7 +87,7 @@ fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError>
         return Ok(None);
     }
     let count: i64 = text.parse().map_err(|_| ApiError::BadData(format!("{name} must be a number")))?;
-    // Prometheus takes 0 for "no entry" of `limit`, but for "all" of `limit_per_metric`.
+    // In Prometheus, 0 means "no entry" for `limit`, but "all" for `limit_per_metric`.
     let is_all = count < 0 || (count == 0 && name == "limit_per_metric");
     Ok(usize::try_from(count).ok().filter(|_| !is_all))
 }

@@ -3,10 +3,10 @@
 //! Agnostic of the process it runs in: [`query_routes`] reads through a [`ViewSource`] and [`push_routes`] writes through
 //! a [`storage::Appender`]; both return plain axum routers. It knows neither heads nor blocks nor peers.
 //!
-//! Read in this order: [`sources`] (what is served over), [`queries`] (which query runs when), `params` (what a
-//! request says), `endpoint` (from a request to an answer), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`, `targets`,
-//! `rules`, `status`, `cluster`, `admin`; `json` writes the bytes. Then [`Intake`], what all ways to push samples share, and
-//! `write` (remote write), `otlp` (OpenTelemetry) and `pushed` (Pushgateway).
+//! Read in this order: [`sources`] (the ports), [`queries`] (which query runs when), `params` (request parameters),
+//! `endpoint` (from a request to an answer), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`,
+//! `targets`, `rules`, `status`, `cluster`, `admin`; `json` writes the bytes. Then [`Intake`], which all push
+//! protocols share, and `write` (remote write), `otlp` (OpenTelemetry) and `pushed` (Pushgateway).
 //!
 //! Source: Prometheus `web/api/v1/api.go`, and its error texts.
 

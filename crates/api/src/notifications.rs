@@ -1,6 +1,6 @@
-//! `/api/v1/notifications` and its stream `/api/v1/notifications/live`: what the server wants to be noticed by whoever looks at its
-//! page. Norn says such things on the page itself, about the whole cluster, so the list is empty; the stream stays open for
-//! pages and programs that were made for Prometheus.
+//! `/api/v1/notifications` and its stream `/api/v1/notifications/live`: notices for users of the web page. Norn
+//! shows such notices on the page itself, for the whole cluster, so the list is empty; the stream stays open
+//! for pages and programs that were made for Prometheus.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) async fn list(_: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiEr
     Ok(ApiAnswer::new(0, |json| json.texts(&[])))
 }
 
-/// Sends each as it comes.
+/// Keeps the stream open; there are no notifications to send.
 pub(crate) async fn live() -> impl IntoResponse {
     Sse::new(pending::<Result<Event, Infallible>>()).keep_alive(KeepAlive::default())
 }

@@ -1,4 +1,4 @@
-//! `/api/v1/openapi.yaml`: what is served, for programs that read OpenAPI 3.1. JSON is YAML, too.
+//! `/api/v1/openapi.yaml`: a description of the endpoints, for programs that read OpenAPI 3.1. JSON is YAML, too.
 //!
 //! A test compares the list with the routes, so that neither has more than the other.
 
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::query_api::QueryApi;
 
-/// What a parameter is.
+/// The type of a parameter.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Text,
@@ -22,7 +22,7 @@ enum Kind {
 }
 use Kind::{Count, Text, Texts, Time};
 
-/// What an endpoint's `data` is.
+/// The type of an endpoint's `data`.
 #[derive(Clone, Copy, Debug)]
 enum Data {
     Object,
@@ -31,11 +31,11 @@ enum Data {
     String,
     /// Lines of JSON, without Prometheus's envelope.
     Lines,
-    /// There is no answer but its status.
+    /// The response has only a status.
     Nothing,
 }
 
-/// Who may ask how.
+/// The HTTP methods that an endpoint accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Methods {
     /// `GET`, and `POST` with a form.
@@ -65,7 +65,7 @@ const fn reads(
 }
 
 const SEARCHED: &[(&str, Kind, bool)] = &[
-    // `label_values` alone takes it, and needs it.
+    // Only `label_values` accepts it, and requires it.
     ("label", Text, false),
     ("search[]", Texts, false),
     ("match[]", Texts, false),
@@ -84,7 +84,7 @@ const SEARCHED: &[(&str, Kind, bool)] = &[
 const MATCHED: &[(&str, Kind, bool)] =
     &[("match[]", Texts, false), ("start", Time, false), ("end", Time, false), ("limit", Count, false)];
 
-/// Everything below `/api/v1` that answers JSON.
+/// All endpoints below `/api/v1` that return JSON.
 const ENDPOINTS: &[Endpoint] = &[
     reads(
         "/query",
@@ -402,7 +402,7 @@ mod tests {
         let source = include_str!("routes.rs");
         let served = source.lines().filter_map(|line| {
             let path = line.trim().strip_prefix(".route(\"/api/v1")?.split('"').next()?;
-            // These answer no JSON.
+            // These endpoints do not return JSON.
             (!matches!(path, "/read" | "/openapi.yaml" | "/notifications/live")).then_some(path)
         });
         let listed = ENDPOINTS.iter().map(|endpoint| endpoint.path);

@@ -1,4 +1,4 @@
-//! Who sent the request that is being answered, for those who write queries down.
+//! The origin of the current request, for the query log.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, Request};
 
-/// A request over HTTP, as the log of queries has it.
+/// An HTTP request, as the query log records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestOrigin {
-    /// The address at the other end of the connection, which may be a proxy's; empty when nobody knows.
+    /// The address at the other end of the connection, which may be a proxy's; empty if unknown.
     pub client_ip: String,
     /// HTTP method, such as `POST`.
     pub method: String,
-    /// Below any prefix.
+    /// The path, without any route prefix.
     pub path: String,
 }
 
@@ -31,7 +31,7 @@ impl RequestOrigin {
         }
     }
 
-    /// Runs what answers the request; [`RequestOrigin::current`] knows it meanwhile.
+    /// Runs the handler's future; during it, [`RequestOrigin::current`] returns this origin.
     pub(crate) fn around<F: Future>(self, answer: F) -> impl Future<Output = F::Output> {
         ORIGIN.scope(Arc::new(self), answer)
     }

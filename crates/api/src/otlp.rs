@@ -1,8 +1,8 @@
 //! OpenTelemetry's metrics by HTTP: `POST /api/v1/otlp/v1/metrics`, protobuf or JSON, plain or gzip.
 //!
-//! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and why, as the
-//! protocol has it. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks to send again, and no other status
-//! does. Errors are a `google.rpc.Status`, whose text exporters log.
+//! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and
+//! why, as the protocol specifies. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks
+//! to send again, and no other status does. Errors are a `google.rpc.Status`, whose text exporters log.
 //!
 //! Source: the OTLP specification 1.x, section OTLP/HTTP.
 
@@ -25,7 +25,7 @@ use crate::write::BODY_BYTES_MAX;
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
 
-/// Takes metrics of OpenTelemetry, whichever way they come.
+/// Receives OpenTelemetry metrics over any transport.
 #[derive(Clone)]
 pub struct OtlpReceiver {
     intake: Arc<Intake>,
@@ -60,10 +60,11 @@ impl OtlpReceiver {
         Router::new().route("/api/v1/otlp/v1/metrics", post(export)).with_state(self.clone())
     }
 
-    /// Stores what can be stored.
+    /// Stores all points that can be stored.
     ///
     /// # Errors
-    /// What became of the push, when it is not known to be stored: its fate is [`PushVerdict::Later`] or [`PushVerdict::Failed`].
+    /// The outcome of the push, when it is not known to be stored: its fate is [`PushVerdict::Later`] or
+    /// [`PushVerdict::Failed`].
     pub async fn receive(
         &self,
         request: ExportMetricsServiceRequest,

@@ -1,4 +1,4 @@
-//! `/api/v1/status/self_metrics`: the metrics of this very process, for whoever cannot wait until somebody scrapes them.
+//! `/api/v1/status/self_metrics`: the metrics of this process, for clients that cannot wait for a scrape.
 //!
 //! The answer has the shape that protobuf's JSON gives the families of Prometheus's exposition.
 //!
@@ -29,15 +29,15 @@ struct OwnFamily {
     metrics: Vec<OwnSeries>,
 }
 
-/// A series; of a histogram all that belong together.
+/// A series, or all series of one histogram.
 #[derive(Default)]
 struct OwnSeries {
     /// Without the name, and without the bound.
     labels: LabelSet,
-    /// Of a histogram its sum.
+    /// The value; for a histogram, its sum.
     value: f64,
     count: f64,
-    /// Upper bounds with how many are not above them.
+    /// Upper bounds with their cumulative counts.
     buckets: Vec<(f64, f64)>,
 }
 
@@ -110,7 +110,7 @@ impl OwnFamily {
         }
     }
 
-    /// Gives the family the name of its series, as Prometheus's families have it.
+    /// Gives the family the name of its series, as in Prometheus.
     fn rename(&mut self) {
         match self.metric_type {
             MetricType::Counter => self.name.push_str("_total"),
@@ -161,7 +161,7 @@ impl OwnSeries {
     }
 }
 
-/// JSON has no number for some.
+/// Writes a float; JSON has no number for NaN and the infinities.
 fn number(json: &mut JsonWriter, value: f64) {
     match value {
         _ if value.is_finite() => json.number(value),

@@ -1,7 +1,8 @@
-//! What a request says: form body and URL query merged, and Prometheus's ways to write times, durations and limits.
+//! The parameters of a request: form body and URL query merged, and Prometheus's ways to write times, durations and
+//! limits.
 //!
-//! A parameter that stands in both is taken from the body first, as Go's `FormValue` does; repeated ones (`match[]`) are
-//! taken from both. The bytes of forms are read in `form`. Source of the texts: Prometheus `web/api/v1/api.go`.
+//! A parameter that occurs in both is taken from the body first, as Go's `FormValue` does; repeated ones (`match[]`)
+//! are taken from both. The bytes of forms are read in `form`. Source of the texts: Prometheus `web/api/v1/api.go`.
 
 use axum::RequestExt;
 use axum::extract::{Path, Request};
@@ -98,7 +99,7 @@ impl Params {
         }
     }
 
-    /// Returns the selectors of `match[]`, or what is wrong with one.
+    /// Returns the selectors of `match[]`, or a message about an invalid one.
     pub(crate) fn selectors(&self, options: ParserOptions) -> Result<Vec<Vec<Matcher>>, String> {
         let bytes: usize = self.all("match[]").map(str::len).sum();
         if bytes > QUERY_BYTES_MAX {
@@ -108,17 +109,17 @@ impl Params {
     }
 }
 
-/// Returns the matchers of one selector, or what is wrong with it.
+/// Returns the matchers of one selector, or a message if it is invalid.
 pub(crate) fn selector(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> {
     let shown = |error: promql::ParseError| match error.message.as_str() {
-        // Prometheus says this one without a position.
+        // Prometheus reports this error without a position.
         "match[] must contain at least one non-empty matcher" => error.message,
         _ => error.to_string(),
     };
     promql::parse_selector_with(text, options).map_err(shown)
 }
 
-/// Reads a yes or no, in all ways that Go takes for one.
+/// Parses a boolean in any form that Go accepts.
 pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

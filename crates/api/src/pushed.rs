@@ -1,8 +1,8 @@
 //! Pushgateway's API: `PUT`, `POST` and `DELETE` under `/metrics/job/<job>{/<label>/<value>}`, and `GET /api/v1/metrics`.
 //!
-//! A push is read, its series get the group's labels, and it is kept as a whole or refused as a whole; a refused one shows as
-//! `push_failure_time_seconds`. Names and labels follow the original, and so do error texts. Of native histograms the classic
-//! part is kept. Not here: what becomes of the groups.
+//! A push is read, its series get the group's labels, and it is kept as a whole or refused as a whole; a
+//! refused one shows as `push_failure_time_seconds`. Names and labels follow the original, and so do error
+//! texts. Only the classic part of a native histogram is kept. Not here: the storage of the groups.
 //!
 //! Source: Pushgateway `handler/push.go`, `storage/diskmetricstore.go`, `api/v1/api.go`.
 
@@ -26,7 +26,7 @@ use storage::StorageError;
 use crate::body::decompress;
 use crate::intake::answer;
 
-/// The largest body; what is kept of it is smaller still.
+/// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// Storage of pushed groups.
@@ -38,7 +38,7 @@ pub trait PushedGroups: Send + Sync {
     /// Kind `Unavailable` when the same may succeed later.
     async fn groups(&self) -> Result<Vec<Arc<PushedGroup>>, StorageError>;
 
-    /// Keeps families of a group, and notes that they came now.
+    /// Stores families of a group, with the current time as their push time.
     ///
     /// # Errors
     /// Kind `LimitExceeded` when there is no room; `Unavailable` when the same push may succeed later.
@@ -49,10 +49,10 @@ pub trait PushedGroups: Send + Sync {
         others: OtherFamilies,
     ) -> Result<(), StorageError>;
 
-    /// Notes that a push was refused now.
+    /// Records the current time as that of a refused push.
     ///
     /// # Errors
-    /// As [`PushedGroups::push`].
+    /// Fails like [`PushedGroups::push`].
     async fn note_failure(&self, labels: GroupLabels) -> Result<(), StorageError>;
 
     /// Deletes a group.
@@ -85,7 +85,7 @@ impl From<StorageError> for Refusal {
     }
 }
 
-/// What is wrong with a push.
+/// Converts a message about an invalid push.
 impl From<String> for Refusal {
     fn from(reason: String) -> Self {
         Self(StatusCode::BAD_REQUEST, reason)

@@ -1,12 +1,12 @@
-//! The queries of one process: who runs, who waits for a turn, how one is watched and stopped.
+//! The queries of one process: admission, queueing, tracking and cancellation.
 //!
-//! 1. A query is entered in the list of active ones, and waits for a place among those that run. The wait counts against
-//!    the query's timeout, and so many may wait and no more.
+//! 1. A query is entered in the list of active ones, and waits for a permit to run. The wait counts against the
+//!    query's timeout, and the queue is bounded.
 //! 2. It runs with a view of the data, and again with a fresh one when the view became too old meanwhile.
-//! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its place is
-//!    free and its entry gone.
+//! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
+//!    permit is released and its entry removed.
 //!
-//! HTTP requests and the queries of other roles take their turns here alike.
+//! HTTP requests and the queries of other roles share this queue.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -37,11 +37,11 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// A query that runs or waits for its turn.
 #[derive(Clone, Debug)]
 pub struct ActiveQuery {
-    /// By what it is cancelled; unique in this process.
+    /// The id for cancelling it; unique in this process.
     pub id: u64,
     /// Its text, cut when it is long.
     pub text: Arc<str>,
-    /// When it came, ms since the epoch.
+    /// When it arrived, ms since the epoch.
     pub started_ms: TimestampMs,
     /// How long ago that was.
     pub age: Duration,
@@ -67,21 +67,21 @@ struct Active {
     by_id: BTreeMap<u64, Entry>,
 }
 
-/// So many at a time, and so many that wait.
+/// Limits how many queries run at once, and how many wait.
 struct Gate {
     places: Semaphore,
     queue: Semaphore,
 }
 
-/// What queries are run over.
+/// The dependencies that queries need.
 pub struct QueryPorts {
     /// Engine that evaluates the queries.
     pub engine: Arc<Engine>,
     /// Where the data is.
     pub views: Arc<dyn ViewSource>,
-    /// Who counts queries.
+    /// Receives a report of every query, for metrics.
     pub observer: Arc<dyn QueryObserver>,
-    /// What queries may take.
+    /// Limits on the queries.
     pub limits: QueryLimits,
     /// The wall clock, ms since the epoch.
     pub now_ms: fn() -> TimestampMs,
@@ -97,7 +97,7 @@ pub struct Queries {
     ended: Mutex<Ended>,
 }
 
-/// Makes the span of a query, for whoever collects spans.
+/// Creates the tracing span of a query.
 fn span_of(asked: Asked<'_>) -> Span {
     let Asked { text, steps } = asked;
     let steps = steps.unwrap_or(Steps { start_ms: TimestampMs::ZERO, end_ms: TimestampMs::ZERO, step_ms: 0 });
@@ -114,7 +114,7 @@ fn span_of(asked: Asked<'_>) -> Span {
     )
 }
 
-/// Takes a query off the list and tells the observer, however it went.
+/// Removes a query from the list and notifies the observer, however the query ends.
 struct Tracked<'a> {
     queries: &'a Queries,
     id: u64,
@@ -136,7 +136,7 @@ impl Drop for Tracked<'_> {
             ended_ms: self.queries.now_ms(),
             queued: self.report.queued,
             evaluated: self.report.evaluated,
-            // What others read for it is known in the end.
+            // The samples that remote evaluators read are known only at the end.
             samples_read: self.report.samples_read.max(entry.control.samples_read()),
             peak_bytes: entry.control.memory_bytes_peak(),
             succeeded: self.report.succeeded,
@@ -154,7 +154,7 @@ impl Queries {
         Self { gate: gate(), label_gate: gate(), ports, active: Mutex::default(), ended: Mutex::default() }
     }
 
-    /// Returns what evaluates the queries.
+    /// Returns the engine that evaluates the queries.
     pub fn engine(&self) -> &Engine {
         &self.ports.engine
     }
@@ -172,7 +172,7 @@ impl Queries {
     /// dropping the future stops the query wherever it is.
     ///
     /// # Errors
-    /// Those of `run`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no turn.
+    /// The errors of `run`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
     pub async fn run<'a, F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
         asked: impl Into<Asked<'a>>,
@@ -238,7 +238,7 @@ impl Queries {
     /// Runs a read of labels in its turn, with a view as [`Queries::run`] does.
     ///
     /// # Errors
-    /// As [`Queries::run`].
+    /// Fails like [`Queries::run`].
     pub(crate) async fn read<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         reach: impl Into<Reach>,
@@ -251,7 +251,7 @@ impl Queries {
     /// Runs a read for another system, with [`Reach::own`].
     ///
     /// # Errors
-    /// As [`Queries::run`].
+    /// Fails like [`Queries::run`].
     pub async fn read_own<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         completeness: Completeness,
@@ -264,7 +264,7 @@ impl Queries {
     /// old.
     ///
     /// # Errors
-    /// As [`Queries::run`].
+    /// Fails like [`Queries::run`].
     pub async fn read_for_others<V: Clone, T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         view: impl Fn() -> V,
@@ -298,7 +298,7 @@ impl Queries {
         active.by_id.iter().map(shown).collect()
     }
 
-    /// Returns what the queries that ended lately cost by their text, the dearest first.
+    /// Returns the cost of recent queries by query text, most expensive first.
     pub fn costs(&self) -> Vec<QueryCost> {
         self.ended.lock().costs()
     }
@@ -329,7 +329,7 @@ impl Queries {
         deadline: Instant,
         timeout: Duration,
     ) -> Result<SemaphorePermit<'a>, ApiError> {
-        // Only when nobody waits is there a place at once.
+        // A permit is available at once only if no other query waits.
         if let Ok(place) = gate.places.try_acquire() {
             return Ok(place);
         }

@@ -1,4 +1,4 @@
-//! `query` and `query_range`.
+//! The endpoints `query` and `query_range`.
 
 pub(crate) mod cost;
 mod options;
@@ -27,15 +27,15 @@ type Grid = (TimestampMs, i64);
 enum Stats {
     None,
     Totals,
-    /// Those of each step, too.
+    /// Statistics for each step, too.
     PerStep(Grid),
 }
 
-/// What is told beside a result.
+/// Extra information that is returned with a result.
 struct ResultExtras {
     stats: Stats,
     report: QueryReport,
-    /// What the query was expected to cost, if that was asked for.
+    /// The estimated cost of the query, if requested.
     estimate: Option<CostEstimate>,
 }
 
@@ -110,9 +110,9 @@ fn stats_warning(params: &Params) -> Option<String> {
     })
 }
 
-/// Returns the options of a query with what it is to tell of itself: statistics, per step or not, and its explanation.
+/// Returns the options of a query including what it must report: statistics, per step or not, and its explanation.
 ///
-/// Samples are counted step by step where they are read by this engine, so statistics per step leave nothing to others.
+/// Only the local engine counts samples per step, so per-step statistics disable pushdown.
 fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, Stats), ApiError> {
     let mut options = options(params, engine)?;
     let stats = params.get("stats");
@@ -129,7 +129,8 @@ fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, 
     Ok((options, stats))
 }
 
-/// Reads `partial_response`, as Thanos has it, and `clusters`, ours: names of clusters with commas between them.
+/// Reads `partial_response`, as in Thanos, and `clusters` (specific to Norn): names of clusters with commas between
+/// them.
 pub(crate) fn reach(params: &Params) -> Reach {
     let completeness = match parse_bool(params.get("partial_response")) {
         Some(true) => Completeness::Partial,
@@ -144,7 +145,7 @@ pub(crate) fn clusters(params: &Params) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// As [`reach`], for what cannot carry a warning: it is whole, or refused.
+/// Like [`reach`], for responses that cannot carry a warning: the result is complete, or refused.
 pub(crate) fn whole_reach(params: &Params) -> Reach {
     Reach { completeness: Completeness::Exact, ..reach(params) }
 }
@@ -167,7 +168,7 @@ fn answer(
             series.iter().map(|s| 4 + s.points.len() + s.histograms.len() * 8).sum()
         }
     };
-    // The text is reserved beside the value, and both are given back when it is written.
+    // The text is reserved beside the value, and both are released when it is written.
     let text = result.memory.beside((weight * BYTES_PER_ELEMENT) as u64).map_err(StorageError::from)?;
     let write = move |json: &mut JsonWriter| {
         let _held = text;
@@ -208,8 +209,8 @@ fn truncate(value: &mut QueryValue, limit: usize) -> bool {
     before > limit
 }
 
-/// Writes statistics as Prometheus does, the samples of each step only where they were counted; and `shards`, ours: which
-/// replica answered for the recent part of each, and how much of the latest time may be missing.
+/// Writes statistics as Prometheus does, the samples of each step only where they were counted; and `shards` (specific
+/// to Norn): which replica answered for the recent part of each, and how much of the latest time may be missing.
 fn write_stats(json: &mut JsonWriter, result: &QueryResult, report: &QueryReport, which: Stats) {
     let stats = &result.stats;
     let looked_at = match result.step_samples.iter().sum::<u64>() {

@@ -1,4 +1,4 @@
-//! What the query routes are served over.
+//! The dependencies of the query routes.
 
 use std::sync::Arc;
 
@@ -8,17 +8,17 @@ use crate::params::Params;
 use crate::queries::Queries;
 use crate::sources::{Admin, ClusterSource, ProcessStatus, RulesSource, TargetsSource};
 
-/// What the query routes are served over.
+/// The dependencies of the query routes.
 pub struct QueryApi {
     /// Runs the queries.
     pub queries: Arc<Queries>,
-    /// Where the targets are.
+    /// The source of scrape targets.
     pub targets: Arc<dyn TargetsSource>,
-    /// Where the rules are.
+    /// The source of rule groups.
     pub rules: Arc<dyn RulesSource>,
-    /// Where the cluster is looked at.
+    /// The source of the cluster's status.
     pub cluster: Arc<dyn ClusterSource>,
-    /// What the process says of itself.
+    /// Status information about the process.
     pub status: ProcessStatus,
     /// The process's metrics, as OpenMetrics text.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
@@ -27,7 +27,7 @@ pub struct QueryApi {
 }
 
 impl QueryApi {
-    /// Returns the selectors of `match[]`, in the language that queries have; or what is wrong with one.
+    /// Returns the selectors of `match[]`, parsed with the engine's options, or a message about an invalid one.
     pub(crate) fn selectors(&self, params: &Params) -> Result<Vec<Vec<Matcher>>, String> {
         params.selectors(self.queries.engine().config().parser)
     }

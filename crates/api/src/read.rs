@@ -1,5 +1,5 @@
-//! Remote read: `POST /api/v1/read`, snappy-compressed `prometheus.ReadRequest`, answered with samples or with chunks one
-//! after the other (`chunked`), whichever the caller would rather have.
+//! Remote read: `POST /api/v1/read`, snappy-compressed `prometheus.ReadRequest`, answered with samples or with
+//! chunks one after the other (`chunked`), whichever the caller prefers.
 //!
 //! Every sample of the range comes as it is stored, staleness markers and native histograms among them; labels include
 //! external labels. Not here: hints, which may be ignored.
@@ -50,7 +50,7 @@ pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
 /// Errors are plain text, as senders of this protocol expect.
 fn refuse(error: &ApiError) -> Response {
     let status = match error.status().0 {
-        // Prometheus answers so when a request is for too much.
+        // Prometheus returns this status when a request exceeds a limit.
         422 => StatusCode::BAD_REQUEST,
         status => StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
     };
@@ -103,7 +103,7 @@ fn too_many() -> ApiError {
     ApiError::BadData(format!("exceeded sample limit ({SAMPLES_MAX})"))
 }
 
-/// Reads what is asked for, and in which form: the first one that the caller names and that there is.
+/// Decodes the queries, and the response type: the first supported one that the caller lists.
 fn decode(body: &[u8]) -> Result<(Vec<SelectRequest>, ResponseType), String> {
     let length = snap::raw::decompress_len(body).map_err(|error| format!("snappy: {error}"))?;
     if length > BODY_BYTES_MAX {
@@ -164,7 +164,7 @@ fn encode_series(
     if samples.is_empty() {
         return Ok(None);
     }
-    // As it is, and once more as bytes.
+    // Count the series twice: decoded, and encoded.
     let bytes = 2 * (samples.size_bytes() + series.labels.as_bytes().len());
     reserved.grow(bytes as u64).map_err(storage::StorageError::from)?;
     let mut wire = TimeSeries { labels: encode_labels(&series.labels), ..TimeSeries::default() };

@@ -1,4 +1,5 @@
-//! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: the rule groups, how their last evaluation went, and who is told.
+//! `/api/v1/rules`, `/api/v1/alerts`, `/api/v1/alertmanagers`: the rule groups, the result of their last evaluation,
+//! and the Alertmanagers that receive alerts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ struct Wanted {
     names: Vec<String>,
     groups: Vec<String>,
     files: Vec<String>,
-    /// Of the rules' own labels; one must match.
+    /// Selectors over the rules' own labels; one must match.
     selectors: Vec<Vec<Matcher>>,
     /// `alert` or `record`, or empty.
     kind: String,
@@ -58,7 +59,7 @@ pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
     Ok(answer.with_notices(warnings, Vec::new()))
 }
 
-/// Reads `exclude_alerts` as Go reads truth values.
+/// Reads `exclude_alerts` as Go reads booleans.
 fn excludes_alerts(params: &Params) -> Result<bool, ApiError> {
     match params.get("exclude_alerts") {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -95,7 +96,7 @@ impl Wanted {
         if !matches!(kind.as_str(), "" | "alert" | "record") {
             return Err(ApiError::parameter("type", format!("not supported value {kind:?}")));
         }
-        // Grafana sends each also without a value.
+        // Grafana also sends these parameters with empty values.
         let list = |name: &'static str| {
             params.all(name).filter(|text| !text.is_empty()).map(str::to_owned).collect::<Vec<_>>()
         };
@@ -144,7 +145,7 @@ pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<ApiA
 const ALERT_WEIGHT: usize = 16;
 
 impl RuleGroup {
-    /// Returns what names this group to whoever wants the next ones.
+    /// Returns the pagination token that identifies this group.
     fn token(&self) -> String {
         format!("{};{}", self.file, self.name)
     }
@@ -221,7 +222,7 @@ fn text_map(json: &mut JsonWriter, map: &BTreeMap<String, String>) {
     json.text_map(map.iter().map(|(name, value)| (name.as_str(), value.as_str())));
 }
 
-/// Returns a float as Go's format `e` has it: an exponent of two digits and more, always with its sign.
+/// Returns a float in Go's format `e`: an exponent of two digits and more, always with its sign.
 fn exponential(value: f64) -> String {
     let text = match value {
         _ if value.is_nan() => return "NaN".to_owned(),
@@ -238,7 +239,7 @@ fn write_evaluation(json: &mut Members<'_>, seconds: f64, last_ms: TimestampMs) 
     json.text("lastEvaluation", &rfc3339(last_ms));
 }
 
-/// `/api/v1/alertmanagers`: who gets alerts.
+/// `/api/v1/alertmanagers`: the Alertmanagers that receive alerts.
 pub(crate) async fn alertmanagers(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let Alertmanagers { active, dropped, warnings } = served.rules.alertmanagers().await?;
     let answer = ApiAnswer::new(1 + active.len() + dropped.len(), move |json| {

@@ -1,7 +1,8 @@
-//! `/api/v1/search/*`: metric names, label names and label values for whoever has typed a part of one.
+//! `/api/v1/search/*`: metric names, label names and label values that match a partial input.
 //!
-//! The answer is lines of JSON. Each but the last holds a batch of results, the last says whether there are more; there is always one
-//! batch, so that warnings have a place. What goes wrong is the usual error, since nothing is sent before everything is found.
+//! The answer is lines of JSON. Each but the last holds a batch of results, the last says whether there are more; there
+//! is always one batch, to carry the warnings. Errors use the usual format, since nothing is sent before everything is
+//! found.
 //!
 //! Source: Prometheus `web/api/v1/search.go`, `search_filters.go`, `util/strutil`.
 
@@ -26,13 +27,13 @@ use crate::{ApiError, TRUNCATED};
 use families::Families;
 
 const METRIC_NAME: &str = "__name__";
-/// How far back is looked when `start` is not given.
+/// The default time range when `start` is not given.
 const RANGE_MS: i64 = 3_600_000;
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 10_000;
 const BATCH_MAX: usize = 1000;
 const TERMS_MAX: usize = 32;
-/// Of longer values only so much is compared with the terms.
+/// Only this many characters of a value are compared with the terms.
 const COMPARED_CHARS_MAX: usize = 1024;
 
 /// Subject of a search.
@@ -57,15 +58,15 @@ enum Order {
 /// How a value is compared with a term.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum MatchMode {
-    /// The term is a part of it; the earlier, the better.
+    /// The term is a substring of the value; the earlier, the better.
     Part,
-    /// The same, or it is as like the term as this, by Jaro and Winkler.
+    /// The term is a substring, or the Jaro-Winkler similarity is at least this.
     Similar(f64),
-    /// It has the term's characters in their order, with a score of at least this.
+    /// The value has the term's characters in their order, with a score of at least this.
     Subsequence(f64),
 }
 
-/// What was typed.
+/// The search terms of a request.
 #[derive(Debug)]
 struct Terms {
     /// None is empty. In lower case when case does not matter.
@@ -116,10 +117,10 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
         (SearchSubject::LabelValues, label) => Some(label),
     };
     let mut request = LabelRequest { selectors, range, limit: None };
-    // What the indexes can find by themselves need not come here whole.
+    // Let the indexes filter where they can, so that fewer values are transferred.
     let is_found = label.is_some_and(|label| terms.narrow(label, &mut request.selectors));
     if (is_found || terms.terms.is_empty()) && order == Order::Ascending {
-        // One more than is shown tells whether there are more.
+        // Request one extra result, to learn whether there are more.
         request.limit = Some(limit + 1);
     }
     let run = async |data: Arc<dyn Queryable>| match label {
@@ -127,7 +128,7 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
         None => Ok(data.label_names(&request).await?),
     };
     let LabelResponse { values, mut warnings } = served.queries.read(reach(params), run).await?;
-    // `has_more` says that.
+    // `has_more` already reports truncation.
     warnings.retain(|warning| warning != TRUNCATED);
 
     let mut families = Families::default();
@@ -169,7 +170,7 @@ fn write(
     write_hit: impl Fn(&mut JsonWriter, &Hit),
 ) -> Vec<u8> {
     let mut json = JsonWriter::with_capacity(256 + hits.len() * BYTES_PER_ELEMENT);
-    // No batch at all would leave no place for the warnings.
+    // Send at least one batch, to carry the warnings.
     let batches = hits.chunks(batch_size).chain(hits.is_empty().then_some(hits));
     for (at, batch) in batches.enumerate() {
         json.object(|json| {
@@ -265,7 +266,7 @@ impl Terms {
                     term.chars().map(|character| regexp::escape(&character.to_string())).collect();
                 Some(characters.join(".*"))
             }
-            // What is like a term need not have any character of it in its place.
+            // A similar value need not contain the term, so no pattern can narrow the search.
             MatchMode::Similar(_) => None,
         };
         let Some(terms) = self.terms.iter().map(pattern).collect::<Option<Vec<_>>>() else { return false };
@@ -274,7 +275,7 @@ impl Terms {
         }
         let flags = if self.case_matters { "" } else { "(?i)" };
         let pattern = format!("{flags}.*(?:{}).*", terms.join("|"));
-        // One that is too large is looked for here.
+        // If the pattern is too large, filter here instead.
         let Ok(matcher) = Matcher::new(MatchOp::Regex, label, pattern) else { return false };
         if selectors.is_empty() {
             selectors.push(Vec::new());
@@ -290,7 +291,7 @@ impl Terms {
         match order {
             Order::Ascending => {}
             Order::Descending => hits.reverse(),
-            // Equals stay in the order of their names.
+            // Equal scores stay in name order.
             Order::BestFirst => hits.sort_by(|a, b| b.1.total_cmp(&a.1)),
         }
         hits
@@ -316,7 +317,7 @@ impl MatchMode {
             && let Some(before) = value.find(term)
         {
             let characters = |text: &str| text.chars().count() as f64;
-            // It does not stand at the beginning, so the value is longer.
+            // The term is not at the beginning, so the value is longer.
             let last = characters(value) - characters(term);
             return Some(1.0 - 0.9 * characters(&value[..before]) / last);
         }
@@ -337,8 +338,8 @@ impl MatchMode {
 
 /// Returns how closely the characters of a term follow one another in a text, from 0 to 1; 0 when they are not there in their order.
 ///
-/// The best place to begin counts. Each run of neighbours gives its length squared; what is skipped before and between them costs its
-/// share of the text, what comes after them half of that.
+/// The best start position counts. Each run of adjacent characters scores its length squared; characters
+/// skipped before and between runs cost their share of the text, those after the last run half of that.
 fn subsequence(term: &[char], text: &[char]) -> f64 {
     let from = |start: usize| {
         let mut at = start;
@@ -359,7 +360,7 @@ fn subsequence(term: &[char], text: &[char]) -> f64 {
         Some(squares as f64 - cost / text.len() as f64)
     };
     let starts = (0..text.len()).filter(|start| term.first() == Some(&text[*start]));
-    // Where it cannot be completed, it cannot from any later place.
+    // If the term cannot be completed from one position, it cannot from any later one.
     let best = starts.map_while(from).fold(0.0, f64::max);
     // Only a value that begins with the term scores 1.
     best / (term.len() * term.len()) as f64 * 0.999

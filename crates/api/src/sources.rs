@@ -1,4 +1,4 @@
-//! What the API is served over: the ports that a process implements, and the data that go through them.
+//! The ports that a process implements for the API, and the data types that they return.
 
 mod admin;
 mod cluster;

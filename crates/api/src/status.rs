@@ -1,4 +1,4 @@
-//! `/api/v1/status/*`: what the process says of itself.
+//! `/api/v1/status/*`: status information about the process.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;
 
-/// The Prometheus whose API this is: clients decide by it what they may ask.
+/// The Prometheus version that this API implements: clients choose their requests by it.
 const PROMETHEUS_VERSION: &str = "3.16.0";
 
-/// `buildinfo`: Prometheus's six fields, and our own version in a seventh. Never `features`, whose mere presence makes
-/// Grafana take the server for Mimir.
+/// `buildinfo`: Prometheus's six fields, and our own version in a seventh. Never `features`, whose mere
+/// presence makes Grafana mistake the server for Mimir.
 pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let status = served.status.clone();
     Ok(ApiAnswer::new(1, move |json| {

@@ -1,5 +1,5 @@
-//! `/api/v1/stores`, as Thanos's querier tells where its data is: each ingester under `receive`, the blocks in object storage as
-//! one entry under `store`, each other cluster under `query`.
+//! `/api/v1/stores`, which lists data sources as Thanos's querier does: each ingester under `receive`, the
+//! blocks in object storage as one entry under `store`, each other cluster under `query`.
 //!
 //! Source: Thanos `pkg/api/query/v1.go` and `pkg/query/endpointset.go`, `EndpointStatus`.
 
@@ -18,12 +18,12 @@ use crate::targets::rfc3339;
 
 struct Store<'a> {
     name: &'a str,
-    /// What is wrong with it.
+    /// Why the store is unhealthy, if it is.
     fault: Option<&'a str>,
     labels: Vec<&'a BTreeMap<String, String>>,
     min_ms: TimestampMs,
     max_ms: TimestampMs,
-    /// For other clusters: what Thanos does not tell, and the time, ms.
+    /// For other clusters: the fields that Thanos lacks, and the time, ms.
     other: Option<(&'a OtherCluster, TimestampMs)>,
 }
 
@@ -111,7 +111,7 @@ fn write(json: &mut JsonWriter, store: &Store<'_>, checked: &str) {
     });
 }
 
-/// Writes what Thanos does not tell.
+/// Writes the fields that Thanos lacks.
 fn write_other(json: &mut Members<'_>, other: &OtherCluster, now_ms: TimestampMs) {
     if let Some(silent_for) = other.silent_for {
         let seen_ms = now_ms.saturating_sub(silent_for.as_millis() as i64);

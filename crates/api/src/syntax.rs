@@ -1,4 +1,4 @@
-//! `format_query` and `parse_query`: what a query's text says, without any data.
+//! `format_query` and `parse_query`: endpoints that parse a query without reading data.
 
 mod tree;
 
@@ -27,7 +27,7 @@ pub(crate) async fn parse_query(served: Arc<QueryApi>, params: Params) -> Result
     Ok(ApiAnswer::new(json.len() / BYTES_PER_ELEMENT, move |writer| writer.raw(&json)))
 }
 
-/// Parses the `query` off the async threads, since its regular expressions may take a while, and makes something of it.
+/// Parses the `query` off the async threads, since its regular expressions may take a while, and converts the result.
 async fn parsed<T: Send + 'static>(
     served: &QueryApi,
     params: &Params,

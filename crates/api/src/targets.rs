@@ -1,5 +1,4 @@
-//! `/api/v1/targets`: what is scraped, and what relabeling dropped; `/api/v1/targets/metadata`: what targets say of their
-//! metric families.
+//! `/api/v1/targets`: active and dropped targets; `/api/v1/targets/metadata`: the metadata that targets expose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{ActiveTarget, RelabelStep, TargetMetadata, Targets, TargetsMetadata};
 
-/// What Go prints for a time that was never set.
+/// Go's text for a time that was never set.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Optional `state` (`active`, `dropped`, `any`) and `scrapePool`.

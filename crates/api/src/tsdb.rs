@@ -1,4 +1,4 @@
-//! `/api/v1/status/tsdb`: what is in the heads, and which names and values make the most series.
+//! `/api/v1/status/tsdb`: statistics of the heads, and which names and values make the most series.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
-/// How many entries each list has when the caller does not say.
+/// Default number of entries per list.
 const LIMIT_DEFAULT: usize = 10;
-/// The most entries of each list; Prometheus has had this bound since 3.6.
+/// Maximum number of entries of each list; Prometheus has had this bound since 3.6.
 const LIMIT_MAX: usize = 10_000;
 
 /// Answers requests for `/api/v1/status/tsdb`; takes an optional `limit`.

@@ -61,7 +61,7 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
     response
 }
 
-/// Says how much was written, without which senders of 2.0 take it that nothing was.
+/// Sets the headers with the written counts; without them, 2.0 senders assume that nothing was written.
 fn tell_written(pushed: &Pushed, headers: &mut HeaderMap) {
     for (name, count) in [
         ("x-prometheus-remote-write-samples-written", pushed.samples),

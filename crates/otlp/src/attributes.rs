@@ -10,7 +10,7 @@ use crate::wire::{AnyValue, KeyValue};
 /// Whole floats up to here are shown in JSON without a point.
 const WHOLE_MAX: f64 = 1e15;
 
-/// Returns an attribute's value as a label has it: text as it is, lists and maps as JSON.
+/// Returns an attribute's value as a label value: text as it is, lists and maps as JSON.
 pub(crate) fn text(value: Option<&AnyValue>) -> Cow<'_, str> {
     match value.and_then(|value| value.value.as_ref()) {
         None => Cow::Borrowed(""),

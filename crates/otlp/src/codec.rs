@@ -1,4 +1,4 @@
-//! How gRPC reads requests: weighed before they are decoded.
+//! A gRPC codec that checks the decoded size of a request before decoding it.
 
 use std::marker::PhantomData;
 
@@ -13,10 +13,10 @@ use crate::wire::{ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 
 /// A message whose decoded size is checked before decoding.
 pub(crate) trait SizeChecked {
-    /// Makes sure that it is not.
+    /// Checks that the decoded message would not be too large.
     ///
     /// # Errors
-    /// A sentence for the sender.
+    /// A message for the sender when the request is too large.
     fn check(bytes: &[u8]) -> Result<(), String>;
 }
 

@@ -13,7 +13,7 @@ use crate::wire::{Buckets, ExponentialHistogramDataPoint, HistogramDataPoint};
 
 /// The zero bucket's width, which the protocol leaves open.
 const ZERO_THRESHOLD: f64 = 1e-128;
-/// So many empty buckets are stored as such before a gap is.
+/// Up to this many empty buckets are stored as zeros; more start a new span.
 const EMPTY_MAX: i64 = 2;
 
 /// Returns the histogram that ends a series.
@@ -136,7 +136,7 @@ mod tests {
         check(3, 0, &[1, 2, 3], 3, &[(1, 3)], &[1.0, 2.0, 3.0]);
         check(3, -5, &[0, 2, 0, 0, 3], 3, &[(-3, 4)], &[2.0, 0.0, 0.0, 3.0]);
         check(0, 0, &[1, 0, 0, 0, 4], 0, &[(1, 1), (3, 1)], &[1.0, 4.0]);
-        // Four buckets become one; those at -1 and 0 lie on different sides of a bound.
+        // Four buckets become one; those at -1 and 0 are on different sides of a bound.
         check(10, -1, &[1, 2, 3, 4, 5, 6], 8, &[(0, 3)], &[1.0, 14.0, 6.0]);
         check(80, 5, &[1, 1], 8, &[(1, 1)], &[2.0]);
     }

@@ -1,4 +1,5 @@
-//! How OTLP's JSON says what JSON has no type for: long numbers as text, identifiers in hexadecimal, bytes in base 64.
+//! Decodes the OTLP JSON forms of types that JSON lacks: long numbers as text, identifiers in hexadecimal, bytes in
+//! base 64.
 //!
 //! Numbers may be text or numbers, and enums names or numbers, as protobuf's own JSON mapping allows.
 
@@ -67,7 +68,7 @@ pub(crate) fn base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::E
     model::base64::decode(&text).ok_or_else(|| D::Error::custom(format!("expected base 64, got {text:?}")))
 }
 
-/// Reads how points relate to one another.
+/// Reads the aggregation temporality: delta or cumulative.
 pub(crate) fn temporality<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     let value = Value::deserialize(from)?;
     match value.as_str().and_then(AggregationTemporality::from_str_name) {

@@ -1,7 +1,8 @@
 //! Attributes as labels: those of a point, its scope and its resource.
 //!
-//! Attributes whose names become the same one are joined by `;`, in the order of their own names. What stands nearer to the
-//! point wins over what is promoted from its resource; `job` and `instance` always come from the resource, where it names them.
+//! Attributes that map to the same label name are joined by `;`, in the order of their own names. Attributes nearer to
+//! the point win over those promoted from its resource; `job` and `instance` always come from the resource, where it
+//! names them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const SERVICE_INSTANCE: &str = "service.instance.id";
 /// The attributes that make `job` and `instance`.
 const IDENTIFYING: [&str; 3] = [SERVICE_NAMESPACE, SERVICE_NAME, SERVICE_INSTANCE];
 
-/// Labels under way.
+/// Labels that are being built.
 pub(crate) type LabelPairs = BTreeMap<String, String>;
 
 /// Labels that all points of a scope share.
@@ -28,7 +29,7 @@ pub(crate) type LabelPairs = BTreeMap<String, String>;
 pub(crate) struct ScopeLabels {
     promoted: LabelPairs,
     scope: LabelPairs,
-    /// `job` and `instance`, as far as the resource tells them.
+    /// `job` and `instance`, if the resource defines them.
     identity: LabelPairs,
 }
 
@@ -36,7 +37,7 @@ impl ScopeLabels {
     /// Reads the attributes of a resource.
     ///
     /// # Errors
-    /// The reason why one of those that are promoted is no label.
+    /// The reason why a promoted attribute cannot become a label.
     pub(crate) fn of_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, String> {
         let mut origin = Self::default();
         for attribute in attributes.iter().filter(|attribute| rules.promoted.holds(&attribute.key)) {
@@ -56,10 +57,10 @@ impl ScopeLabels {
         Ok(origin)
     }
 
-    /// Reads what is told of a scope, where that is promoted.
+    /// Reads the name, version, schema URL and attributes of a scope, if they are promoted.
     ///
     /// # Errors
-    /// The reason why one of its attributes is no label.
+    /// The reason why one of its attributes cannot become a label.
     pub(crate) fn set_scope(&mut self, metrics: &ScopeMetrics, rules: &OtlpConfig) -> Result<(), String> {
         self.scope.clear();
         let scope = metrics.scope.as_ref().filter(|scope| rules.promotes_scope && !scope.name.is_empty());
@@ -77,10 +78,10 @@ impl ScopeLabels {
         Ok(())
     }
 
-    /// Returns the labels of a point, but for its name.
+    /// Returns the labels of a point, without its name.
     ///
     /// # Errors
-    /// The reason why one of its attributes is no label.
+    /// The reason why one of its attributes cannot become a label.
     pub(crate) fn labels(&self, attributes: &[KeyValue], rules: &OtlpConfig) -> Result<LabelPairs, String> {
         let mut pairs = own_labels(attributes.iter(), rules)?;
         for (name, value) in &self.promoted {
@@ -92,11 +93,11 @@ impl ScopeLabels {
         Ok(pairs)
     }
 
-    /// Returns the labels of the series that tells the other attributes of a resource; `None` when there are no others, or
-    /// when nothing would tie it to the resource's series.
+    /// Returns the labels of the series that carries the other attributes of a resource; `None` when there are
+    /// no others, or when nothing would tie it to the resource's series.
     ///
     /// # Errors
-    /// The reason why one of the attributes is no label.
+    /// The reason why one of the attributes cannot become a label.
     pub(crate) fn target_info(
         &self,
         attributes: &[KeyValue],
@@ -152,7 +153,7 @@ pub(crate) fn label_set(pairs: &LabelPairs, name: &str, more: Option<(&str, &str
 /// Returns the name of the label that an attribute becomes.
 ///
 /// # Errors
-/// The reason, in Prometheus's words, why there is none.
+/// Prometheus's message when there is no valid name.
 fn label_name<'a>(name: &'a str, rules: &OtlpConfig) -> Result<Cow<'a, str>, String> {
     let is_blank = |name: &str| name.chars().all(|char| char == '_');
     if name.is_empty() {
@@ -174,8 +175,8 @@ fn label_name<'a>(name: &'a str, rules: &OtlpConfig) -> Result<Cow<'a, str>, Str
     Ok(escaped)
 }
 
-/// Replaces what classic label names cannot have. Where runs of underscores become one, reserved names keep the two at either
-/// end.
+/// Replaces characters that classic label names do not allow. Where runs of underscores become one, reserved
+/// names keep the two at either end.
 fn escape(name: &str, preserves_underscores: bool) -> Cow<'_, str> {
     let is_sound = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let reserved =

@@ -1,12 +1,12 @@
 //! OpenTelemetry's protocol (OTLP): the metrics that others send, in Prometheus's terms, and the spans that Norn sends.
 //!
 //! 1. [`wire`] has the messages and the gRPC service; the same messages are read from JSON (`json`).
-//! 2. [`translate()`] turns a request into a write: names and units (`names`), attributes as labels (`labels`), points as samples
-//!    (`points`, `histograms`), and one `target_info` series a resource.
-//! 3. [`TraceRequest`] is the other way: spans of this process for a collector.
+//! 2. [`translate()`] turns a request into a write: names and units (`names`), attributes as labels (`labels`),
+//!    points as samples (`points`, `histograms`), and one `target_info` series per resource.
+//! 3. [`TraceRequest`] goes in the other direction: spans of this process for a collector.
 //!
-//! Names, labels and what is refused are those of Prometheus's receiver, so that the same sender makes the same series at both.
-//! Not here: sockets, compression, and conversion of differences to totals.
+//! Names, labels and refusals match Prometheus's receiver, so that the same sender makes the same series at
+//! both. Not here: sockets, compression, and conversion from delta to cumulative temporality.
 //!
 //! Source: the OTLP specification 1.x; Prometheus `storage/remote/otlptranslator` and its library `otlptranslator`.
 
@@ -43,7 +43,7 @@ pub fn from_protobuf(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, 
 /// Reads a request from its JSON form.
 ///
 /// # Errors
-/// A message when the text is none, with line and column, or would take too much memory.
+/// A message when the text is not a valid request, with line and column, or would take too much memory.
 pub fn from_json(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, String> {
     weight::check_json(bytes)?;
     serde_json::from_slice(bytes)

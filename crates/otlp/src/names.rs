@@ -44,7 +44,7 @@ const UNITS: [(&str, &str); 25] = [
     ("%", "percent"),
 ];
 
-/// What may stand behind the slash of a unit.
+/// The units that may follow the slash of a unit.
 const RATES: [(&str, &str); 7] = [
     ("s", "second"),
     ("m", "minute"),
@@ -86,7 +86,7 @@ fn is_name_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || char == ':'
 }
 
-/// Replaces what cannot be in a name; runs of underscores become one, and none leads.
+/// Replaces characters that a name does not allow; runs of underscores become one, and leading ones are removed.
 fn escape_unit(unit: &str) -> String {
     let mut escaped = String::with_capacity(unit.len());
     for char in unit.chars() {
@@ -102,7 +102,7 @@ fn escape_unit(unit: &str) -> String {
 /// Returns the name of a metric's family.
 ///
 /// # Errors
-/// The reason, in Prometheus's words, why there is none.
+/// Prometheus's message when there is no valid name.
 pub(crate) fn metric_name(
     name: &str,
     unit: &str,
@@ -183,7 +183,7 @@ fn with_suffixes(name: &str, unit: &str, kind: NameKind) -> String {
     named
 }
 
-/// Takes a suffix away, with the character before it.
+/// Removes a suffix, and the character before it.
 fn without_suffix<'a>(name: &'a str, suffix: &str) -> &'a str {
     let rest = name.strip_suffix(suffix).filter(|_| !suffix.is_empty());
     let mut chars = rest.unwrap_or_default().chars();

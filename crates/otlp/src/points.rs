@@ -1,7 +1,7 @@
 //! Points of metrics as samples of series.
 //!
-//! A point without a value ends its series. Histograms and summaries are several series each, as classic ones are, unless
-//! histograms shall be native.
+//! A point without a value ends its series. Histograms and summaries are several series each, as classic ones
+//! are, unless histograms are configured to be native.
 
 use model::{Exemplar, LabelSet, TimestampMs};
 
@@ -16,7 +16,7 @@ use crate::{attributes, wire};
 
 /// The flag of a point without a value.
 const NO_VALUE: u32 = 1;
-/// How many characters the labels of an exemplar have together; beyond, only the trace is named.
+/// Maximum total characters in the labels of an exemplar; beyond it, only the trace is named.
 const EXEMPLAR_CHARS_MAX: usize = 128;
 
 /// Timestamps of a data point.
@@ -151,7 +151,7 @@ impl DataPoint for SummaryDataPoint {
             out.room()?;
             let shown = model::float::format_plain(quantile.quantile);
             let labels = label_set(labels, family, Some(("quantile", &shown)));
-            // A quantile does not count, so it has no start.
+            // A quantile is not a counter, so it has no start.
             add_float(out, labels, PointTimes { start_ms: TimestampMs::ZERO, ..when }, quantile.value);
         }
         Ok(())
@@ -162,7 +162,7 @@ impl DataPoint for SummaryDataPoint {
 fn exemplar(sent: &SentExemplar) -> Exemplar {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let ids = [("trace_id", hex(&sent.trace_id)), ("span_id", hex(&sent.span_id))];
-    // An attribute does not take the place of the trace's own identity.
+    // An attribute must not replace the trace id or span id.
     let is_taken = |key: &str| ids.iter().any(|(name, id)| *name == key && !id.is_empty());
     let others = sent.filtered_attributes.iter().filter(|other| !is_taken(&other.key));
     let others = others.map(|other| (other.key.clone(), attributes::text(other.value.as_ref()).into_owned()));

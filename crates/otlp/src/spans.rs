@@ -1,4 +1,4 @@
-//! Spans as a collector takes them: `ExportTraceServiceRequest`, as bytes or by gRPC.
+//! Spans as a collector accepts them: `ExportTraceServiceRequest`, as bytes or by gRPC.
 //!
 //! Source of the numbers: `opentelemetry/proto/trace/v1/trace.proto`.
 
@@ -21,7 +21,7 @@ pub struct TraceRequest {
     resource_spans: Vec<ResourceSpans>,
 }
 
-/// What a collector answers; that it took only a part is for its own log.
+/// A collector's response; partial success is ignored, since the collector logs it.
 #[derive(Clone, PartialEq, Message)]
 struct TraceResponse {}
 
@@ -102,7 +102,7 @@ enum WireValue {
 }
 
 impl TraceRequest {
-    /// Creates a request of spans and of what is true of the process.
+    /// Creates a request from spans and the attributes of the process.
     pub fn new(spans: Vec<EndedSpan>, process: &[(&str, &str)]) -> Self {
         let text = |(key, value): &(&str, &str)| key_value(key, AttributeValue::Text((*value).to_owned()));
         let resource = Some(WireResource { attributes: process.iter().map(text).collect() });
@@ -118,7 +118,7 @@ impl TraceRequest {
     /// Sends the request by gRPC.
     ///
     /// # Errors
-    /// What the collector says, or why it cannot be reached.
+    /// The collector's error, or why it cannot be reached.
     pub async fn export(
         self,
         channel: Channel,

@@ -13,7 +13,7 @@ use crate::points::DataPoint;
 use crate::wire::metric::Data;
 use crate::wire::{AggregationTemporality, ExportMetricsServiceRequest, KeyValue, Metric, ResourceMetrics};
 
-/// How far samples of `target_info` are apart: half of the time that queries look back.
+/// The interval between samples of `target_info`: half of the queries' lookback.
 const TARGET_INFO_STEP_MS: i64 = 150_000;
 /// How many samples of `target_info` one resource gets at most; a request covers a few seconds or minutes.
 const TARGET_INFO_MAX: i64 = 100;
@@ -25,11 +25,11 @@ const LABEL_BYTES_MAX: usize = 64 << 20;
 /// A translated request.
 #[derive(Debug, Default, PartialEq)]
 pub struct TranslatedRequest {
-    /// What can be stored.
+    /// The data that can be stored.
     pub request: WriteRequest,
     /// How many points are left out.
     pub rejected: u64,
-    /// Why the first of them.
+    /// Why the first point was left out.
     pub reason: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl SeriesCollector<'_> {
     /// Returns whether there is room for another series.
     ///
     /// # Errors
-    /// That there is not.
+    /// A message when there is no room.
     pub(crate) fn room(&self) -> Result<(), String> {
         let text = || {
             format!("the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches")
@@ -181,7 +181,7 @@ impl SeriesCollector<'_> {
         }
     }
 
-    /// Adds the series that tells what else is known of a resource, for as long as its points last.
+    /// Adds the series with the other attributes of a resource, for as long as its points last.
     fn target_info(&mut self, attributes: &[KeyValue], origin: &ScopeLabels) -> Result<(), String> {
         let Some((first, last)) = self.times else { return Ok(()) };
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
@@ -210,7 +210,7 @@ fn points(metric: &Metric) -> usize {
     }
 }
 
-/// Refuses metrics that tell differences instead of totals.
+/// Refuses metrics with delta temporality.
 fn check_temporality(metric: &Metric, data: &Data) -> Result<(), String> {
     let temporality = match data {
         Data::Gauge(_) | Data::Summary(_) => return Ok(()),

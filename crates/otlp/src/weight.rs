@@ -7,9 +7,9 @@ use model::protobuf::{FieldValue, MessageFields};
 
 use crate::wire;
 
-/// The most that one request may take: eight times the largest body.
+/// Maximum decoded size of one request: eight times the largest body.
 const DECODED_BYTES_MAX: usize = 256 << 20;
-/// The most that one object of the JSON form becomes.
+/// Maximum decoded size of one object of the JSON form.
 const OBJECT_BYTES: usize = 128;
 /// How deep messages are weighed; the decoder refuses deeper ones.
 const DEPTH_MAX: usize = 100;
@@ -56,18 +56,18 @@ static VALUE: MessageShape =
 static VALUES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &VALUE)] };
 static ATTRIBUTES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
 
-/// Makes sure that a request in its protobuf form is not too much once it is decoded. What is malformed is for the decoder to say.
+/// Checks that a protobuf request is not too large once decoded. The decoder reports malformed bytes.
 ///
 /// # Errors
-/// A sentence for the sender.
+/// A message for the sender when the request is too large.
 pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
     check(weigh(&REQUEST, bytes, DEPTH_MAX, bytes.len()))
 }
 
-/// The same for the JSON form.
+/// Checks that a JSON request is not too large once decoded.
 ///
 /// # Errors
-/// As [`check_protobuf`].
+/// Fails like [`check_protobuf`].
 pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
     check(text.iter().filter(|byte| **byte == b'{').count() * OBJECT_BYTES)
 }
@@ -81,7 +81,7 @@ fn check(bytes: usize) -> Result<(), String> {
     ))
 }
 
-/// Adds what the messages within a message take; stops when that is too much.
+/// Adds the decoded size of the messages within a message; stops when the total is too large.
 fn weigh(shape: &MessageShape, bytes: &[u8], depth: usize, mut total: usize) -> usize {
     let mut fields = MessageFields::new("a message", bytes);
     while let Ok(Some((number, value))) = fields.next() {

@@ -24,7 +24,7 @@ use crate::server::ReadFault;
 
 /// The longest form of a length.
 const LENGTH_BYTES_MAX: usize = 10;
-/// The most labels of a series.
+/// Maximum number of labels of a series.
 const LABELS_MAX: usize = 1024;
 /// How many bytes a checksum has.
 const CHECKSUM_BYTES: usize = 4;
@@ -69,8 +69,8 @@ async fn read_samples(answer: &mut HttpResponse, answered: &mut RemoteSeries) ->
     Ok(())
 }
 
-/// Returns how many bytes the messages take that an answer of either form is made of, once they are decoded. An empty one takes two
-/// bytes before.
+/// Returns the decoded size of the messages in a response of either form. An empty message takes only two bytes
+/// on the wire.
 fn decoded_bytes(answer: &[u8], depth_of_series: u32) -> u64 {
     let mut fields = MessageFields::new("an answer", answer);
     let mut total = 0;
@@ -107,7 +107,7 @@ async fn read_chunks(
 ) -> Result<(), ReadFault> {
     let mut waiting: Vec<u8> = Vec::new();
     while let Some(data) = answer.chunk().await.map_err(|error| error.to_string())? {
-        // Most of what comes are chunks, which are kept as they are.
+        // Most of the data is chunks, which are kept as they are.
         answered.memory.grow(data.len() as u64)?;
         waiting.extend_from_slice(&data);
         let mut used = 0;
@@ -124,7 +124,7 @@ async fn read_chunks(
     if waiting.is_empty() { Ok(()) } else { Err("the answer breaks off".to_owned().into()) }
 }
 
-/// Returns the first message, and how many bytes it takes with what stands before it; `None` while it is not whole.
+/// Returns the first message, and how many bytes it takes with its length and checksum; `None` while it is not whole.
 fn message(bytes: &[u8], bytes_max: u64) -> Result<Option<(&[u8], usize)>, String> {
     let mut cursor = ByteCursor::new(bytes);
     let Ok(length) = cursor.unsigned() else {
@@ -172,7 +172,7 @@ fn labels(labels: &[Label]) -> Result<LabelSet, String> {
     Ok(LabelSet::from_pairs(labels.iter().map(|label| (label.name.as_str(), label.value.as_str()))))
 }
 
-/// Puts floats and histograms into one run in time order; of several at one time the first one counts.
+/// Puts floats and histograms into one run in time order; of several at one time the first one wins.
 fn samples(series: &TimeSeries) -> Result<Samples, String> {
     let mut points: Vec<(TimestampMs, SampleValue)> = series
         .samples

@@ -48,8 +48,8 @@ fn merge(own: Vec<QuerySeries>, others: Vec<QuerySeries>) -> Vec<QuerySeries> {
     merged
 }
 
-/// All but samples is the own data's. Nobody else can evaluate for a query of which they do not have all samples, so there are no
-/// divisions.
+/// Everything except samples comes from the local data. No evaluator has all samples of a query, so there are
+/// no divisions.
 #[async_trait]
 impl Queryable for JoinedQueryable {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {

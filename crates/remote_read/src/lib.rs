@@ -1,11 +1,12 @@
 //! `remote_read`: queries also read the samples of other servers.
 //!
-//! 1. [`RemoteReads`] knows the servers of the configuration, and puts them beside a view of the own data (`joined`).
-//! 2. For each selector every server is asked that may know something (`server`): matchers and times follow from its section.
+//! 1. [`RemoteReads`] knows the servers of the configuration, and puts them beside a view of the local data (`joined`).
+//! 2. For each selector every server that may have data is queried (`server`): matchers and times follow from its
+//!    section.
 //! 3. Its answer comes as samples or in chunks (`answer`), and stays encoded until the engine reads it (`samples`).
 //!
-//! A server that does not answer is a warning, never an error, as in Prometheus. Lists of names, values and series are those of the own
-//! data. What is received counts against the memory of the query.
+//! A server that does not answer is a warning, never an error, as in Prometheus. Lists of names, values and
+//! series come from the local data only. Received data counts against the memory of the query.
 //!
 //! Source: Prometheus `storage/remote/read.go` and `client.go`.
 
@@ -45,8 +46,8 @@ impl RemoteReads {
         self.servers.read().is_empty()
     }
 
-    /// Returns a view of the own data together with what the servers have; the own one when there are none. `own_start_ms` is
-    /// from what time there are own samples, `None` when nobody knows.
+    /// Returns a view of the local data together with the servers' data; the local view if there are no
+    /// servers. `own_start_ms` is the time of the oldest local samples, `None` if unknown.
     pub fn beside(
         &self,
         own: Arc<dyn Queryable>,

@@ -25,7 +25,7 @@ pub(crate) struct OtherSamples {
     /// Labels of the series, for error messages.
     pub(crate) labels: LabelSet,
     pub(crate) samples: ReadSamples,
-    /// What the whole answer takes, while any of its series is there.
+    /// The memory of the whole response, held while any of its series exists.
     pub(crate) _memory: Arc<MemoryReservation>,
 }
 
@@ -101,7 +101,7 @@ fn within(samples: &Samples, range: TimeRange) -> Samples {
     found
 }
 
-/// Puts samples together in time order; of two at one time the first one counts.
+/// Puts samples together in time order; of two at one time the first one wins.
 fn joined(mut first: Samples, second: Samples) -> Samples {
     if first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next) {
         first.extend_from(&second, 0..second.len());

@@ -22,15 +22,15 @@ use tracing::{Instrument as _, info_span};
 use crate::answer::{self, RemoteSeries};
 use crate::samples::{JoinedSamples, OtherSamples};
 
-/// How many connections without a request are kept.
+/// Maximum number of idle connections.
 const IDLE_MAX: usize = 8;
-/// How much is read of an answer that says what is wrong.
+/// Maximum bytes read of an error response.
 const REASON_BYTES_MAX: usize = 64 << 10;
 
 /// Why a request failed.
 #[derive(Debug)]
 pub(crate) enum ReadFault {
-    /// The query has no more room for them, which ends it.
+    /// The query exceeded a limit, which ends it.
     Limit(StorageError),
     /// The server did not answer, or not as it should.
     Answer(String),
@@ -105,7 +105,7 @@ impl ReadServer {
         Ok(unique(series))
     }
 
-    /// Returns the times that the server is asked for: without `read_recent` only those before the own data begin.
+    /// Returns the times that the server is asked for: without `read_recent` only those before the local data begins.
     fn range(&self, asked: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
         match own_start_ms.filter(|_| !self.config.reads_recent) {
             Some(own_start) if asked.start > own_start => None,
@@ -164,7 +164,7 @@ impl ReadServer {
     }
 }
 
-/// Makes one of sorted series with the same labels: with and without external labels a server may have two.
+/// Merges sorted series with the same labels: with and without external labels a server may have two.
 fn unique(series: Vec<QuerySeries>) -> Vec<QuerySeries> {
     let mut unique: Vec<QuerySeries> = Vec::with_capacity(series.len());
     for series in series {

@@ -1,4 +1,4 @@
-//! Against servers on loopback that answer in either form.
+//! Tests against servers on loopback that answer in either form.
 
 use std::path::Path;
 use std::sync::Mutex;
@@ -55,7 +55,7 @@ fn sampled() -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(&response.encode_to_vec()).expect("it is short")
 }
 
-/// The same in three messages; the second series has one chunk in each of two.
+/// Returns a chunked response of three messages; the second series has one chunk in each of two.
 fn chunked() -> Vec<u8> {
     let mut body = Vec::new();
     for (instance, time) in [("other", 10), ("own", 10), ("own", 20)] {
@@ -72,7 +72,7 @@ fn chunked() -> Vec<u8> {
     body
 }
 
-/// Starts a server with one answer; what it is asked for is noted as `START-END MATCHERS`.
+/// Starts a server with one answer; each request is recorded as `START-END MATCHERS`.
 async fn start(media_type: &'static str, body: Vec<u8>) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}/read", listener.local_addr().expect("bound"));
@@ -93,12 +93,12 @@ async fn start(media_type: &'static str, body: Vec<u8>) -> (String, Arc<Mutex<Ve
     (url, asked)
 }
 
-/// Selects `up` from 0 to 40 with the own data and one server; returns series with their samples, and warnings.
+/// Selects `up` from 0 to 40 with the local data and one server; returns series with their samples, and warnings.
 async fn select(section: &str, own_start_ms: i64) -> (Vec<String>, Vec<String>) {
     select_within(section, own_start_ms, QueryMemory::unlimited()).await.expect("the own data answer")
 }
 
-/// The same with a limit of memory.
+/// Runs the same select with a memory limit.
 async fn select_within(
     section: &str,
     own_start_ms: i64,

@@ -25,8 +25,8 @@ pub(super) fn request(
     }
 }
 
-/// Leaves out what a message has no place for, and returns how many items that were: in the first, histograms with custom buckets; in
-/// the second, exemplars without a sample of their series.
+/// Drops items that the protocol version cannot carry, and returns their number: in 1.0, histograms with custom
+/// buckets; in 2.0, exemplars without a sample of their series.
 pub(super) fn retain_sendable(message: RemoteWriteMessage, items: &mut Vec<RemoteItem>) -> usize {
     let before = items.len();
     match message {
@@ -71,7 +71,7 @@ fn groups(items: &[RemoteItem]) -> Vec<&[RemoteItem]> {
     items.chunk_by(is_together).collect()
 }
 
-/// Writes a request of the first message that holds metadata alone.
+/// Writes a 1.0 request that holds only metadata.
 pub(super) fn metadata(entries: &[MetricMetadata]) -> Vec<u8> {
     let mut out = Vec::new();
     for entry in entries {
@@ -209,7 +209,7 @@ fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
     out
 }
 
-/// Returns the field of a series in the second message that holds this, and its bytes.
+/// Returns the field number of a value in a 2.0 series, and its bytes.
 fn point<'a>(what: &'a RemoteValue, symbols: &mut RequestSymbols<'a>) -> (u64, Vec<u8>) {
     let mut part = Vec::new();
     match what {
@@ -232,7 +232,7 @@ fn point<'a>(what: &'a RemoteValue, symbols: &mut RequestSymbols<'a>) -> (u64, V
     }
 }
 
-/// Returns the family that a series belongs to: it has the series' name, or that without what its type appends.
+/// Returns the family that a series belongs to: it has the series' name, or that name without its type's suffix.
 fn family_of<'a>(name: &str, families: &'a MetadataByFamily) -> Option<&'a MetricMetadata> {
     families.get(name).or_else(|| {
         let (family, suffix) = name.rsplit_once('_')?;
@@ -240,7 +240,7 @@ fn family_of<'a>(name: &str, families: &'a MetadataByFamily) -> Option<&'a Metri
     })
 }
 
-/// Returns what the names of a family's series end with.
+/// Returns the suffixes of a family's series names.
 fn suffixes(metric_type: MetricType) -> &'static [&'static str] {
     match metric_type {
         MetricType::Counter => &["total", "created"],

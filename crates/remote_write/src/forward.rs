@@ -1,4 +1,4 @@
-//! An appender that also forwards what it has stored.
+//! An appender that also forwards the samples that it has stored.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ pub struct ForwardingAppender {
 }
 
 impl ForwardingAppender {
-    /// Puts both together.
+    /// Wraps an appender so that it forwards to the receivers.
     pub fn new(appender: Arc<dyn Appender>, remotes: Arc<RemoteReceivers>) -> Self {
         Self { appender, remotes }
     }
@@ -34,7 +34,7 @@ impl Appender for ForwardingAppender {
     }
 }
 
-/// Returns a series' samples one by one. One whose labels cannot be read was refused.
+/// Returns a series' samples one by one. A series with unreadable labels was refused, and yields none.
 fn items(series: &SeriesWrite) -> impl Iterator<Item = RemoteItem> {
     let floats = series.samples.iter().map(|(time_ms, value)| (*time_ms, SampleValue::Float(*value)));
     let histograms = series.histograms.iter();

@@ -13,7 +13,7 @@ use model::{Exemplar, LabelSet, SampleValue, TimestampMs};
 pub struct RemoteItem {
     /// Labels of the series.
     pub labels: LabelSet,
-    /// The thing itself.
+    /// The sample or exemplar.
     pub what: RemoteValue,
 }
 
@@ -24,7 +24,7 @@ pub enum RemoteValue {
     Sample {
         /// Timestamp in milliseconds.
         time_ms: TimestampMs,
-        /// Since when it has been counting; 0 when that is not known.
+        /// The start timestamp; 0 if unknown.
         start_ms: TimestampMs,
         /// Float or histogram.
         value: SampleValue,
@@ -33,7 +33,8 @@ pub enum RemoteValue {
     Exemplar(Exemplar),
 }
 
-/// Puts exemplars behind the samples of their series, which the second message wants. Samples of a series keep their order.
+/// Moves exemplars after the samples of their series, as remote write 2.0 requires. Samples of a series keep their
+/// order.
 pub(super) fn join_exemplars(items: &mut [RemoteItem]) {
     if items.iter().any(|item| matches!(item.what, RemoteValue::Exemplar(_))) {
         items.sort_by(|one, other| one.labels.cmp(&other.labels));
@@ -43,9 +44,9 @@ pub(super) fn join_exemplars(items: &mut [RemoteItem]) {
 #[derive(Default)]
 struct SendLane {
     waiting: VecDeque<RemoteItem>,
-    /// Since when the first of them has been waiting.
+    /// When the oldest waiting item arrived.
     since: Option<Instant>,
-    /// Whether a request with its items is under way.
+    /// Whether a request with its items is in flight.
     is_busy: bool,
 }
 
@@ -74,7 +75,7 @@ impl SendQueue {
         Self { lanes, capacity, batch_max, batch_deadline, next: 0 }
     }
 
-    /// Takes an item; returns whether there was room.
+    /// Adds an item; returns whether there was room.
     pub(super) fn push(&mut self, item: RemoteItem, now: Instant) -> bool {
         let count = self.lanes.len() as u64;
         let lane = &mut self.lanes[(item.labels.stable_hash() % count) as usize];
@@ -119,7 +120,7 @@ impl SendQueue {
                 continue;
             }
             let mut taken = lane.waiting.len().min(room);
-            // The second message takes exemplars only together with a sample of their series.
+            // Remote write 2.0 accepts exemplars only together with a sample of their series.
             while lane.waiting.get(taken).is_some_and(|item| matches!(item.what, RemoteValue::Exemplar(_))) {
                 taken += 1;
             }

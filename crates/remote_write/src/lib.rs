@@ -1,14 +1,16 @@
 //! Remote write to other systems: each receives everything scraped and recorded here, without delaying the local
 //! appends.
 //!
-//! 1. [`RemoteReceivers::push`] gives samples to every receiver: external labels are added, the receiver's relabeling is applied, and
-//!    samples wait in `lanes`, by series. [`ForwardingAppender`] does so for all that goes through a writing port.
-//! 2. One worker a receiver puts waiting samples together as requests (`encode`), several under way at a time, and never two
-//!    with samples of one series, so that these arrive in order.
-//! 3. A request is sent until the receiver answers for good (`send`). What finds no room meanwhile is dropped and counted.
+//! 1. [`RemoteReceivers::push`] gives samples to every receiver: external labels are added, the receiver's relabeling
+//!    is applied, and samples wait in `lanes`, by series. [`ForwardingAppender`] does so for all writes through a
+//!    writing port.
+//! 2. One worker per receiver batches waiting samples into requests (`encode`), several in flight at a time,
+//!    and never two with samples of one series, so that these arrive in order.
+//! 3. A request is retried until the receiver gives a final answer (`send`). Samples that find the queue full meanwhile
+//!    are dropped and counted.
 //!
-//! Queue settings and metrics are Prometheus's. Samples wait in memory alone: an outage of the receiver loses what is beyond
-//! the queue's capacity, and a restart what waits.
+//! Queue settings and metrics are Prometheus's. Samples wait in memory alone: an outage of the receiver loses
+//! the samples beyond the queue's capacity, and a restart loses the whole queue.
 
 mod encode;
 mod forward;
@@ -37,14 +39,14 @@ use receiver::RemoteReceiver;
 pub struct RemoteWriteError {
     /// URL of the remote-write endpoint.
     url: String,
-    /// What is wrong with its configuration.
+    /// A description of the problem.
     reason: String,
 }
 
 /// All receivers of a process.
 #[derive(Default)]
 pub struct RemoteReceivers {
-    /// Registered when there is something to tell.
+    /// Registered once there is a receiver.
     metrics: OnceLock<RemoteMetrics>,
     running: RwLock<Vec<RunningReceiver>>,
 }
@@ -63,11 +65,11 @@ impl RunningReceiver {
 }
 
 impl RemoteReceivers {
-    /// Sends to these from now on. Receivers that stay the same go on undisturbed; those that are gone get what waits for them, for a
-    /// short time.
+    /// Sets the receivers. Unchanged receivers continue undisturbed; removed ones get a short time to flush
+    /// their queues.
     ///
     /// # Errors
-    /// When the configuration of one of them makes no request. Then nothing changes.
+    /// When the configuration of a receiver is invalid. Then nothing changes.
     pub fn set(
         &self,
         context: &ServiceContext,
@@ -97,7 +99,8 @@ impl RemoteReceivers {
         self.running.read().is_empty()
     }
 
-    /// Gives samples to all receivers, with what families say of themselves; never waits for them. `items` is called for each.
+    /// Gives samples to all receivers, with the metadata of their families; never waits for them. `items` is called for
+    /// each.
     pub fn push<I: Iterator<Item = RemoteItem>>(&self, items: impl Fn() -> I, metadata: &[MetricMetadata]) {
         self.running.read().iter().for_each(|one| one.receiver.push(items(), metadata));
     }

@@ -26,17 +26,17 @@ pub(super) struct RemoteMetrics {
 
 /// Metrics of one receiver. Samples, histograms and exemplars are counted in the same way.
 pub(super) struct ReceiverMetrics {
-    /// Answered as stored.
+    /// Acknowledged as stored.
     pub(super) sent: Counter,
-    /// Refused for good.
+    /// Refused permanently.
     pub(super) failed: Counter,
-    /// Never sent, since they found no room or became too old.
+    /// Never sent, since the queue was full or they became too old.
     pub(super) dropped: Counter,
     /// To be sent again.
     pub(super) retried: Counter,
     /// Items in the queue.
     pub(super) pending: Gauge,
-    /// Requests under way.
+    /// Requests in flight.
     pub(super) shards: Gauge,
 }
 

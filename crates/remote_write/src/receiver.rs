@@ -23,7 +23,7 @@ use crate::send::{RemoteSender, SendResult};
 
 /// How many series are remembered with the labels that they are sent with; beyond, all are forgotten.
 const SERIES_MAX: usize = 1_000_000;
-/// How many families are remembered with what they say of themselves.
+/// Maximum number of families whose metadata is remembered.
 const FAMILIES_MAX: usize = 20_000;
 /// How long the last requests may take when the process stops.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
@@ -34,12 +34,12 @@ pub(super) struct RemoteReceiver {
     sender: RemoteSender,
     metrics: ReceiverMetrics,
     lanes: Mutex<SendQueue>,
-    /// Labels as scraped, and as sent; `None` for series that are not.
+    /// Labels as scraped, and as sent; `None` for series that relabeling drops.
     series: Mutex<HashMap<LabelSet, Option<LabelSet>>>,
     families: Mutex<MetadataByFamily>,
-    /// What the first message has no place for beside samples.
+    /// Metadata to send separately, since 1.0 cannot attach it to samples.
     metadata: Mutex<Vec<MetricMetadata>>,
-    /// What is sent: the configured message, until the receiver turns out not to know it.
+    /// The protocol version in use: the configured one, until the receiver turns out not to support it.
     message: Mutex<RemoteWriteMessage>,
     wake: Notify,
 }
@@ -73,7 +73,7 @@ impl RemoteReceiver {
         (&self.config, &self.external_labels) == (config, external_labels)
     }
 
-    /// Takes samples; what finds no room is dropped and counted.
+    /// Queues samples; those that do not fit are dropped and counted.
     pub(super) fn push(&self, items: impl Iterator<Item = RemoteItem>, metadata: &[MetricMetadata]) {
         let now = Instant::now();
         let items = items.filter(|item| self.sends(&item.what));
@@ -138,14 +138,14 @@ impl RemoteReceiver {
         *self.message.lock()
     }
 
-    /// Has everything that is known of families sent, where samples do not say it.
+    /// Queues all known metadata for sending, if the protocol version does not attach it to samples.
     fn repeat_metadata(&self) {
         if self.message() == RemoteWriteMessage::V1 {
             *self.metadata.lock() = self.families.lock().values().cloned().collect();
         }
     }
 
-    /// Sends the first message from now on.
+    /// Falls back to remote write 1.0.
     fn fall_back(&self, reason: &str) {
         let before = std::mem::replace(&mut *self.message.lock(), RemoteWriteMessage::V1);
         if before != RemoteWriteMessage::V1 {
@@ -155,7 +155,7 @@ impl RemoteReceiver {
         }
     }
 
-    /// Sends until shutdown, and then, for a short time, what still waits.
+    /// Sends until shutdown, and then flushes the queue for a short time.
     pub(super) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut requests = JoinSet::new();
         let interval = Duration::from_millis(self.config.metadata_interval_ms);
@@ -181,7 +181,7 @@ impl RemoteReceiver {
             }
         }
         let flush = async {
-            // As if everything had waited long enough.
+            // Use a time past the batch deadline, so that every waiting item is due.
             let late = Instant::now() + Duration::from_millis(self.config.queue.batch_deadline_ms);
             self.begin(&mut requests, late);
             while requests.join_next().await.is_some() {
@@ -195,7 +195,7 @@ impl RemoteReceiver {
         Ok(())
     }
 
-    /// Begins as many requests as there is something to send for.
+    /// Starts a request for each batch that is ready.
     fn begin(self: &Arc<Self>, requests: &mut JoinSet<()>, now: Instant) {
         let metadata = std::mem::take(&mut *self.metadata.lock());
         if !metadata.is_empty() {
@@ -226,7 +226,7 @@ impl RemoteReceiver {
         }
     }
 
-    /// Sends one batch until it is answered for good.
+    /// Sends one batch until it gets a final answer.
     async fn deliver(self: Arc<Self>, mut batch: SendBatch) {
         let queue = self.config.queue;
         let mut pause = Duration::from_millis(queue.backoff_min_ms);
@@ -281,7 +281,7 @@ impl RemoteReceiver {
         stored
     }
 
-    /// Leaves out what became too old while it waited.
+    /// Drops items that became too old while they waited.
     fn drop_old(&self, batch: &mut SendBatch) {
         let age_max_ms = self.config.queue.age_max_ms as i64;
         if age_max_ms == 0 {

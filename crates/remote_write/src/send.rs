@@ -34,11 +34,11 @@ const WRITTEN: [&str; 3] = [
 /// Result of a request for its samples.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SendResult {
-    /// They are stored: all, or as many as the receiver says.
+    /// The samples are stored: all, or as many as the receiver reports.
     Stored(Option<u64>),
-    /// They never will be, but for as many as the receiver says.
+    /// The samples are refused permanently, except for as many as the receiver reports as written.
     Refused(String, u64),
-    /// They may be later; the receiver may have said when.
+    /// A retry may succeed; the receiver may have said when.
     Later(String, Option<Duration>),
     /// The receiver does not know this message: nothing is stored.
     UnknownMessage(String),
@@ -47,7 +47,7 @@ pub(super) enum SendResult {
 /// Sends requests to one receiver.
 pub(super) struct RemoteSender {
     client: Arc<HttpClientSettings>,
-    /// Connections that no request is on.
+    /// Idle connections, kept for reuse.
     idle: Mutex<Vec<HttpSession>>,
     config: RemoteWrite,
     headers: HeaderMap,
@@ -85,7 +85,7 @@ impl RemoteSender {
         let timeout = Duration::from_millis(self.config.timeout_ms);
         match tokio::time::timeout(timeout, self.ask(message, body)).await {
             Ok(Ok(answer)) => judge(message, answer, self.config.queue.retries_429),
-            // Even a file with a secret that is not there may come back.
+            // Even a missing secret file may come back, so retry.
             Ok(Err(error)) => SendResult::Later(chain(&error), None),
             Err(_) => SendResult::Later("context deadline exceeded".to_owned(), None),
         }
@@ -123,7 +123,7 @@ impl RemoteSender {
     }
 }
 
-/// Adds up what a receiver says it has written; `None` when it says nothing.
+/// Adds up the written counts that a receiver reports; `None` when it reports none.
 fn sum_of_written(headers: &[String]) -> Option<u64> {
     let told = headers.iter().filter(|count| !count.is_empty());
     told.map(|count| count.trim().parse::<u64>().unwrap_or_default()).reduce(u64::saturating_add)
@@ -142,7 +142,7 @@ fn judge(message: RemoteWriteMessage, answer: WriteResponse, retries_429: bool) 
     let WriteResponse { status, after, written, text } = answer;
     let knows_second = written.is_some();
     match message {
-        // What receivers say of 1.0 is not specified, and wrong with some.
+        // The written counts are not specified for 1.0, and some receivers get them wrong.
         RemoteWriteMessage::V1 if status.is_success() => return SendResult::Stored(None),
         RemoteWriteMessage::V2 if status.is_success() && knows_second => return SendResult::Stored(written),
         RemoteWriteMessage::V2 if status.is_success() => {

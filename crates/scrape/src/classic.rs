@@ -22,7 +22,7 @@ pub enum ClassicPart {
 }
 
 impl ClassicPart {
-    /// Tells which part of the histogram `family` a series is by its labels, as the target says them; `None` when it is none.
+    /// Returns which part of the histogram `family` a series is, by its labels as scraped; `None` if it is not a part.
     pub fn of(labels: &LabelSetBuilder, family: &str) -> Option<Self> {
         match labels.get(METRIC_NAME).strip_prefix(family)? {
             "_bucket" => {
@@ -70,14 +70,14 @@ impl ClassicHistogram {
     pub fn take(&mut self) -> Option<FloatHistogram> {
         let Self { mut buckets, count, sum } = std::mem::take(self);
         let count = count.or_else(|| buckets.last().map(|(_, count)| *count))?;
-        // The bucket of everything may be left out.
+        // The `+Inf` bucket may be left out.
         if buckets.last().is_none_or(|(bound, _)| *bound != f64::INFINITY) {
             buckets.push((f64::INFINITY, count));
         }
         let cumulative = std::iter::once(0.0).chain(buckets.iter().map(|(_, count)| *count));
         let counts: Vec<f64> =
             buckets.iter().zip(cumulative).map(|((_, count), before)| count - before).collect();
-        // NaN is no count either.
+        // NaN is not a valid count either.
         let is_sound = counts.iter().all(|count| *count >= 0.0) && buckets.last()?.1 == count;
         let mut histogram = FloatHistogram {
             schema: CUSTOM_BUCKETS_SCHEMA,

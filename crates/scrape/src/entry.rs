@@ -29,25 +29,25 @@ pub enum ExpositionEntry<'a> {
         /// The unit, may be empty.
         unit: &'a str,
     },
-    /// A line for people.
+    /// A comment, which has no meaning for the parser.
     Comment,
-    /// A sample. The parser tells its series, labels and exemplars until the next entry is read.
+    /// A sample. The parser provides its series, labels and exemplars until the next entry is read.
     Sample(ExposedSample),
 }
 
 /// Value and times of a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExposedSample {
-    /// The value; a float that is NaN has the one bit pattern of results, so it is never a staleness marker.
+    /// The value; a float that is NaN has the normal NaN bit pattern, so it is never a staleness marker.
     pub value: SampleValue,
     /// Milliseconds since the epoch, when the target says so.
     pub time_ms: Option<TimestampMs>,
-    /// Since when it has been counting (ms since the epoch), 0 for unknown. Texts before OpenMetrics 2.0 say that in series of their own.
+    /// The start timestamp (ms since the epoch), 0 for unknown. Texts before OpenMetrics 2.0 put it in separate series.
     pub start_ms: TimestampMs,
 }
 
 impl ExposedSample {
-    /// Creates a sample that has a float and says nothing of its start.
+    /// Creates a float sample without a start timestamp.
     pub(crate) fn float(value: f64, time_ms: Option<TimestampMs>) -> Self {
         Self { value: SampleValue::Float(value), time_ms, start_ms: TimestampMs::ZERO }
     }
@@ -58,7 +58,7 @@ impl ExposedSample {
 pub struct SampleExemplar {
     /// Its labels, may be none.
     pub labels: LabelSet,
-    /// The value; a NaN has the one bit pattern of results.
+    /// The value; a NaN has the normal NaN bit pattern.
     pub value: f64,
     /// Milliseconds since the epoch, when the target says so.
     pub time_ms: Option<TimestampMs>,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What is malformed and where. The message is Prometheus's where it has one.
+/// A parse error with its position. The message is Prometheus's where it has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message} ({place})")]
 pub struct ParseError {

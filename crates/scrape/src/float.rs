@@ -5,7 +5,8 @@ use model::sample::NORMAL_NAN_BITS;
 
 use crate::quote::quote;
 
-/// Reads a value: decimal with exponent, `NaN`, `Inf` and `Infinity` in any case. A NaN gets the one bit pattern of results.
+/// Reads a value: decimal with exponent, `NaN`, `Inf` and `Infinity` in any case. A NaN gets the normal NaN bit
+/// pattern.
 pub(crate) fn parse(text: &[u8]) -> Result<f64, String> {
     if text.iter().any(|b| matches!(b, b'p' | b'P' | b'_')) {
         return Err("unsupported character in float".to_owned());

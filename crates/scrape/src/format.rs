@@ -18,10 +18,10 @@ pub enum ExpositionFormat {
 }
 
 impl ExpositionFormat {
-    /// Tells the format from the `Content-Type` header, `""` when there is none.
+    /// Detects the format from the `Content-Type` header, `""` when there is none.
     ///
     /// # Errors
-    /// Prometheus's sentence, when the header names no format that can be read and no other is configured.
+    /// Prometheus's message, when the header names no format that can be read and no other is configured.
     pub fn of_content_type(header: &str, fallback: Option<ScrapeProtocol>) -> Result<Self, String> {
         let mut parts = header.split(';').map(|part| part.trim().to_ascii_lowercase());
         let media_type = parts.next().unwrap_or_default();
@@ -52,7 +52,7 @@ impl ExpositionFormat {
 /// The weight of the first format in an `Accept` header; the next ones weigh one tenth less each.
 const FIRST_WEIGHT: usize = 7;
 
-/// Returns the `Accept` header that asks for formats, most wanted first, and for anything else at last.
+/// Returns the `Accept` header that asks for formats, most wanted first, and for anything else last.
 pub fn accept_header(protocols: &[ScrapeProtocol], escaping: EscapingScheme) -> String {
     let mut parts = Vec::with_capacity(protocols.len() + 1);
     let weight = |position: usize| FIRST_WEIGHT.saturating_sub(position).max(1);

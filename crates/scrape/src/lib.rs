@@ -1,15 +1,15 @@
 //! Parses the exposition formats of targets, and relabels.
 //!
-//! - [`parser`] reads all formats without copying: entries borrow from the body, and the labels of a sample are put together
-//!   only when somebody asks for them. Each series has a key of bytes, for a cache.
-//! - [`mod@format`] says which format an answer has, and asks for formats.
+//! - [`parser`] reads all formats without copying: entries borrow from the body, and the labels of a sample are
+//!   put together only when the caller asks for them. Each series has a key of bytes, for a cache.
+//! - [`mod@format`] detects the format of a response, and asks for formats.
 //! - [`classic`] turns the series of a classic histogram into a native one with custom buckets.
 //! - [`mod@relabel`] applies relabeling rules.
 //! - [`mod@write`] writes the classic text format.
-//! - [`lint`] says what in an exposition is invalid practice.
+//! - [`lint`] reports bad practices in an exposition.
 //!
-//! Not here: HTTP, targets, schedules (the scraper), configuration files (`config`).
-//! Any bytes give entries or an error that names the place, never a panic.
+//! Not here: HTTP, targets, schedules (the scraper), configuration files (`config`). Any bytes give entries or
+//! an error that names the position, never a panic.
 
 pub mod classic;
 mod entry;

@@ -1,17 +1,17 @@
-//! How much one series may be. A byte of a body may become dozens of bytes once it is read, and looking for labels that are given
-//! twice takes time with the square of their number.
+//! Size limits of one series. A byte of a body may become dozens of bytes once it is read, and looking for
+//! labels that are given twice takes time with the square of their number.
 
-/// The most labels of a series, and of an exemplar.
+/// Maximum number of labels of a series, and of an exemplar.
 pub const LABELS_MAX: usize = 1024;
 /// The longest line of a text with a sample, and the largest metric of a protobuf.
 pub const METRIC_BYTES_MAX: usize = 4 << 20;
 
-/// What is wrong with a series that has too many labels.
+/// Returns the message for a series that has too many labels.
 pub(crate) fn too_many_labels() -> String {
     format!("more than the {LABELS_MAX} labels allowed")
 }
 
-/// What is wrong with a line or a metric that is too long.
+/// Returns the message for a line or a metric that is too long.
 pub(crate) fn too_long() -> String {
     format!("a metric of more than the {METRIC_BYTES_MAX} bytes allowed")
 }

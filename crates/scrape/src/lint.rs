@@ -194,7 +194,7 @@ impl LintFamily {
     }
 }
 
-/// Returns whether a word stands in a name behind an underscore, as a whole.
+/// Returns whether a name contains a whole word after an underscore.
 fn has_word(name: &str, word: &str) -> bool {
     name.contains(&format!("_{word}_")) || name.ends_with(&format!("_{word}"))
 }
@@ -219,7 +219,7 @@ mod tests {
         exposition.problems().into_iter().map(|(metric, problem)| format!("{metric} {problem}")).collect()
     }
 
-    /// What promtool 3.5 says.
+    /// The expected messages are those of promtool 3.5.
     #[test]
     fn complains_like_promtool() {
         let text = "# HELP a_ms x\n# TYPE a_ms counter\na_ms{leX=\"1\",le=\"2\"} 1\n# TYPE b_gauge_total gauge\n\

@@ -20,10 +20,10 @@ use crate::format::ExpositionFormat;
 use crate::protobuf::ProtobufReader;
 use crate::text::{OpenMetrics2Reader, TextDialect, TextReader};
 
-/// Which form is read of histograms that have both; texts before OpenMetrics 2.0 have only the classic form.
+/// The form to read when a histogram has both; texts before OpenMetrics 2.0 have only the classic form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HistogramForm {
-    /// The classic series; native parts are passed over.
+    /// The classic series; native parts are skipped.
     #[default]
     Classic,
     /// The native histogram, and the classic series of those that have no native part.
@@ -63,7 +63,8 @@ impl<'a> ExpositionParser<'a> {
     /// Reads the next entry; `None` after the last one.
     ///
     /// # Errors
-    /// [`ParseError`] for what is malformed, and for an OpenMetrics body without its end mark. Nothing can be read after it.
+    /// [`ParseError`] for malformed input, and for an OpenMetrics body without its end mark. Nothing can be read after
+    /// it.
     #[inline]
     pub fn next_entry(&mut self) -> Result<Option<ExpositionEntry<'a>>, ParseError> {
         match &mut self.0 {
@@ -73,10 +74,11 @@ impl<'a> ExpositionParser<'a> {
         }
     }
 
-    /// Reads the next entry if it is a plain sample of a series whose key is known from an earlier body of the same format;
-    /// this costs a comparison instead of reading labels. `None` says nothing: the entry is still there, to be read.
+    /// Reads the next entry if it is a plain sample of a series whose key is known from an earlier body of the same
+    /// format; this costs a comparison instead of reading labels. After `None` the entry is not consumed, and must be
+    /// read normally.
     ///
-    /// Only the sample is told then, not its labels.
+    /// Only the sample is available then, not its labels.
     #[inline]
     pub fn next_sample_of(&mut self, series: &[u8]) -> Option<ExposedSample> {
         match &mut self.0 {
@@ -97,7 +99,7 @@ impl<'a> ExpositionParser<'a> {
     /// Puts together the labels of the last sample. A label given twice keeps its last value.
     ///
     /// # Errors
-    /// [`ParseError`] when a name or value in a protobuf is no text.
+    /// [`ParseError`] when a name or value in a protobuf is not UTF-8.
     pub fn labels(&self) -> Result<LabelSetBuilder, ParseError> {
         match &self.0 {
             FormatReader::Text(text) => Ok(text.labels()),
@@ -115,7 +117,7 @@ impl<'a> ExpositionParser<'a> {
         }
     }
 
-    /// Returns the exemplars of the last sample. In a protobuf, what is malformed is left out.
+    /// Returns the exemplars of the last sample. In a protobuf, malformed ones are left out.
     pub fn exemplars(&self) -> Vec<SampleExemplar> {
         match &self.0 {
             FormatReader::Text(text) => text.exemplar().into_iter().collect(),

@@ -1,4 +1,4 @@
-//! The series that a histogram or a summary is told as, in formats that say it in one piece.
+//! The series that a histogram or a summary expands to, in formats that encode it in one piece.
 
 /// Which series of a family a sample belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum PartName {
 }
 
 impl PartName {
-    /// Returns what stands behind the family's name.
+    /// Returns the suffix after the family's name.
     pub(crate) fn suffix(self) -> &'static str {
         match self {
             Self::Plain | Self::Native | Self::Quantile => "",

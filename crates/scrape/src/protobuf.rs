@@ -1,8 +1,9 @@
 //! The delimited protobuf format: messages `io.prometheus.client.MetricFamily`, each with its length before it.
 //!
-//! A hand-written walk over the bytes: names and labels are compared and copied as they were sent, and nothing is allocated
-//! for a series that is known. A classic histogram or a summary is told as the series that the text format has for it, in the
-//! order count, sum, buckets; a native one as a single sample. Field numbers: `io/prometheus/client/metrics.proto`.
+//! A hand-written walk over the bytes: names and labels are compared and copied as they were sent, and nothing is
+//! allocated for a series that is known. A classic histogram or a summary is returned as the series that the text
+//! format has for it, in the order count, sum, buckets; a native one as a single sample. Field numbers:
+//! `io/prometheus/client/metrics.proto`.
 
 mod exemplar;
 mod family;
@@ -31,13 +32,13 @@ pub(crate) struct ProtobufReader<'a> {
     family: ProtobufFamily<'a>,
     /// Where the family begins, for errors.
     family_start: usize,
-    /// What is still to be told of the family, the next last.
+    /// The family's metadata entries that are still to be returned, the next one last.
     told: Vec<MetadataStep>,
-    /// The present metric, what samples it has, and the last one that was told.
+    /// The current metric, its samples, and the last one that was returned.
     metric: ProtobufMetric<'a>,
     parts: Vec<ProtobufPart<'a>>,
     part: usize,
-    /// The key of the last sample's series. What comes before `key_shared` is that of all parts of the metric.
+    /// The key of the last sample's series. The bytes before `key_shared` are common to all parts of the metric.
     key: Vec<u8>,
     key_shared: usize,
     done: bool,
@@ -51,7 +52,7 @@ enum MetadataStep {
     Type,
 }
 
-/// Ends a family's name in a key; stands in no UTF-8 text.
+/// Ends a family's name in a key; occurs in no UTF-8 text.
 const KEY_SEPARATOR: u8 = 0xff;
 
 impl<'a> ProtobufReader<'a> {
@@ -107,7 +108,7 @@ impl<'a> ProtobufReader<'a> {
         }
     }
 
-    /// Starts the next family; false when there is none. One without metrics is passed over.
+    /// Starts the next family; false when there is none. One without metrics is skipped.
     fn read_family(&mut self) -> Result<bool, ParseError> {
         self.family_start = self.body_bytes - self.body.bytes_left();
         self.parts.clear();

@@ -5,7 +5,7 @@ use std::fmt::Write;
 /// How much of a malformed line an error shows; the rest could be megabytes.
 pub(crate) const SHOWN_BYTES_MAX: usize = 512;
 
-/// Returns bytes in quotes, with escapes for what cannot be printed; longer input is cut and ends in an ellipsis.
+/// Returns bytes in quotes, with escapes for unprintable bytes; longer input is cut and ends in an ellipsis.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
     let mut quoted = String::with_capacity(shown.len() + 2);

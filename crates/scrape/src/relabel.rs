@@ -7,7 +7,7 @@ use model::{LabelSet, LabelSetBuilder};
 /// Result of relabelling a target or a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RelabelResult {
-    /// It goes on with the labels as they are now.
+    /// The target or series is kept, with its current labels.
     Keep,
     /// It is left out; the labels are as the dropping rule found them.
     Drop,
@@ -19,17 +19,17 @@ pub fn relabel(labels: &mut LabelSetBuilder, rules: &[RelabelRule]) -> RelabelRe
     if dropped { RelabelResult::Drop } else { RelabelResult::Keep }
 }
 
-/// What one rule made of labels.
+/// The result of one rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelabelStep {
-    /// Whether it goes on.
+    /// Whether the target or series is kept.
     pub verdict: RelabelResult,
-    /// The labels behind the rule; none once a rule dropped.
+    /// The labels after the rule; empty once a rule dropped them.
     pub labels: LabelSet,
 }
 
-/// Applies rules like [`relabel`] and returns what each of them made of the labels; those behind a rule that drops are not
-/// applied any more.
+/// Applies rules like [`relabel`] and returns the labels after each of them; rules after one that drops are not
+/// applied.
 pub fn relabel_steps(mut labels: LabelSetBuilder, rules: &[RelabelRule]) -> Vec<RelabelStep> {
     let mut verdict = RelabelResult::Keep;
     let step = |rule: &RelabelRule| {
@@ -87,7 +87,8 @@ fn change(labels: &mut LabelSetBuilder, rule: &RelabelRule, value: &str) {
     }
 }
 
-/// Returns the one character that is the lower case, as Go does: no word becomes longer, no letter heeds its neighbours.
+/// Returns the one character that is the lower case, as Go does: no word becomes longer, no letter depends on its
+/// neighbours.
 fn lowercase(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }

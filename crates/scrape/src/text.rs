@@ -1,8 +1,8 @@
 //! The text formats: the classic one, OpenMetrics, and OpenMetrics 2.0, which has a reader of its own (`openmetrics2`).
 //!
-//! Two readers for the others. `quick` takes the lines that nearly all lines are, at memory speed. Whatever it does not take, the token by
-//! token reader here reads, with Prometheus's grammar, and finds Prometheus's words for what is wrong. Where both read a
-//! line they read the same: a property test holds them against each other.
+//! The other two formats have two readers. `quick` reads the common lines at memory speed. The token-by-token
+//! reader here reads all other lines, with Prometheus's grammar and error messages. Where both can read a line
+//! they agree: a property test compares them.
 
 mod classic;
 mod lexer;
@@ -62,16 +62,16 @@ pub(crate) struct TextReader<'a> {
     done: bool,
     /// The type of the last `TYPE` line: the bounds of buckets and quantiles are normalised.
     metric_type: MetricType,
-    /// Of the last sample: name and labels as written, its name, and then names and values of its labels by turns.
+    /// The last sample's name and labels as written, its name, and then alternating label names and values.
     series: ByteSpan,
     name: Option<ByteSpan>,
     labels: Vec<ByteSpan>,
-    /// Of the last sample's exemplar: names and values of its labels by turns, value and timestamp.
+    /// The last sample's exemplar: alternating label names and values, its value and its timestamp.
     exemplar_labels: Vec<ByteSpan>,
     exemplar: Option<(f64, Option<TimestampMs>)>,
 }
 
-/// What a pair of braces belongs to.
+/// The part of a line that a pair of braces belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BracesOwner {
     Series,
@@ -143,7 +143,7 @@ impl<'a> TextReader<'a> {
         first_repeated(self.labels.chunks_exact(2).map(|pair| self.cursor.unescaped(pair[0])))
     }
 
-    /// Reads the next line if it is a plain sample of a series that stood in an earlier body of this format.
+    /// Reads the next line if it is a plain sample of a series that occurred in an earlier body of this format.
     pub(crate) fn next_sample_of(&mut self, series: &[u8]) -> Option<ExposedSample> {
         let bytes = self.cursor.bytes;
         let start = self.cursor.at;
@@ -164,7 +164,7 @@ impl<'a> TextReader<'a> {
         self.cursor.slice(self.series.start, self.series.end)
     }
 
-    /// Reads a line that is written as nearly all are.
+    /// Reads a line in the common form.
     #[inline]
     fn quick_entry(&mut self) -> Option<ExpositionEntry<'a>> {
         let bytes = self.cursor.bytes;
@@ -178,7 +178,7 @@ impl<'a> TextReader<'a> {
         }
         let line = quick::metadata(self.dialect, bytes, start)?;
         let family = std::str::from_utf8(&bytes[line.family.start..line.family.end]).ok()?;
-        // What is wrong with it is said by the token by token reader.
+        // The token-by-token reader reports any error.
         let entry = self.metadata_entry(line.kind, family, &bytes[line.text.start..line.text.end]).ok()?;
         self.name = None;
         self.cursor.at = line.next;
@@ -201,7 +201,7 @@ impl<'a> TextReader<'a> {
             self.exemplar_labels.clear();
             self.exemplar = None;
             let entry = match self.lex() {
-                // Prometheus takes a zero byte for the end as well, and leaves out what follows.
+                // Prometheus also treats a zero byte as the end, and ignores the rest.
                 TextToken::Eof if self.dialect == TextDialect::Classic && self.cursor.token().is_empty() => {
                     return Ok(None);
                 }
@@ -386,7 +386,7 @@ impl<'a> TextReader<'a> {
         Ok(self.inner_span())
     }
 
-    /// Reads what stands after a label: a comma, also before the closing brace; the classic format needs none.
+    /// Reads the separator after a label: a comma, also before the closing brace; the classic format needs none.
     fn after_label(&mut self) -> Result<TextToken, ParseError> {
         match self.lex() {
             TextToken::Comma => Ok(self.lex()),

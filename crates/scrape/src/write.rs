@@ -1,6 +1,6 @@
-//! Writes the classic text format, as `/federate` answers and pushed metrics are kept.
+//! Writes the classic text format, for `/federate` responses and stored pushed metrics.
 //!
-//! Names that are not classic ones are quoted, as version 1.0.0 has it.
+//! Names that are not classic ones are quoted, as in version 1.0.0.
 
 use std::fmt::Write as _;
 

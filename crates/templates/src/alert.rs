@@ -13,9 +13,9 @@ use crate::value::{ContainerType, ElementKind, TemplateValue};
 /// The data that a template of an alert can use.
 #[derive(Clone, Copy, Debug)]
 pub struct AlertData<'a> {
-    /// `$labels`: those of the series that the rule's expression returned, with its name.
+    /// `$labels`: the labels of the series that the rule's expression returned, with its name.
     pub labels: &'a [(String, String)],
-    /// `$externalLabels`: those of the cluster.
+    /// `$externalLabels`: the external labels of the cluster.
     pub external_labels: &'a [(String, String)],
     /// `$externalURL`: where people reach the web page.
     pub external_url: &'a str,
@@ -49,7 +49,7 @@ pub enum ExpandOutcome {
 /// The variables of an alert's template besides `$`, which has the same data under `.Labels` and so on.
 const VARIABLES: [&str; 4] = ["$labels", "$externalLabels", "$externalURL", "$value"];
 
-/// What `$` is.
+/// The type of `$`.
 static DATA: ContainerType = ContainerType::plain(
     "struct { Labels map[string]string; ExternalLabels map[string]string; ExternalURL string; Value interface {} }",
     ElementKind::Anything,
@@ -58,7 +58,7 @@ static DATA: ContainerType = ContainerType::plain(
 /// Checks a template of a rule file, with the variables that alerts have; the error names line and column.
 ///
 /// # Errors
-/// When the text is no template, or names a function or variable that does not exist.
+/// When the text is not a valid template, or names a function or variable that does not exist.
 pub fn check_alert_template(name: &str, text: &str) -> Result<(), TemplateError> {
     parse(name, text).map(drop)
 }
@@ -90,7 +90,7 @@ pub fn check_alert_template(name: &str, text: &str) -> Result<(), TemplateError>
 #[derive(Debug)]
 pub struct AlertTemplate {
     main: Template,
-    /// What it defines by name.
+    /// The templates that it defines by name.
     defined: Templates,
 }
 
@@ -98,7 +98,7 @@ impl AlertTemplate {
     /// Parses a template.
     ///
     /// # Errors
-    /// Those of [`check_alert_template`].
+    /// The errors of [`check_alert_template`].
     pub fn parse(name: &str, text: &str) -> Result<Self, TemplateError> {
         let ParsedText { main, defined } = parse(name, text)?;
         let defined =
@@ -109,7 +109,7 @@ impl AlertTemplate {
     /// Expands the template once; [`ExpandOutcome::Asks`] names a query whose answer is missing. A template may ask 10 different queries.
     ///
     /// # Errors
-    /// Whatever fails while the template runs.
+    /// Any error while the template runs.
     pub fn expand(
         &self,
         data: &AlertData<'_>,

@@ -1,6 +1,6 @@
 //! Why a template was refused, or failed while it ran.
 
-/// What is wrong with a template, and where.
+/// An error in a template, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("template: {name}:{line}:{column}: {cause}")]
 pub struct TemplateError {
@@ -8,8 +8,8 @@ pub struct TemplateError {
     pub name: String,
     /// Counted from 1.
     pub line: usize,
-    /// Bytes before the place on its line, as Go counts.
+    /// Bytes before the position on its line, as Go counts.
     pub column: usize,
-    /// What is wrong, without the place.
+    /// The message, without the position.
     pub cause: String,
 }

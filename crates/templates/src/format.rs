@@ -44,7 +44,7 @@ pub(crate) fn println(values: &[TemplateValue]) -> Result<String, String> {
     out.finish()
 }
 
-/// Returns a format with its verbs replaced by values. What does not fit shows in the text, as in Go: `%!d(string=x)`.
+/// Returns a format with its verbs replaced by values. A mismatch shows in the text, as in Go: `%!d(string=x)`.
 pub(crate) fn printf(format: &str, values: &[TemplateValue]) -> Result<String, String> {
     let mut out = LimitedText::default();
     verbs::fill(&mut out, format, values);

@@ -19,7 +19,7 @@ use crate::value::{ElementKind, TemplateValue};
 #[derive(Debug)]
 pub(crate) enum FunctionFault {
     Cause(String),
-    /// It needs the answer to this query first.
+    /// The template needs the answer to this query first.
     Asks(String),
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct FunctionContext<'a> {
     pub(crate) now: ZonedTime,
     pub(crate) external_url: &'a str,
     pub(crate) answers: &'a QueryAnswers,
-    /// What `routeLabels` looks into.
+    /// The labels that `routeLabels` looks up.
     pub(crate) route_labels: TemplateValue,
 }
 
@@ -103,7 +103,7 @@ impl ArgumentKind {
 
 type CallResult = Result<TemplateValue, FunctionFault>;
 
-/// What a function does.
+/// The implementation of a function.
 #[derive(Debug)]
 pub(crate) enum FunctionBody {
     /// Computes a value from the arguments alone.
@@ -119,9 +119,9 @@ pub(crate) enum FunctionBody {
 #[derive(Debug)]
 pub(crate) struct TemplateFunction {
     pub(crate) name: &'static str,
-    /// Without the value that has the method.
+    /// The argument kinds, without the method's receiver.
     pub(crate) takes: &'static [ArgumentKind],
-    /// What all further arguments are, if there may be any.
+    /// The kind of all further arguments, if any are allowed.
     pub(crate) rest: Option<ArgumentKind>,
     pub(crate) run: FunctionBody,
 }
@@ -144,7 +144,7 @@ impl TemplateFunction {
         Self { name, takes, rest: None, run: FunctionBody::Within(run) }
     }
 
-    /// Returns what the argument of this number may be.
+    /// Returns the kind of the argument with this number.
     pub(crate) fn kind_of(&self, number: usize) -> ArgumentKind {
         self.takes.get(number).copied().or(self.rest).unwrap_or(ArgumentKind::Any)
     }
@@ -160,7 +160,7 @@ impl FunctionLibrary {
     }
 }
 
-/// Arguments that were checked against what the function takes.
+/// Arguments that were checked against the function's signature.
 pub(crate) struct FunctionArguments<'a>(pub(crate) &'a [TemplateValue]);
 
 impl FunctionArguments<'_> {

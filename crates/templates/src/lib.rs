@@ -7,10 +7,11 @@
 //! - Rules: [`check_alert_template`] when a file is read, [`value_use`](value_use()) for advice, [`AlertTemplate`] for the alerts.
 //! - Notifications: a [`TemplateSet`], over the [`TemplateValue`] of a [`NotificationData`].
 //!
-//! 1. `syntax` parses a text; 2. `run` walks it over a [`TemplateValue`] and calls `functions`; 3. `format` prints values as Go does,
-//!    and `html` escapes them for their place.
+//! 1. `syntax` parses a text; 2. `run` walks it over a [`TemplateValue`] and calls `functions`; 3. `format`
+//!    prints values as Go does, and `html` escapes them for their context.
 //!
-//! What differs from Go: strings are UTF-8, there are no complex numbers, no functions as values, and no custom delimiters.
+//! Differences from Go: strings are UTF-8, there are no complex numbers, no functions as values, and no custom
+//! delimiters.
 
 mod alert;
 mod error;

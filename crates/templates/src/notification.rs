@@ -169,7 +169,7 @@ fn common<'a>(mut sets: impl Iterator<Item = &'a Labels>) -> Labels {
     common
 }
 
-/// Escapes what means something in a regular expression: links filter by receiver with one.
+/// Escapes the special characters of a regular expression: links filter by receiver with one.
 fn quote_meta(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len());
     for c in text.chars() {

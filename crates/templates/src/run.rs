@@ -20,7 +20,7 @@ use crate::value::{SafeKind, TemplateValue};
 /// Templates by name.
 pub(crate) type Templates = BTreeMap<String, Arc<Template>>;
 
-/// How much a run may do: a step is a command, a round of a loop, or what [`TEXT_BYTES_A_STEP`] says.
+/// Maximum steps per run: a step is a command, a round of a loop, or [`TEXT_BYTES_A_STEP`] bytes of text.
 const STEPS_MAX: usize = 1_000_000;
 /// This many bytes of text in a value count as a step, so that steps bound the memory too.
 const TEXT_BYTES_A_STEP: usize = 64;
@@ -31,7 +31,7 @@ const OPEN_MAX: usize = 100;
 #[derive(Debug)]
 pub(crate) enum RunStop {
     Failed(TemplateError),
-    /// It needs the answer to this query.
+    /// The template needs the answer to this query.
     Asks(String),
 }
 
@@ -40,16 +40,16 @@ pub(crate) struct RunContext<'r> {
     pub(crate) templates: &'r Templates,
     pub(crate) library: FunctionLibrary,
     pub(crate) surroundings: &'r FunctionContext<'r>,
-    /// With their dollar signs; `$` itself is the data.
+    /// The variables, with their dollar signs; `$` itself is the data.
     pub(crate) variables: Vec<(&'static str, TemplateValue)>,
 }
 
 /// How values get into the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EscapeMode {
-    /// As they are.
+    /// Values are written unescaped.
     Text,
-    /// Escaped for their place in an HTML text.
+    /// Escaped for their context in an HTML text.
     Html,
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn run(
     Ok(runner.out.finish().expect("a text that grows too long ends the run"))
 }
 
-/// What comes after a node.
+/// The control flow after a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NextStep {
     Next,
@@ -87,7 +87,7 @@ struct TemplateRunner<'t> {
     setting: &'t RunContext<'t>,
     template: &'t Template,
     variables: Vec<(&'t str, TemplateValue)>,
-    /// What is being computed, for messages.
+    /// The part that is being computed, for messages.
     at: MessagePlace<'t>,
     steps: usize,
     open: usize,
@@ -319,7 +319,7 @@ impl<'t> TemplateRunner<'t> {
     }
 }
 
-/// Marks what a template escaped by itself, so that it is not escaped twice.
+/// Marks a value that the template already escaped, so that it is not escaped twice.
 fn already_escaped(pipeline: &Pipeline, value: &TemplateValue) -> TemplateValue {
     let last = pipeline.commands.last().map(|command| &command.words[0].term);
     match (last, value) {

@@ -48,8 +48,8 @@ impl TemplateSet {
         set
     }
 
-    /// Adds the templates that a file defines, and what stands outside of them under the file's name. Each replaces one of
-    /// the same name, unless it is empty.
+    /// Adds the templates that a file defines, and the text outside of them under the file's name. Each
+    /// replaces one of the same name, unless it is empty.
     ///
     /// # Errors
     /// When the file cannot be parsed; nothing is added then.
@@ -68,7 +68,7 @@ impl TemplateSet {
     /// values can be escaped: between tags, in quoted attributes and in URLs.
     ///
     /// # Errors
-    /// What is wrong, and where.
+    /// The first error, with its position.
     pub fn check(&self, name: &str, text: &str, mode: EscapeMode) -> Result<(), TemplateError> {
         self.parse(name, text, mode).map(drop)
     }
@@ -76,7 +76,7 @@ impl TemplateSet {
     /// Expands a text, which may call all templates of the set. `now` is what the function `now` returns.
     ///
     /// # Errors
-    /// Those of [`TemplateSet::check`], and whatever fails while the template runs.
+    /// The errors of [`TemplateSet::check`], and any error while the template runs.
     pub fn expand(
         &self,
         name: &str,
@@ -129,7 +129,7 @@ fn add_all(templates: &mut Templates, added: impl IntoIterator<Item = Template>)
     }
 }
 
-/// Returns what the data has for the function `routeLabels`.
+/// Returns the route labels of the data, for the function `routeLabels`.
 fn route_labels(data: &TemplateValue) -> TemplateValue {
     match data {
         TemplateValue::Record(fields) => {

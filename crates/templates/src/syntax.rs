@@ -34,7 +34,7 @@ impl TemplateSource {
     }
 }
 
-/// One template: a whole text, or what stands between `define` and `end`.
+/// One template: a whole text, or the part between `define` and `end`.
 #[derive(Debug)]
 pub(crate) struct Template {
     pub(crate) name: String,
@@ -53,7 +53,7 @@ impl Template {
 /// A piece of a template.
 #[derive(Debug)]
 pub(crate) enum TemplateNode {
-    /// Where it begins, and what it is.
+    /// Literal text: its position and its content.
     Text(usize, String),
     Action(Pipeline),
     If(IfBranches),
@@ -98,21 +98,21 @@ pub(crate) struct PipelineCommand {
     pub(crate) words: Vec<CommandOperand>,
 }
 
-/// A part of a command, and where it stands.
+/// A part of a command, and its position.
 #[derive(Debug)]
 pub(crate) struct CommandOperand {
     pub(crate) at: usize,
     pub(crate) term: OperandTerm,
 }
 
-/// What an operand is.
+/// The kind and content of an operand.
 #[derive(Debug)]
 pub(crate) enum OperandTerm {
     Dot,
     Nil,
     Bool(bool),
     Number(NumberLiteral),
-    /// As written, and what it means.
+    /// A string: as written, and its value.
     String(String, String),
     /// Fields of the current data, as in `.a.b`.
     Fields(Vec<String>),

@@ -37,7 +37,7 @@ impl ZonedTime {
         Self { zone: DisplayZone::Utc, ..Self::default() }.at(unix_ns)
     }
 
-    /// Returns another time in the same zone; what lies beyond all years becomes the last second that there is.
+    /// Returns another time in the same zone; a time out of range becomes the last representable second.
     fn at(&self, unix_ns: i128) -> Self {
         let seconds = unix_ns.div_euclid(NANOS_A_SECOND);
         let limit = i128::from(i64::MAX / 4);

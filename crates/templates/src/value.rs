@@ -19,7 +19,7 @@ pub(crate) const NESTED_MAX: u8 = 50;
 /// A value in a template.
 #[derive(Clone, Debug)]
 pub enum TemplateValue {
-    /// `nil`, and what a field of it gives.
+    /// `nil`, and any field of it.
     Nil,
     /// `true` or `false`.
     Bool(bool),
@@ -48,9 +48,9 @@ pub enum TemplateValue {
 /// Where a text needs no escaping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SafeKind {
-    /// Between HTML tags.
+    /// Safe between HTML tags.
     Html,
-    /// As a whole URL.
+    /// Safe as a whole URL.
     Url,
 }
 
@@ -136,7 +136,7 @@ impl TemplateValue {
         }
     }
 
-    /// Returns whether `if` takes the value for true: everything but nothing, zero and what is empty.
+    /// Returns whether `if` treats the value as true: everything but `nil`, `false`, zero and empty values.
     pub(crate) fn is_true(&self) -> bool {
         match self {
             Self::Nil => false,
@@ -159,7 +159,7 @@ impl TemplateValue {
         }
     }
 
-    /// Returns what a type that prints itself prints.
+    /// Returns the text of a type that has its own print method.
     pub(crate) fn own_text(&self) -> Option<String> {
         match self {
             Self::Time(time) => Some(time.to_string()),

@@ -16,7 +16,7 @@ pub struct ValueUse {
     pub integer_comparisons: Vec<String>,
 }
 
-/// Tells how a template of a rule file uses `$value`.
+/// Returns how a template of a rule file uses `$value`.
 ///
 /// ```
 /// let used = templates::value_use("severity", "{{ if gt $value 90 }}page{{ end }}")?;
@@ -26,7 +26,7 @@ pub struct ValueUse {
 /// ```
 ///
 /// # Errors
-/// Those of [`check_alert_template`](crate::check_alert_template).
+/// The errors of [`check_alert_template`](crate::check_alert_template).
 pub fn value_use(name: &str, text: &str) -> Result<ValueUse, TemplateError> {
     let parsed = parse(name, text)?;
     let mut walk = ValueUseWalk { carriers: vec!["$value".to_owned()], found: ValueUse::default() };

@@ -15,7 +15,7 @@ pub(super) struct Newest {
     pub(super) value: SampleValue,
 }
 
-/// What the samples of a family are. Different kinds of one name make several families, which Prometheus reads.
+/// The kind of a family's samples. Different kinds of one name make several families, which Prometheus reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FamilyKind {
     Float,

@@ -1,4 +1,4 @@
-//! Which format a scraper gets, and how names are written that older scrapers cannot read.
+//! Negotiates the format for a scraper, and the escaping of names that older scrapers cannot read.
 //!
 //! Source: Prometheus `common/expfmt/encode.go` (`NegotiateAccept`).
 
@@ -8,17 +8,17 @@ use http::{HeaderMap, header};
 /// How the samples are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wire {
-    /// The classic text, which has no words for native histograms with exponential buckets.
+    /// The classic text, which cannot express native histograms with exponential buckets.
     Text,
     /// Delimited protobuf messages.
     Protobuf,
     /// Protobuf messages as text for people, over many lines.
     ProtobufText,
-    /// The same, a line each.
+    /// Protobuf messages as text, one line each.
     ProtobufCompactText,
 }
 
-/// What a scraper asked for.
+/// The format that a scraper asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FederateFormat {
     pub(super) wire: Wire,
@@ -67,7 +67,8 @@ impl<'a> MediaRange<'a> {
 }
 
 impl FederateFormat {
-    /// Reads what a scraper likes best. Who says nothing gets text with underscores for what old scrapers cannot read.
+    /// Returns the scraper's preferred format. The default is text, with underscores for characters that old scrapers
+    /// cannot read.
     pub(super) fn negotiate(headers: &HeaderMap) -> Self {
         let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let mut ranges: Vec<MediaRange<'_>> =
@@ -129,7 +130,7 @@ mod tests {
                 EscapingScheme::Underscores,
             ),
             (&protobuf.replace("delimited", "xml"), Wire::Text, EscapingScheme::Underscores),
-            // As Prometheus 3 asks by default, and with native histograms.
+            // The headers that Prometheus 3 sends by default, and with native histograms.
             (
                 "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,text/plain;version=1.0.0;\
                  escaping=allow-utf-8;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",

@@ -1,4 +1,4 @@
-//! Families as classic text. Native histograms with exponential buckets are left out: the text has no words for them.
+//! Families as classic text. Native histograms with exponential buckets are left out: the text cannot express them.
 
 use config::EscapingScheme;
 use model::labels::METRIC_NAME;

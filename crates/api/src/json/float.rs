@@ -28,7 +28,7 @@ pub(super) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, value: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
-/// Lays the shortest digits out in Go's way.
+/// Formats the shortest digits as Go does.
 fn push_shortest(out: &mut Vec<u8>, value: f64) {
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(value.abs());

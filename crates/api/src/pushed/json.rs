@@ -66,7 +66,7 @@ fn metrics(name: &str, family: &PushedFamily) -> Value {
     let mut metrics: BTreeMap<LabelSet, Map<String, Value>> = BTreeMap::new();
     let mut parser =
         ExpositionParser::new(ExpositionFormat::Text, HistogramForm::Classic, family.samples.as_bytes());
-    // What is kept was written here, so it can be read.
+    // This code wrote the stored text, so it parses.
     while let Ok(Some(ExpositionEntry::Sample(sample))) = parser.next_entry() {
         let SampleValue::Float(value) = sample.value else { continue };
         let Ok(labels) = parser.labels() else { continue };

@@ -8,16 +8,16 @@ use model::pushed::{GroupLabels, PushedFamily, PushedGroup};
 use model::{LabelSet, MetricType, SampleValue};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
-/// What follows a label's name when its value is encoded.
+/// The suffix of a label's name when its value is encoded.
 const BASE64_SUFFIX: &str = "@base64";
-/// Families that say when a group was pushed; nobody else may.
+/// Families that say when a group was pushed; a push must not contain them.
 pub(super) const PUSH_TIME: &str = "push_time_seconds";
 pub(super) const PUSH_FAILURE_TIME: &str = "push_failure_time_seconds";
 
 /// Reads the labels of a group from a path; `None` when it is not one of a group.
 ///
 /// # Errors
-/// What is wrong with it, in Pushgateway's words.
+/// Pushgateway's message when the path is invalid.
 pub(super) fn group_labels(path: &str) -> Result<Option<GroupLabels>, String> {
     let path = percent_decode(path)?;
     let Some(rest) = path.strip_prefix("/metrics/job") else { return Ok(None) };
@@ -78,7 +78,7 @@ fn percent_decode(path: &str) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|_| format!("the path is no UTF-8: {}", quote(path)))
 }
 
-/// Tells the format of a body; what is not known is taken for text.
+/// Returns the format of a body; an unknown content type means text.
 pub(super) fn format(content_type: &str) -> ExpositionFormat {
     let is_protobuf = content_type.trim_start().starts_with("application/vnd.google.protobuf");
     if is_protobuf { ExpositionFormat::Protobuf } else { ExpositionFormat::Text }
@@ -87,7 +87,7 @@ pub(super) fn format(content_type: &str) -> ExpositionFormat {
 /// Reads the families of a body, and gives their series the group's labels.
 ///
 /// # Errors
-/// The outer one when the body cannot be read; the inner one says why it cannot be kept.
+/// The outer error when the body cannot be parsed; the inner error when it cannot be stored.
 pub(super) fn families(
     format: ExpositionFormat,
     body: &[u8],
@@ -153,7 +153,7 @@ pub(super) fn family_of<'a>(name: &'a str, families: &BTreeMap<String, PushedFam
 /// Checks that families have the types that they have in other groups.
 ///
 /// # Errors
-/// The first one that has not.
+/// A message about the first family whose type differs.
 pub(super) fn check_types(
     families: &BTreeMap<String, PushedFamily>,
     group: &GroupLabels,

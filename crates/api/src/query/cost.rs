@@ -1,4 +1,4 @@
-//! What a query would cost and what it did: `query_cost`, `query_range_cost`, and the parameter `cost` of the others.
+//! The estimated and actual cost of a query: `query_cost`, `query_range_cost`, and the parameter `cost` of the others.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ async fn estimate(
     served.queries.read(reach(params), run).await
 }
 
-/// Writes what was estimated beside what it was.
+/// Writes the estimated cost next to the actual cost.
 pub(super) fn write(json: &mut JsonWriter, estimate: &CostEstimate, stats: &QueryStats) {
     json.object(|json| {
         json.member("estimated").object(|json| {

@@ -1,4 +1,4 @@
-//! What a request lets its query choose: time, cost, lookback, and how samples are read.
+//! Per-request query options: timeout, cost limits, lookback, and how samples are read.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::ApiError;
 use crate::params::NANOS_PER_MS;
 use crate::params::{Params, parse_bool, parse_duration_ns};
 
-/// Reads what a query chooses for itself.
+/// Reads the per-request options of a query.
 pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, ApiError> {
     let lookback = params.get("lookback_delta");
     let lookback_ms = if lookback.is_empty() {
@@ -30,7 +30,7 @@ pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, 
     })
 }
 
-/// Reads `timeout`, and `max_query_duration`, which must not be longer than what is allowed.
+/// Reads `timeout`, and `max_query_duration`, which must not be longer than the server's limit.
 fn timeout(params: &Params, engine: &Engine) -> Result<Option<Duration>, ApiError> {
     let positive = |name: &'static str| {
         let duration = params.duration_ns(name)?.map(u64::try_from);
@@ -50,7 +50,7 @@ fn timeout(params: &Params, engine: &Engine) -> Result<Option<Duration>, ApiErro
     Ok(timeout.into_iter().chain(longest).min())
 }
 
-/// Reads `max_series` and `max_samples_read`, which must not be more than what is allowed; 0 leaves it at that.
+/// Reads `max_series` and `max_samples_read`, which must not exceed the server's limits; 0 keeps those limits.
 fn cost(params: &Params, engine: &Engine) -> Result<CostLimits, ApiError> {
     let allowed = engine.cost_limits();
     let limit = |name: &'static str, allowed: Option<u64>| {
@@ -76,7 +76,7 @@ fn above(name: &str, asked: impl Display, allowed: impl Display) -> ApiError {
     ApiError::BadData(format!("requested {name} of {asked} exceeds the server limit of {allowed}"))
 }
 
-/// Reads the header that decides for one query whether rates heed start timestamps.
+/// Reads the header that decides for one query whether rates use start timestamps.
 fn use_start_timestamps(params: &Params) -> Result<Option<bool>, ApiError> {
     const NAME: &str = "X-Prometheus-Use-Start-Timestamps";
     let text = params.header(NAME);
@@ -88,7 +88,7 @@ fn use_start_timestamps(params: &Params) -> Result<Option<bool>, ApiError> {
     parse_bool(text).map(Some).ok_or_else(fault)
 }
 
-/// Reads `max_source_resolution`, as Thanos has it: `auto` or nothing leaves the choice to the engine.
+/// Reads `max_source_resolution`, as in Thanos: `auto` or nothing leaves the choice to the engine.
 fn resolution_max_ms(params: &Params) -> Result<Option<i64>, ApiError> {
     const NAME: &str = "max_source_resolution";
     if matches!(params.get(NAME), "" | "auto") {
@@ -104,14 +104,15 @@ fn resolution_max_ms(params: &Params) -> Result<Option<i64>, ApiError> {
     Ok(resolution_ms)
 }
 
-/// Reads `nocache`, as VictoriaMetrics has it, and the header that Thanos's frontend heeds: whether all steps are evaluated.
+/// Reads `nocache`, as in VictoriaMetrics, and the header that Thanos's frontend honours: whether all steps are
+/// evaluated.
 fn uses_cache(params: &Params) -> bool {
     let mut directives = params.header("Cache-Control").split(',');
     let is_stored = !directives.any(|directive| directive.trim().eq_ignore_ascii_case("no-store"));
     is_stored && parse_bool(params.get("nocache")) != Some(true)
 }
 
-/// Reads `pushdown`, ours: whether parts of the query may be evaluated where the samples are.
+/// Reads `pushdown` (specific to Norn): whether parts of the query may be evaluated where the samples are.
 fn pushdown(params: &Params) -> Option<bool> {
     match params.get("pushdown") {
         "" => None,

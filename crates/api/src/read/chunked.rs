@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::encode_labels;
 
 const MEDIA_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
-/// A message with as many bytes of chunks is sent; Prometheus's default.
+/// A message is sent once it has this many bytes of chunks; Prometheus's default.
 const FRAME_BYTES: usize = 1 << 20;
 /// How many messages wait for a slow caller.
 const FRAMES_MAX: usize = 4;
@@ -27,17 +27,17 @@ const CHUNK_SAMPLES: usize = 120;
 
 type Frames = mpsc::Sender<Result<Bytes, io::Error>>;
 
-/// Answers with what each query selected.
+/// Streams the series that each query selected.
 pub(super) fn respond(selected: Vec<(TimeRange, SeriesSet)>) -> Response {
     let (frames, mut received) = mpsc::channel(FRAMES_MAX);
-    // It ends with its last message, or when the caller goes away.
+    // The task ends with its last message, or when the caller goes away.
     tokio::task::spawn_blocking(move || {
         for (index, (range, set)) in selected.iter().enumerate() {
             for series in &set.series {
                 match send(series, *range, index as i64, &frames) {
                     Ok(true) => {}
                     Ok(false) => return,
-                    // The answer breaks off, which its reader sees.
+                    // The response breaks off, which the client notices.
                     Err(error) => return drop(frames.blocking_send(Err(io::Error::other(error)))),
                 }
             }
@@ -47,7 +47,7 @@ pub(super) fn respond(selected: Vec<(TimeRange, SeriesSet)>) -> Response {
     ([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(body)).into_response()
 }
 
-/// Sends one series; returns whether anybody listens.
+/// Sends one series; returns whether the client is still connected.
 fn send(
     series: &QuerySeries,
     range: TimeRange,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use model::{MetricMetadata, MetricType};
 
-/// What is known of families, by name; one of each type.
+/// Metadata by family name; one entry per type.
 #[derive(Debug, Default)]
 pub(super) struct Families(HashMap<String, Vec<MetricMetadata>>);
 
@@ -20,20 +20,20 @@ impl Families {
         Self(families)
     }
 
-    /// Returns what is known of a metric's family: that of its own name, or of the name without what its type appends.
+    /// Returns the metadata of a metric's family: under its own name, or under the name without its type's suffix.
     pub(super) fn of(&self, metric: &str) -> Option<&MetricMetadata> {
         if let Some(own) = self.0.get(metric).and_then(|known| known.first()) {
             return Some(own);
         }
         let (family, suffix) = metric.rsplit_once('_')?;
-        // A family that ends so says its series by its own name.
+        // If the family's name already has this suffix, its series use the name unchanged.
         let is_doubled = matches!(suffix, "total" | "info") && family.ends_with(&format!("_{suffix}"));
         let known = self.0.get(family).filter(|_| !is_doubled)?;
         known.iter().find(|known| appends(known.metric_type, suffix))
     }
 }
 
-/// Returns whether series of a type have names that end so.
+/// Returns whether series of a type have names with this suffix.
 fn appends(metric_type: MetricType, suffix: &str) -> bool {
     use MetricType::{Counter, GaugeHistogram, Histogram, Info, Summary};
     match suffix {

@@ -1,4 +1,4 @@
-//! What changes stored data.
+//! The port for admin operations that change stored data.
 
 use async_trait::async_trait;
 use model::{Matcher, TimeRange};
@@ -16,7 +16,7 @@ pub trait Admin: Send + Sync {
     async fn delete_series(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange)
     -> Result<(), StorageError>;
 
-    /// Has what is deleted removed from the disk, soon.
+    /// Requests that deleted samples be removed from disk soon.
     ///
     /// # Errors
     /// Kind `Unavailable` when the cluster does not answer.

@@ -16,28 +16,28 @@ pub struct MemberStatus {
     pub name: String,
     /// Role of the member.
     pub role: String,
-    /// Where it runs; empty when nobody said.
+    /// Its zone; empty if not configured.
     pub zone: String,
-    /// Whether its lease stands.
+    /// Whether its lease is valid.
     pub live: bool,
-    /// Whether it gives its replicas to others.
+    /// Whether its replicas are being moved to other members.
     pub draining: bool,
     /// `host:port` of its gRPC services.
     pub grpc_address: String,
     /// `host:port` of its HTTP server.
     pub http_address: String,
-    /// Its release, and the highest cluster level that it reads; `None` while nobody knows.
+    /// Its release, and the highest cluster level that it reads; `None` while unknown.
     pub software: Option<(String, u32)>,
 }
 
-/// How one replica of a Raft group stands, as it says itself.
+/// The state of one replica of a Raft group, as the replica reports it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RaftStatus {
-    /// `leader`, `follower`, `candidate`, `learner`, `failed`, or `unreadable` where a newer release wrote what comes next.
+    /// `leader`, `follower`, `candidate`, `learner`, `failed`, or `unreadable` if a newer release wrote the next entry.
     pub state: String,
     /// Raft term of the replica.
     pub term: u64,
-    /// Whom it takes for the leader; 0 when it knows none.
+    /// The leader that it knows; 0 if none.
     pub leader: u64,
     /// The last entry of its log.
     pub last_log_index: u64,
@@ -58,9 +58,9 @@ pub struct ReplicaStatus {
     pub node: u64,
     /// That node's name.
     pub name: String,
-    /// Whether that node's lease stands.
+    /// Whether that node's lease is valid.
     pub live: bool,
-    /// Whether others are taking its place.
+    /// Whether it is being replaced.
     pub leaving: bool,
     /// `None` when it did not answer.
     pub raft: Option<RaftStatus>,
@@ -79,13 +79,13 @@ pub struct ShardStatus {
     pub blocks: u64,
     /// Their size in bytes.
     pub block_bytes: u64,
-    /// Whether its replicas are where they shall be.
+    /// Whether its replicas are on their target nodes.
     pub settled: bool,
     /// Its replicas, the preferred leader first.
     pub replicas: Vec<ReplicaStatus>,
 }
 
-/// A compactor's job under way.
+/// A running job of a compactor.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct JobStatus {
     /// Id of the job.
@@ -103,17 +103,17 @@ pub struct JobStatus {
 /// Another cluster that queries read.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct OtherCluster {
-    /// What the configuration calls it.
+    /// Its name in the configuration.
     pub name: String,
     /// Why it does not answer; empty while it does.
     pub fault: String,
-    /// Those that are read by this way.
+    /// The clusters that are read through this one.
     pub clusters: Vec<ReadCluster>,
     /// The release of the querier that answers; empty when none ever did.
     pub release: String,
-    /// How long ago it gave its last sign of life; `None` when it never did.
+    /// Time since its last response; `None` if it never responded.
     pub silent_for: Option<Duration>,
-    /// How long an empty request takes there and back; `None` when that was not measured yet.
+    /// The round-trip time of an empty request; `None` if not measured yet.
     pub round_trip: Option<Duration>,
 }
 
@@ -133,11 +133,11 @@ pub struct ReadCluster {
 pub struct ClusterStatus {
     /// Its name; empty before it was founded.
     pub name: String,
-    /// What its series have that others' have not.
+    /// The labels that distinguish its series from those of other clusters.
     pub external_labels: BTreeMap<String, String>,
-    /// The version of the control state that this tells.
+    /// The version of the control state that this status describes.
     pub version: u64,
-    /// What members may write.
+    /// The cluster level, which decides what members may write.
     pub level: u32,
     /// Why the level is not higher; empty when no higher one is to come.
     pub next_level: String,
@@ -147,9 +147,9 @@ pub struct ClusterStatus {
     pub control: Vec<ReplicaStatus>,
     /// All shards, by id.
     pub shards: Vec<ShardStatus>,
-    /// Jobs under way.
+    /// The jobs that are running.
     pub jobs: Vec<JobStatus>,
-    /// Who did not answer, by name.
+    /// Warnings that name the members that did not answer.
     pub warnings: Vec<String>,
 }
 
@@ -162,7 +162,7 @@ pub struct BlockStatus {
     pub tombstoned: Option<String>,
     /// Why no job merges it, when it turned out to be damaged.
     pub set_aside: Option<String>,
-    /// How many deletes readers leave out of it.
+    /// Number of deletes that readers apply to it.
     pub deletes: usize,
 }
 
@@ -171,24 +171,24 @@ pub struct BlockStatus {
 pub struct BlocksPage {
     /// How many blocks there are in all.
     pub total: usize,
-    /// Those asked for, the ones that end last first.
+    /// The requested blocks, latest end first.
     pub blocks: Vec<BlockStatus>,
 }
 
-/// What the series with one value of the limited label are.
+/// Statistics of the series with one value of the limited label.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitedValue {
     /// Value of the label.
     pub value: String,
     /// How many series have it.
     pub series: u64,
-    /// How many may; 0 for no limit.
+    /// The series limit; 0 for no limit.
     pub limit: u64,
     /// Whether new ones are refused.
     pub refuses: bool,
     /// By how many series it grew.
     pub grown: i64,
-    /// In how many seconds.
+    /// The period of that growth, in seconds.
     pub grown_seconds: u64,
     /// The metrics with the most series, estimated, the largest first.
     pub metrics: Vec<(String, u64)>,
@@ -203,29 +203,29 @@ pub struct SeriesLimits {
     pub label: String,
     /// How many series there are.
     pub series: u64,
-    /// How many there may be; 0 for no limit.
+    /// The total series limit; 0 for no limit.
     pub limit: u64,
     /// Ingesters whose memory for heads is full, so that no series is added to their shards.
     pub full_ingesters: Vec<String>,
     /// The values with the most series, the largest first.
     pub values: Vec<LimitedValue>,
-    /// Who did not answer, by name.
+    /// Warnings that name the members that did not answer.
     pub warnings: Vec<String>,
 }
 
-/// Knows the cluster.
+/// Provides the status of the cluster.
 #[async_trait]
 pub trait ClusterSource: Send + Sync {
     /// Returns the cluster as of now.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn cluster(&self) -> Result<ClusterStatus, StorageError>;
 
     /// Returns the limits of series, and at most `values_max` values.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError>;
 
     /// Returns at most `limit` blocks from `offset` on. Sorts all of them: not for async threads.

@@ -1,4 +1,4 @@
-//! What queries read from, how much they may take, and who is told of them.
+//! The ports for queries: the source of their views, their limits, and their observer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,30 +8,31 @@ use storage::{Queryable, ShardRead};
 
 use crate::origin::RequestOrigin;
 
-/// Whether a result may lack what does not answer.
+/// Whether a result may omit sources that do not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completeness {
-    /// Everything that was acknowledged; what does not answer is an error that names it.
+    /// All acknowledged samples; a source that does not answer causes an error that names it.
     Exact,
-    /// The same, but a shard without a leader may answer with what it had a moment ago; a warning says so.
+    /// Like `Exact`, but a shard without a leader may answer with slightly stale data, and a warning.
     Strict,
-    /// What does not answer is a warning that names it.
+    /// A source that does not answer causes a warning that names it.
     Partial,
 }
 
-/// What a query is about.
+/// The scope of a query: which clusters it reads, and how complete the result must be.
 #[derive(Clone, Debug)]
 pub struct Reach {
     /// Whether the result may lack something.
     pub completeness: Completeness,
-    /// The names of the clusters that it is asked of; none for all.
+    /// The names of the clusters to query; empty for all.
     pub clusters: Vec<String>,
-    /// Whether another system asks: it gets the own data alone, since two systems that read each other would ask for ever.
+    /// Whether the caller is another system. It gets only local data: two systems that read each other would loop
+    /// forever.
     pub is_own: bool,
 }
 
 impl Reach {
-    /// Returns what another system is answered from.
+    /// Returns the scope for requests from another system.
     pub fn own(completeness: Completeness) -> Self {
         Self { completeness, clusters: Vec::new(), is_own: true }
     }
@@ -45,28 +46,28 @@ impl From<Completeness> for Reach {
 
 /// Gives each query the view that it reads from.
 pub trait ViewSource: Send + Sync {
-    /// Returns the same of what is asked, where there is more than the own data.
+    /// Returns a view for a scope, which may include more than the local data.
     fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {
         self.view(reach.completeness)
     }
 
-    /// Returns a view of all data as of now. Cheap: nothing is asked of anybody yet.
+    /// Returns a view of all data as of now. Cheap: it sends no request yet.
     fn view(&self, completeness: Completeness) -> Arc<dyn Queryable>;
 }
 
-/// What one process's queries may take.
+/// Limits on the queries of one process.
 #[derive(Clone, Debug)]
 pub struct QueryLimits {
     /// How many queries run at once, and as many label queries beside them; more wait, up to their timeout.
     pub concurrency_max: usize,
     /// How many queries of either kind may wait for their turn.
     pub queued_max: usize,
-    /// The most steps of a range query.
+    /// Maximum number of steps of a range query.
     pub points_max: i64,
 }
 
 impl Default for QueryLimits {
-    /// Prometheus's: 20 at once, and 11,000 points; as many may wait as Prometheus takes connections.
+    /// Prometheus's defaults: 20 at once, and 11,000 points; as many may wait as Prometheus accepts connections.
     fn default() -> Self {
         Self { concurrency_max: 20, queued_max: 512, points_max: 11_000 }
     }
@@ -88,7 +89,7 @@ pub struct Steps {
 pub struct Asked<'a> {
     /// In PromQL, as it was sent.
     pub text: &'a str,
-    /// When it is evaluated, for those who are told of it.
+    /// The evaluation times, for observers.
     pub steps: Option<Steps>,
 }
 
@@ -103,7 +104,7 @@ impl<'a> From<&'a str> for Asked<'a> {
 pub struct QueryReport {
     /// In PromQL, as it was sent.
     pub text: Arc<str>,
-    /// When it was evaluated; `None` where nobody says.
+    /// The evaluation times; `None` if the caller gave none.
     pub steps: Option<Steps>,
     /// How long it waited for its turn.
     pub queued: Duration,
@@ -115,7 +116,7 @@ pub struct QueryReport {
     pub reused_steps: usize,
     /// How the recent parts of shards were read.
     pub reads: Vec<ShardRead>,
-    /// Who sent it, when it came over HTTP.
+    /// The request's origin, when it came over HTTP.
     pub origin: Option<Arc<RequestOrigin>>,
     /// Why it has no result; `None` also when its caller went away.
     pub error: Option<String>,
@@ -123,10 +124,10 @@ pub struct QueryReport {
     pub succeeded: bool,
 }
 
-/// Is told of every query, for metrics.
+/// Receives a report of every query, for metrics.
 pub trait QueryObserver: Send + Sync {
-    /// A query came.
+    /// Called when a query arrives.
     fn started(&self);
-    /// A query that came is gone.
+    /// Called when a query ends.
     fn finished(&self, report: &QueryReport);
 }

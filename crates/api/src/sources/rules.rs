@@ -1,4 +1,4 @@
-//! The rule groups, and how their last evaluation went.
+//! The rule groups, and the result of their last evaluation.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use model::{LabelSet, TimestampMs};
 use storage::StorageError;
 
-/// What a rule makes.
+/// The kind of a rule.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum RuleKind {
     /// The rule records a series.
@@ -16,13 +16,13 @@ pub enum RuleKind {
     Alerting {
         /// For how long its series must be there before it fires.
         for_seconds: f64,
-        /// For how long it goes on firing without them.
+        /// For how long it keeps firing without them.
         keep_firing_for_seconds: f64,
-        /// For whoever is told, not expanded.
+        /// Annotation templates for the alerts, not expanded.
         annotations: BTreeMap<String, String>,
         /// The highest state of its alerts: `firing`, `pending`, `inactive`; or `unknown`.
         state: String,
-        /// Those that are pending or firing; `None` when nobody asked for them.
+        /// The pending and firing alerts; `None` if they were not requested.
         alerts: Option<Vec<ActiveAlert>>,
     },
 }
@@ -36,7 +36,7 @@ pub struct ActiveAlert {
     pub annotations: BTreeMap<String, String>,
     /// `pending` or `firing`.
     pub state: &'static str,
-    /// Since when, ms.
+    /// When it became active, ms.
     pub active_at_ms: TimestampMs,
     /// Since when it fires only because of the rule's `keep_firing_for`, ms.
     pub kept_since_ms: Option<TimestampMs>,
@@ -49,18 +49,18 @@ pub struct ActiveAlert {
 pub enum AlertList {
     /// Rules are listed with their alerts.
     Listed,
-    /// They are not: there may be many.
+    /// Alerts are omitted: there may be many.
     LeftOut,
 }
 
-/// Whom alerts go to.
+/// The Alertmanagers that alerts are sent to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alertmanagers {
-    /// URLs of those that get alerts.
+    /// URLs of the Alertmanagers that receive alerts.
     pub active: Vec<String>,
-    /// URLs of those that relabeling drops.
+    /// URLs of the Alertmanagers that relabeling drops.
     pub dropped: Vec<String>,
-    /// What may be missing.
+    /// Warnings about parts that may be missing.
     pub warnings: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ pub struct Rule {
 pub struct RuleGroup {
     /// Its name, unique within the file.
     pub name: String,
-    /// The file it stands in.
+    /// The file that defines it.
     pub file: String,
     /// How often it is evaluated.
     pub interval_seconds: f64,
@@ -107,24 +107,24 @@ pub struct RuleGroup {
 /// All rule groups, as the API lists them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleGroups {
-    /// By file and place within it.
+    /// The groups, sorted by file and position within it.
     pub groups: Vec<RuleGroup>,
-    /// What may be missing.
+    /// Warnings about parts that may be missing.
     pub warnings: Vec<String>,
 }
 
-/// Knows the rule groups.
+/// Provides the rule groups.
 #[async_trait]
 pub trait RulesSource: Send + Sync {
     /// Returns all groups of the clusters that are named, or of all when none is.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError>;
 
-    /// Returns whom alerts go to.
+    /// Returns the Alertmanagers that alerts are sent to.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError>;
 }

@@ -1,4 +1,4 @@
-//! What a process says of itself.
+//! The build, flags and configuration that a process reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,12 +8,12 @@ use parking_lot::RwLock;
 
 use crate::external::External;
 
-/// What a process says of itself.
+/// Status information about the process.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessStatus {
     /// Version of the program.
     pub version: String,
-    /// The commit it was built from; empty when nobody said.
+    /// The commit it was built from; empty if unknown.
     pub revision: String,
     /// The compiler's version.
     pub rust_version: String,
@@ -34,9 +34,9 @@ pub struct ProcessStatus {
 /// The configuration in force.
 #[derive(Clone, Debug, Default)]
 pub struct ShownConfig {
-    /// As YAML, without secrets.
+    /// The configuration as YAML, without secrets.
     pub yaml: String,
-    /// The same of each scrape job, by its name.
+    /// The YAML of each scrape job, by its name.
     pub jobs: BTreeMap<String, String>,
     /// When it was read, ms since the epoch.
     pub loaded_ms: TimestampMs,

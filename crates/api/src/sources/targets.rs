@@ -1,4 +1,4 @@
-//! What is scraped.
+//! The port that lists scrape targets and their metadata.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct ActiveTarget {
     pub labels: BTreeMap<String, String>,
     /// URL that is scraped.
     pub scrape_url: String,
-    /// The same, as reachable from elsewhere.
+    /// The scrape URL as reachable from outside.
     pub global_url: String,
     /// Why the last scrape failed, or empty.
     pub last_error: String,
@@ -27,9 +27,9 @@ pub struct ActiveTarget {
     pub last_scrape_duration_seconds: f64,
     /// `up`, `down` or `unknown`.
     pub health: String,
-    /// As a Prometheus duration.
+    /// The scrape interval, as a Prometheus duration.
     pub scrape_interval: String,
-    /// As a Prometheus duration.
+    /// The scrape timeout, as a Prometheus duration.
     pub scrape_timeout: String,
     /// The member that scrapes it.
     pub scraper: String,
@@ -47,15 +47,15 @@ pub struct DroppedTarget {
 /// Active and dropped targets.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Targets {
-    /// Those that are scraped.
+    /// The targets that are scraped.
     pub active: Vec<ActiveTarget>,
-    /// Those that were dropped.
+    /// The targets that relabeling dropped.
     pub dropped: Vec<DroppedTarget>,
     /// Which scrapers did not answer, by name.
     pub warnings: Vec<String>,
 }
 
-/// What one target says of one metric family.
+/// One target's metadata of one metric family.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TargetMetadata {
     /// The target's labels.
@@ -64,7 +64,7 @@ pub struct TargetMetadata {
     pub metadata: MetricMetadata,
 }
 
-/// What targets say of their families.
+/// The metadata that targets expose.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TargetsMetadata {
     /// Sorted by target.
@@ -73,50 +73,50 @@ pub struct TargetsMetadata {
     pub warnings: Vec<String>,
 }
 
-/// What one relabeling rule made of a target's labels.
+/// The result of one relabeling rule for a target.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RelabelStep {
     /// Rule that was applied.
     pub rule: RelabelRule,
-    /// The labels behind it; none once a rule dropped the target.
+    /// The labels after the rule; empty once a rule dropped the target.
     pub output: BTreeMap<String, String>,
     /// Whether the target was kept so far.
     pub keep: bool,
 }
 
-/// A relabeling rule, with what it was not given filled in.
+/// A relabeling rule, with defaults filled in.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RelabelRule {
     /// The labels whose values are joined.
     pub source_labels: Vec<String>,
     /// Separator between the values of the source labels.
     pub separator: String,
-    /// What the joined text, or a label's name, must match.
+    /// The pattern that the joined text, or a label's name, must match.
     pub regex: String,
     /// The divisor of `hashmod`, else 0.
     pub modulus: u64,
     /// The label that is set.
     pub target_label: String,
-    /// The template of what is set.
+    /// The template of the new value.
     pub replacement: String,
     /// Relabeling action to perform.
     pub action: String,
 }
 
-/// Knows the targets of the whole cluster.
+/// Provides the targets of the whole cluster.
 #[async_trait]
 pub trait TargetsSource: Send + Sync {
     /// Returns all targets of the clusters that are named, or of all when none is.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError>;
 
-    /// Returns what targets whose labels satisfy all matchers say of one family, or of all when it is empty; from `limit`
-    /// entries on, of no further target.
+    /// Returns the metadata of one family, or of all when the name is empty, from targets whose labels satisfy
+    /// all matchers. Adds no further target after `limit` entries.
     ///
     /// # Errors
-    /// When nobody could be asked.
+    /// When no member could be reached.
     async fn metadata(
         &self,
         family: &str,
@@ -124,10 +124,10 @@ pub trait TargetsSource: Send + Sync {
         limit: Option<usize>,
     ) -> Result<TargetsMetadata, StorageError>;
 
-    /// Returns what each relabeling rule of a job makes of labels.
+    /// Returns the result of each relabeling rule of a job for a set of labels.
     ///
     /// # Errors
-    /// With kind `NotFound` when there is no such job, and when nobody could be asked.
+    /// With kind `NotFound` when there is no such job, and when no member could be reached.
     async fn relabel_steps(
         &self,
         scrape_pool: &str,

@@ -1,7 +1,7 @@
 //! A syntax tree as JSON, in the form that Prometheus's own pages read (`web/api/v1/translate_ast.go`).
 //!
-//! Members are in the order of their names, as Go writes maps. Written with a stack of what is still to write, so a long
-//! chain of operators is no deep recursion.
+//! Members are in the order of their names, as Go writes maps. Written with a stack of pending output, so a
+//! long chain of operators causes no deep recursion.
 
 use model::Matcher;
 use promql::Expr;
@@ -13,7 +13,7 @@ use promql::function::{FunctionArity, FunctionSpec};
 
 use crate::json::JsonWriter;
 
-/// What is still to write.
+/// Output that is still to be written.
 enum Work {
     Node(NodeId),
     Json(String),
@@ -111,7 +111,7 @@ fn matching(matching: &VectorMatching, is_set: bool) -> String {
         MatchCardinality::OneToMany => "one-to-many",
         MatchCardinality::ManyToMany => "many-to-many",
     };
-    // JSON has no number for what is not finite.
+    // JSON has no number for NaN and the infinities.
     let fill = |value: Option<f64>| match value.filter(|value| value.is_finite()) {
         Some(value) => rendered(|json| json.number(value)),
         None => "null".to_owned(),
@@ -165,7 +165,7 @@ fn call(function: &FunctionSpec, args: &[NodeId], parts: &mut Vec<Work>) {
     );
 }
 
-/// Returns milliseconds; 0 for what is known only when the query runs.
+/// Returns milliseconds; 0 for a duration that is known only when the query runs.
 fn constant_ms(duration: Option<&DurationSpec>) -> i64 {
     match duration {
         Some(DurationSpec::Constant(ms)) => *ms,

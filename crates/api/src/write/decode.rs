@@ -35,16 +35,16 @@ pub(super) enum WriteError {
     Protobuf(#[from] FieldError),
 }
 
-/// What a body holds.
+/// The decoded content of a body.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct DecodedWrite {
-    /// What can be stored.
+    /// The data that can be stored.
     pub(super) request: WriteRequest,
-    /// What cannot, with its counts and the first reason.
+    /// A description of the data that cannot be stored, with counts and the first reason.
     pub(super) invalid: Option<String>,
 }
 
-/// Counts of what is left out.
+/// Counts of invalid data that is left out.
 #[derive(Default)]
 pub(super) struct Invalid {
     series: u64,
@@ -65,7 +65,7 @@ impl Invalid {
         self.first.get_or_insert_with(|| reason.to_string());
     }
 
-    /// Says how many, and why the first; `None` when there are none.
+    /// Returns the counts and the first reason; `None` when nothing was invalid.
     pub(super) fn describe(self) -> Option<String> {
         let counts = [(self.series, "series"), (self.histograms, "histograms")];
         let counts = counts.iter().filter(|(count, _)| *count > 0);

@@ -1,8 +1,8 @@
 //! Native histograms of remote write: integer or float, with exponential or custom buckets.
 //!
-//! Both become float histograms with absolute counts. A hint that says "not reset" is dropped, as Prometheus does: it speaks
-//! of the sample before at the sender, which need not be the one before here; "reset" and "gauge" are kept. Field numbers:
-//! `proto/proto/prometheus/remote.proto`.
+//! Both become float histograms with absolute counts. A hint that says "not reset" is dropped, as Prometheus
+//! does: it refers to the sender's previous sample, which need not be the previous one here; "reset" and
+//! "gauge" are kept. Field numbers: `proto/proto/prometheus/remote.proto`.
 
 use model::histogram::{CounterResetHint, HistogramError, SentHistogram};
 use model::protobuf::{FieldError, FieldValue, MessageFields};
@@ -12,7 +12,7 @@ use model::{FloatHistogram, TimestampMs};
 #[derive(Debug, PartialEq)]
 pub(super) struct SentPoint {
     pub(super) time_ms: TimestampMs,
-    /// Since when it has been counting, 0 for unknown.
+    /// The start timestamp, 0 for unknown.
     pub(super) start_ms: TimestampMs,
     pub(super) histogram: FloatHistogram,
 }

@@ -1,11 +1,11 @@
-//! The labels of pushed series: passed on as bytes, and read when somebody asks for them.
+//! The labels of pushed series: passed on as bytes, and decoded only when the writer needs them.
 //!
-//! Most series are known to the writer by their bytes. When it asks for the labels, a set that cannot be stored (no metric
-//! name, a label twice, no UTF-8) gets its reason, and the other series are kept. Labels come sorted from well-behaved senders;
-//! others are sorted here. Empty values count as absent labels. The bytes are those of remote write 1.0, whatever the
-//! request was.
+//! Most series are known to the writer by their bytes. When it asks for the labels, a set that cannot be stored
+//! (no metric name, a label twice, invalid UTF-8) gets its reason, and the other series are kept. Labels come
+//! sorted from well-behaved senders; others are sorted here. Empty values count as absent labels. The bytes are
+//! those of remote write 1.0, whatever the request was.
 //!
-//! Both replicas of an HA pair send the same series but for one label, which is left out here.
+//! Both replicas of an HA pair send the same series except for one label, which is left out here.
 
 use bytes::Bytes;
 use model::LabelSet;
@@ -97,7 +97,7 @@ fn shown(pairs: &[Pair<'_>]) -> String {
     format!("{{{}}}", texts.collect::<Vec<_>>().join(", "))
 }
 
-/// Builds the labels of an exemplar; `None` when they are none.
+/// Builds the labels of an exemplar; `None` when they are invalid.
 pub(super) fn exemplar_labels(pairs: Vec<Pair<'_>>) -> Option<LabelSet> {
     let mut texts = Vec::with_capacity(pairs.len());
     for (name, value) in pairs {

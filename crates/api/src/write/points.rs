@@ -1,4 +1,4 @@
-//! What a pushed series holds beside its labels: samples, histograms, exemplars, and since when they count.
+//! The points of a pushed series: samples, histograms, exemplars and start timestamps.
 //!
 //! Both versions of remote write have these messages, with the same field numbers.
 
@@ -58,7 +58,7 @@ impl Points {
         Ok(())
     }
 
-    /// Adds an exemplar, unless its labels are none.
+    /// Adds an exemplar, unless its labels are invalid.
     pub(super) fn push_exemplar(&mut self, labels: Option<LabelSet>, value: f64, time_ms: TimestampMs) {
         self.exemplars.extend(labels.map(|labels| Exemplar { labels, value, time_ms }));
     }
@@ -78,7 +78,7 @@ impl Points {
         }
     }
 
-    /// Puts them together with the labels.
+    /// Combines the points with the labels.
     pub(super) fn into_series(self, labels: SeriesLabels) -> SeriesWrite {
         let Self { samples, histograms, mut starts, exemplars } = self;
         if !starts.is_sorted() {

@@ -28,7 +28,7 @@ pub(super) fn decode_request(bytes: &Bytes) -> Result<DecodedWrite, WriteError> 
     Ok(DecodedWrite { request, invalid: invalid.describe() })
 }
 
-/// Decodes one series, `message`, which lies in `body`; `None` when it has no samples.
+/// Decodes one series, `message`, which is a slice of `body`; `None` when it has no samples.
 fn decode_series(
     body: &Bytes,
     message: &[u8],
@@ -55,7 +55,7 @@ fn decode_series(
     Ok(Some(points.into_series(sent(bytes))))
 }
 
-/// Brings the labels of a series together, which nearly every sender does itself.
+/// Gathers the label fields of a series into one run; nearly every sender already writes them that way.
 fn gather_labels(message: &[u8]) -> Result<Bytes, FieldError> {
     let mut fields = MessageFields::new("a series", message);
     let mut gathered = Vec::new();
@@ -68,7 +68,8 @@ fn gather_labels(message: &[u8]) -> Result<Bytes, FieldError> {
     Ok(gathered.into())
 }
 
-/// Reads an exemplar. One whose labels are none is left out: as with Prometheus, that does not make the request fail.
+/// Reads an exemplar. An exemplar with invalid labels is left out: as in Prometheus, that does not make the request
+/// fail.
 fn push_exemplar(bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
     let mut fields = MessageFields::new("an exemplar", bytes);
     let mut pairs = Vec::new();

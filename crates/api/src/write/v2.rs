@@ -1,11 +1,11 @@
 //! Remote write 2.0: `io.prometheus.write.v2.Request`, whose series refer to a table of texts.
 //!
-//! The table is another one in each request, but the writer knows a series by the bytes of its labels. So the labels are
-//! written out here, as remote write 1.0 has them, all behind one another. Each series says what its metric family is; a
-//! family is told once a request.
+//! The table differs in each request, but the writer recognises a series by the bytes of its labels. So the
+//! labels are written out here in the format of remote write 1.0, one after the other. Each series carries the
+//! metadata of its family; each family is passed on once per request.
 //!
-//! A series that refers to what is not there is left out and counted. Start timestamps come with each sample, and from older
-//! senders with the series. Source: Prometheus `prompb/io/prometheus/write/v2/types.proto`.
+//! A series that refers to a missing symbol is left out and counted. Start timestamps come with each sample,
+//! and from older senders with the series. Source: Prometheus `prompb/io/prometheus/write/v2/types.proto`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -43,7 +43,7 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
     Ok(DecodedWrite { request: WriteRequest { series, metadata }, invalid: invalid.describe() })
 }
 
-/// Reads the table of texts, which may stand anywhere.
+/// Reads the table of texts, which may be anywhere in the message.
 fn read_symbols(bytes: &[u8]) -> Result<Vec<&[u8]>, FieldError> {
     let mut fields = MessageFields::new("the request", bytes);
     let mut symbols = Vec::new();
@@ -57,7 +57,7 @@ fn read_symbols(bytes: &[u8]) -> Result<Vec<&[u8]>, FieldError> {
     Ok(symbols)
 }
 
-/// What a series says of its family.
+/// The family metadata that a series carries.
 #[derive(Clone, Copy, Default)]
 struct SentMetadata<'a> {
     metric_type: MetricType,
@@ -130,7 +130,7 @@ impl<'a> SeriesReader<'a> {
         Ok(Some((self.write_labels(&pairs)?, points)))
     }
 
-    /// Notes what a family is, unless that is known, or nothing, or all texts together become too long.
+    /// Records a family's metadata, unless it is known or empty, or all texts together become too long.
     fn note_family(&mut self, family: &'a [u8], told: SentMetadata<'a>) {
         let bytes = family.len() + told.help.len() + told.unit.len();
         if told.is_nothing() || self.families_bytes + bytes > BODY_BYTES_MAX {
@@ -164,7 +164,7 @@ impl<'a> SeriesReader<'a> {
         self.symbols.get(usize::try_from(reference).ok()?).copied()
     }
 
-    /// Writes labels as remote write 1.0 has them.
+    /// Writes labels in the format of remote write 1.0.
     fn write_labels(&mut self, pairs: &[Pair<'_>]) -> Result<Range<usize>, WriteError> {
         let field_len = |text: &[u8]| 1 + unsigned_len(text.len() as u64) + text.len();
         let start = self.labels.len();
@@ -183,7 +183,7 @@ impl<'a> SeriesReader<'a> {
         Ok(start..self.labels.len())
     }
 
-    /// Reads an exemplar. One whose labels are none is left out, and does not make the request fail.
+    /// Reads an exemplar. An exemplar with invalid labels is left out, and does not make the request fail.
     fn exemplar(&self, bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
         let mut fields = MessageFields::new("an exemplar", bytes);
         let mut references = Vec::new();
@@ -203,7 +203,7 @@ impl<'a> SeriesReader<'a> {
         Ok(())
     }
 
-    /// Reads what a series says of its family. What is not in the table is nothing.
+    /// Reads the family metadata of a series. A missing symbol reads as empty.
     fn metadata(&self, bytes: &[u8]) -> Result<SentMetadata<'a>, FieldError> {
         let mut fields = MessageFields::new("metadata", bytes);
         let mut told = SentMetadata::default();
@@ -302,7 +302,7 @@ mod tests {
         let (histogram, expected_histogram) = integer(8, 6);
         let exemplar = [bytes(1, &[10, 11]), double(2, 0.5), varint(3, 7)].concat();
         let request = [
-            // Older senders tell one start for all samples.
+            // Older senders send one start for all samples.
             series(&[bytes(1, &[3, 4, 1, 2]), sample(7, 1.5), sample(9, 2.5), varint(6, 3)]),
             series(&[
                 bytes(1, &[1, 5, 6, 7]),

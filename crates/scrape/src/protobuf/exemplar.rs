@@ -30,8 +30,8 @@ pub(super) fn read(message: &[u8]) -> Option<SampleExemplar> {
     Some(SampleExemplar { labels: labels.build(), value, time_ms })
 }
 
-/// Reads those of a native histogram: its own, or where it has none, those of its classic buckets. Without a timestamp they
-/// cannot be told from those of the scrape before, and are left out.
+/// Reads the exemplars of a native histogram: its own, or where it has none, those of its classic buckets.
+/// Without a timestamp they cannot be distinguished from those of the scrape before, and are left out.
 pub(super) fn read_all(histogram: &[u8]) -> Vec<SampleExemplar> {
     let mut own = Vec::new();
     let mut of_buckets = Vec::new();

@@ -1,4 +1,4 @@
-//! One `MetricFamily`: what it says of itself, and its metrics one by one.
+//! One `MetricFamily`: its metadata, and its metrics one by one.
 
 use model::MetricType;
 use model::protobuf::{FieldError, FieldValue, MessageFields};
@@ -26,7 +26,7 @@ pub(super) struct ProtobufFamily<'a> {
     help: &'a [u8],
     pub(super) unit: &'a [u8],
     pub(super) kind: ProtobufType,
-    /// What is left of the message: its next metric is read from here.
+    /// The rest of the message: its next metric is read from here.
     metrics: MessageFields<'a>,
     has_metrics: bool,
 }
@@ -40,11 +40,11 @@ impl Default for ProtobufFamily<'_> {
 
 const METRIC: u32 = 4;
 
-/// Why a text needs no error any more.
+/// Why decoding a text cannot fail here.
 const CHECKED: &str = "a family's texts are checked before anything is told of it";
 
 impl<'a> ProtobufFamily<'a> {
-    /// Reads what the family says of itself; its metrics may stand before that.
+    /// Reads the family's metadata; its metrics may come before that.
     pub(super) fn read(message: &'a [u8]) -> Result<Self, FieldError> {
         let mut fields = MessageFields::new("a family", message);
         let mut family = Self { metrics: fields.clone(), ..Self::default() };
@@ -76,7 +76,7 @@ impl<'a> ProtobufFamily<'a> {
         Ok(None)
     }
 
-    /// Checks texts, type and unit, in Prometheus's words.
+    /// Checks texts, type and unit, with Prometheus's error messages.
     pub(super) fn check(&self) -> Result<(), String> {
         let name = quote(self.name);
         if self.name.is_empty() || std::str::from_utf8(self.name).is_err() {

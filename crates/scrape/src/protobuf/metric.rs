@@ -19,9 +19,9 @@ const LABELS: u32 = 1;
 /// A metric without its values.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ProtobufMetric<'a> {
-    /// The label fields as they stand.
+    /// The raw label fields.
     pub(super) labels: &'a [u8],
-    /// 0 for none: the format cannot tell that from the epoch.
+    /// 0 for none: the format cannot distinguish that from the epoch.
     pub(super) time_ms: TimestampMs,
     /// 0 for unknown.
     pub(super) start_ms: TimestampMs,
@@ -35,7 +35,7 @@ pub(super) struct ProtobufPart<'a> {
     pub(super) name: PartName,
     /// The bucket's upper bound or the quantile, else 0.
     pub(super) bound: f64,
-    /// The value of what is not native.
+    /// The value, unless the sample is a native histogram.
     float: f64,
     /// The message of a native histogram.
     native: Option<(&'a [u8], ProtobufType)>,
@@ -81,7 +81,7 @@ impl<'a> ProtobufMetric<'a> {
         Ok(metric)
     }
 
-    /// Appends the samples in the order in which they are told.
+    /// Appends the samples in the order in which they are returned.
     pub(super) fn read_parts(
         &mut self,
         kind: ProtobufType,
@@ -229,7 +229,7 @@ impl ProtobufPart<'_> {
         Self { name, bound, float, native: None, exemplar: None }
     }
 
-    /// Returns the value, or what is wrong with a native histogram.
+    /// Returns the value, or the error of an invalid native histogram.
     pub(super) fn value(&self) -> Result<SampleValue, String> {
         let Some((message, kind)) = self.native else {
             let float =
@@ -268,7 +268,7 @@ fn read_native(message: &[u8]) -> Result<SentHistogram, FieldError> {
             _ => {}
         }
     }
-    // Counts that are all zero tell by their field alone that they are floats.
+    // If all counts are zero, only their field shows that they are floats.
     let has_float_buckets = !sent.positive.counts.is_empty() || !sent.negative.counts.is_empty();
     sent.is_float = sent.float_count > 0.0 || sent.float_zero_count > 0.0 || has_float_buckets;
     Ok(sent)

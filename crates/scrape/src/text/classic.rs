@@ -1,6 +1,6 @@
 //! The lexer of the classic text format, versions 0.0.4 and 1.0.0 (Prometheus `model/textparse/promlex.l`).
 //!
-//! Spaces and tabs may stand between all tokens; a line break is added after the last line.
+//! Spaces and tabs are allowed between all tokens; a line break is added after the last line.
 
 use super::lexer::{LexerCursor, LexerState, QuotedText, TextToken};
 
@@ -25,7 +25,7 @@ pub(crate) fn lex(cursor: &mut LexerCursor<'_>) -> TextToken {
         }
         (LexerState::MetaName, _) => cursor.name(TextToken::MetricName, LexerState::MetaText),
         (LexerState::MetaText, _) => {
-            // A zero byte ends a name, and is a part of the text behind it.
+            // A zero byte ends a name, and is a part of the text after it.
             if byte != 0 {
                 cursor.skip_line();
             }
@@ -54,7 +54,7 @@ fn is_blank(byte: u8) -> bool {
     byte == b' ' || byte == b'\t'
 }
 
-/// Reads a number sign and what follows: metadata only with a blank between, everything else is for people.
+/// Reads a number sign and what follows: metadata only with a blank between, everything else is a comment.
 fn comment(cursor: &mut LexerCursor<'_>) -> TextToken {
     cursor.at += 1;
     let blanks = cursor.take_while(is_blank);

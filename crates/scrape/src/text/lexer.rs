@@ -1,7 +1,8 @@
-//! What the lexers of both formats share: a cursor over the body, tokens, and the patterns of names and quoted texts.
+//! Code that the lexers of both formats share: a cursor over the body, tokens, and the patterns of names and quoted
+//! texts.
 //!
-//! Tokens and positions follow Prometheus's generated lexers, since its error messages print them: a token that cannot be
-//! completed ends where the first byte stands that does not fit.
+//! Tokens and positions follow Prometheus's generated lexers, since its error messages print them: a token that
+//! cannot be completed ends at the first byte that does not fit.
 
 use std::borrow::Cow;
 
@@ -162,7 +163,7 @@ impl<'a> LexerCursor<'a> {
         token
     }
 
-    /// Takes a text in double quotes with backslash escapes; the cursor stands on the opening quote or it is invalid.
+    /// Takes a text in double quotes with backslash escapes; the cursor is on the opening quote or it is invalid.
     pub(super) fn quoted(&mut self, quoted: QuotedText, token: TextToken, state: LexerState) -> TextToken {
         if self.peek() != Some(b'"') {
             return TextToken::Invalid;
@@ -229,7 +230,7 @@ impl<'a> LexerCursor<'a> {
     }
 }
 
-/// Returns the first name that stood before.
+/// Returns the first name that repeats an earlier one.
 pub(super) fn first_repeated<'a>(names: impl Iterator<Item = Cow<'a, str>>) -> Option<String> {
     let names: Vec<_> = names.collect();
     let repeated = (1..names.len()).find(|i| names[..*i].contains(&names[*i]))?;

@@ -1,6 +1,6 @@
 //! The lexer of OpenMetrics 0.0.1 and 1.0.0 (Prometheus `model/textparse/openmetricslex.l`).
 //!
-//! One space stands before values and nowhere else, and belongs to the token after it.
+//! One space comes before values and nowhere else, and belongs to the token after it.
 
 use super::lexer::{LexerCursor, LexerState, QuotedText, TextToken};
 
@@ -52,7 +52,7 @@ pub(crate) fn lex(cursor: &mut LexerCursor<'_>) -> TextToken {
     }
 }
 
-/// Reads a number sign, one space and a word; there are no comments for people.
+/// Reads a number sign, one space and a word; the format has no free-form comments.
 fn comment(cursor: &mut LexerCursor<'_>) -> TextToken {
     const WORDS: [(&[u8], TextToken, LexerState); 4] = [
         (b"# HELP ", TextToken::Help, LexerState::MetaName),
@@ -69,7 +69,7 @@ fn comment(cursor: &mut LexerCursor<'_>) -> TextToken {
             return token;
         }
     }
-    // The token ends where no word goes on.
+    // The token ends where no keyword matches any more.
     let fits = |word: &[u8]| word.iter().zip(rest).take_while(|(a, b)| a == b).count();
     cursor.at += WORDS.iter().map(|(word, _, _)| fits(word)).max().unwrap_or(0);
     TextToken::Invalid

@@ -1,7 +1,8 @@
-//! OpenMetrics 2.0: a histogram or a summary is one line, and a sample says itself since when it has been counting.
+//! OpenMetrics 2.0: a histogram or a summary is one line, and a sample carries its own start timestamp.
 //!
-//! Such a line is told as the series that the other formats have for it: count, sum, then buckets or quantiles; a native
-//! histogram as a single sample before them. Here are the lines; `composite` reads the values with several fields.
+//! Such a line is returned as the series that the other formats have for it: count, sum, then buckets or quantiles; a
+//! native histogram as a single sample before them. This module reads the lines; `composite` reads the values with
+//! several fields.
 //!
 //! Source: the specification 2.0, and where Prometheus is laxer or stricter, `model/textparse/openmetrics2parse.go`.
 
@@ -25,7 +26,7 @@ use crate::part::PartName;
 use crate::quote::quote;
 use composite::CompositeValue;
 
-/// Stands between a series as written and what tells its parts apart; in no UTF-8 text.
+/// Separates a series as written from the suffix that distinguishes its parts; occurs in no UTF-8 text.
 const KEY_SEPARATOR: u8 = 0xff;
 
 /// Parses the body of one response.
@@ -36,14 +37,14 @@ pub(crate) struct OpenMetrics2Reader<'a> {
     /// Set by the first error and by the end: nothing more is read.
     done: bool,
     family: LineFamily<'a>,
-    /// Of the last sample: name and labels as written, its name, and then names and values of its labels by turns.
+    /// The last sample's name and labels as written, its name, and then alternating label names and values.
     series: ByteSpan,
     name: ByteSpan,
     labels: Vec<ByteSpan>,
     time_ms: Option<TimestampMs>,
     start_ms: TimestampMs,
     exemplars: Vec<SampleExemplar>,
-    /// What the last line's value is told as, and which of them was told last.
+    /// The samples that the last line's value expands to, and which of them was returned last.
     parts: Vec<LinePart>,
     part: usize,
     /// The key of that part's series, unless the line has only one.
@@ -139,7 +140,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         first_repeated(bound.map(Cow::Borrowed).into_iter().chain(written))
     }
 
-    /// Returns the exemplars of the last sample; those of a histogram that lie in the bucket which was told.
+    /// Returns the exemplars of the last sample; for a histogram, those in the bucket that was returned last.
     pub(crate) fn exemplars(&self) -> Vec<SampleExemplar> {
         let Some(part) = self.parts.get(self.part) else { return Vec::new() };
         match part.name {
@@ -194,7 +195,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         self.cursor.error("data does not end with # EOF".to_owned())
     }
 
-    /// Goes on behind a text if it stands here.
+    /// Consumes a text if it comes next.
     fn take(&mut self, text: &[u8]) -> bool {
         let is_there = self.cursor.rest().starts_with(text);
         self.cursor.at += if is_there { text.len() } else { 0 };
@@ -338,8 +339,8 @@ impl<'a> OpenMetrics2Reader<'a> {
         Ok(self.told())
     }
 
-    /// Reads labels from behind the opening brace to behind the closing one. The first text without a value is the metric's
-    /// name, where there may be one.
+    /// Reads labels from after the opening brace through the closing one. The first text without a value is the
+    /// metric's name, where there may be one.
     fn read_braces(
         &mut self,
         labels: &mut Vec<ByteSpan>,
@@ -416,7 +417,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         names.any(|name| name == self.family.name)
     }
 
-    /// Reads what may stand behind a value: a timestamp, a start timestamp, exemplars.
+    /// Reads the optional fields after a value: a timestamp, a start timestamp, exemplars.
     fn read_rest(&mut self) -> Result<(), ParseError> {
         let mut has_start = false;
         loop {
@@ -439,7 +440,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         }
     }
 
-    /// Reads exemplars from behind the first one's opening brace to the end of the line. Each has a timestamp.
+    /// Reads exemplars from after the first one's opening brace to the end of the line. Each has a timestamp.
     fn read_exemplars(&mut self) -> Result<(), ParseError> {
         let mut spans = Vec::new();
         loop {

@@ -1,7 +1,8 @@
-//! Lines as nearly all are written: `name{label="value",...} value`, maybe with a timestamp, and `# HELP name text`.
+//! The fast path for common lines: `name{label="value",...} value`, maybe with a timestamp, and `# HELP name text`.
 //!
-//! One pass over the bytes, no tokens. `None` is no verdict: quoted names, blanks elsewhere, exemplars, infinite values and
-//! everything malformed are left to the token by token reader. The body must be UTF-8 as a whole.
+//! One pass over the bytes, no tokens. `None` does not mean that the line is invalid: quoted names, blanks elsewhere,
+//! exemplars, infinite values and everything malformed are left to the token by token reader. The body must be UTF-8 as
+//! a whole.
 
 use model::TimestampMs;
 use model::sample::NORMAL_NAN_BITS;
@@ -25,7 +26,7 @@ pub(super) struct MetadataLine {
     /// `HELP`, `TYPE` or `UNIT`.
     pub(super) kind: TextToken,
     pub(super) family: ByteSpan,
-    /// What is said, as written.
+    /// The metadata text, as written.
     pub(super) text: ByteSpan,
     /// Where the next line begins.
     pub(super) next: usize,
@@ -33,16 +34,16 @@ pub(super) struct MetadataLine {
 
 /// A byte may begin a label's name.
 const BEGINS_LABEL: u8 = 1;
-/// A byte may stand in a label's name.
+/// A byte may occur in a label's name.
 const IN_LABEL: u8 = 2;
 /// A byte may begin a metric's name.
 const BEGINS_METRIC: u8 = 4;
-/// A byte may stand in a metric's name.
+/// A byte may occur in a metric's name.
 const IN_METRIC: u8 = 8;
 /// A byte does not end or escape anything in a quoted text.
 const PLAIN: u8 = 16;
 
-/// What each byte may be.
+/// The classes of each byte.
 static CLASSES: [u8; 256] = classes();
 
 const fn classes() -> [u8; 256] {
@@ -78,7 +79,7 @@ fn run(bytes: &[u8], mut at: usize, class: u8) -> usize {
     at
 }
 
-/// Reads the line that begins at `start`; `labels` gets the places of names and values by turns.
+/// Reads the line that begins at `start`; `labels` gets the spans of alternating names and values.
 #[inline]
 pub(super) fn line(
     dialect: TextDialect,
@@ -121,7 +122,7 @@ pub(super) fn metadata(dialect: TextDialect, bytes: &[u8], start: usize) -> Opti
     Some(MetadataLine { kind, family, text: ByteSpan { start: text, end }, next: end + 1 })
 }
 
-/// Reads labels from behind the opening brace to behind the closing one.
+/// Reads labels from after the opening brace through the closing one.
 #[inline]
 fn braces(bytes: &[u8], mut at: usize, labels: &mut Vec<ByteSpan>) -> Option<usize> {
     loop {
@@ -150,7 +151,7 @@ fn braces(bytes: &[u8], mut at: usize, labels: &mut Vec<ByteSpan>) -> Option<usi
     }
 }
 
-/// Returns where the closing quote of a text stands.
+/// Returns the position of the closing quote of a text.
 #[inline]
 fn text_end(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
@@ -163,7 +164,8 @@ fn text_end(bytes: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
-/// Reads what stands behind a series: a space, a number, maybe a timestamp, the end of the line. Returns the next line's place.
+/// Reads the rest of a line after the series: a space, a number, maybe a timestamp, the end of the line. Returns the
+/// next line's position.
 #[inline]
 pub(super) fn sample(
     dialect: TextDialect,

@@ -1,4 +1,4 @@
-//! Holds the quick reader of a scraped page against the careful one.
+//! Compares the quick reader of a scraped page with the careful one.
 
 use proptest::prelude::*;
 

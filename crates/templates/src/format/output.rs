@@ -34,7 +34,7 @@ impl LimitedText {
         }
     }
 
-    /// Returns the text, or that it became too long.
+    /// Returns the text, or an error if it became too long.
     pub(crate) fn finish(self) -> Result<String, String> {
         if self.is_full { Err(format!("more than {TEXT_BYTES_MAX} bytes of text")) } else { Ok(self.text) }
     }

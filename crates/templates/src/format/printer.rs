@@ -17,7 +17,7 @@ pub(super) struct VerbFlags {
     pub(super) precision: Option<usize>,
     /// `%+v`: with the names of fields.
     names_fields: bool,
-    /// `%#v`: as Go's source code has it.
+    /// `%#v`: in Go syntax.
     is_source: bool,
 }
 
@@ -56,7 +56,7 @@ impl<'o> ValuePrinter<'o> {
         }
     }
 
-    /// Writes a value that lies this many levels deep in the argument.
+    /// Writes a value that is this many levels deep in the argument.
     pub(super) fn value(&mut self, value: &TemplateValue, verb: char, depth: u8) {
         if self.out.is_full() || depth > NESTED_MAX {
             return;
@@ -235,7 +235,7 @@ impl<'o> ValuePrinter<'o> {
         self.pad_with_spaces(&format!("{sign}{digits}"));
     }
 
-    /// Pads what already has its zeros.
+    /// Pads a text that already has its leading zeros.
     fn pad_with_spaces(&mut self, text: &str) {
         let zero = std::mem::take(&mut self.flags.zero);
         self.pad(text);

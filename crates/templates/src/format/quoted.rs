@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use model::is_printable;
 
-/// Returns a string in double quotes, with everything escaped that does not show.
+/// Returns a string in double quotes, with unprintable characters escaped.
 pub(crate) fn quote(text: &str) -> String {
     quote_with(text, '"', false)
 }
@@ -48,7 +48,7 @@ fn push_escaped(quoted: &mut String, c: char) {
     written.expect("writing to a string does not fail");
 }
 
-/// Returns a character by its number, and itself where it shows: `U+00E9 'é'`.
+/// Returns a character by its number, and itself if it is printable: `U+00E9 'é'`.
 pub(crate) fn code_point(c: char) -> String {
     let code = format!("U+{:04X}", u32::from(c));
     if is_printable(c) { format!("{code} '{c}'") } else { code }

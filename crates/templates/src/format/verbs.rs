@@ -25,7 +25,7 @@ pub(super) fn fill(out: &mut LimitedText, format: &str, values: &[TemplateValue]
     }
 }
 
-/// Says which arguments no verb took.
+/// Reports the arguments that no verb used.
 fn push_extra(out: &mut LimitedText, values: &[TemplateValue]) {
     out.push_str("%!(EXTRA ");
     for (number, value) in values.iter().enumerate() {
@@ -53,7 +53,7 @@ struct FormatFiller<'f> {
 }
 
 impl FormatFiller<'_> {
-    /// Writes what comes after a percent sign.
+    /// Formats the verb after a percent sign.
     fn verb(&mut self, out: &mut LimitedText) {
         self.is_numbered_well = true;
         let mut flags = self.flags();

@@ -1,4 +1,4 @@
-//! What rules' templates can call: the functions of Prometheus.
+//! The functions for templates of rules, as in Prometheus.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::{CallResult, FunctionArguments, FunctionFault};
 use crate::value::TemplateValue;
 
-/// What a value counts as when it is compared.
+/// The kind of a value in a comparison.
 enum BasicValue<'v> {
     Bool(bool),
     Int(i64),

@@ -1,4 +1,4 @@
-//! Text for places where some characters mean something: HTML, scripts and URLs.
+//! Escaping for contexts with special characters: HTML, scripts and URLs.
 
 use std::fmt::Write;
 
@@ -50,7 +50,7 @@ pub(crate) fn query_escape(text: &str) -> String {
     escaped
 }
 
-/// Reverses [`query_escape`]. Bytes that are no UTF-8 become U+FFFD.
+/// Reverses [`query_escape`]. Bytes that are not UTF-8 become U+FFFD.
 pub(super) fn query_unescape(text: &str) -> Result<String, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -1,4 +1,4 @@
-//! Host names with ports, as the label `instance` has them, and URLs.
+//! Host names with ports, as in the label `instance`, and URLs.
 
 use std::net::{IpAddr, Ipv6Addr};
 

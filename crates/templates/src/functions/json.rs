@@ -84,7 +84,7 @@ fn push_string(out: &mut LimitedText, text: &str) {
     out.push('"');
 }
 
-/// Returns the shortest digits, with an exponent only for what is very small or large.
+/// Returns the shortest digits, with an exponent only for very small or large numbers.
 fn float(number: f64) -> Result<String, String> {
     if !number.is_finite() {
         return Err(format!("json: unsupported value: {}", format_plain(number)));

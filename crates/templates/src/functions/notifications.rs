@@ -1,4 +1,4 @@
-//! What templates of notifications can call: the functions of Alertmanager.
+//! The functions for templates of notifications, as in Alertmanager.
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use model::regexp::SearchPattern;
 use super::{CallResult, FunctionArguments};
 use crate::format::TEXT_BYTES_MAX;
 
-/// What joins two letters to one word, unless two of them meet.
+/// Characters that join two letters into one word, unless two of them are adjacent.
 const JOINERS: [char; 12] = [
     '\'', '.', ':', '\u{b7}', '\u{387}', '\u{2018}', '\u{2019}', '\u{2024}', '\u{2027}', '\u{fe52}',
     '\u{ff07}', '\u{ff0e}',

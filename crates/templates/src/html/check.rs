@@ -1,4 +1,4 @@
-//! Follows all branches of a template before it runs, and refuses actions at places where no value is safe.
+//! Follows all branches of a template before it runs, and refuses actions in contexts where no value is safe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::format::quote;
 use crate::run::Templates;
 use crate::syntax::{IfBranches, Template, TemplateNode};
 
-/// How many templates may be followed, each counted once for each place where it begins, and how deeply.
+/// How many templates may be followed, each counted once for each context in which it begins, and how deeply.
 const FOLLOWED_MAX: usize = 10_000;
 const CALLS_MAX: usize = 50;
 
@@ -31,14 +31,14 @@ struct HtmlChecker<'t> {
     templates: &'t Templates,
     /// Where a template ends, by its name and where it begins.
     ends: BTreeMap<(String, HtmlContext), Option<HtmlContext>>,
-    /// For each open `range`: where its `break` and `continue` stand.
+    /// For each open `range`: the contexts of its `break` and `continue`.
     loops: Vec<Vec<HtmlContext>>,
     calls: usize,
     /// The template that is followed at present.
     source_of: &'t Template,
 }
 
-/// A place, or none after `break` and `continue`.
+/// A context, or none after `break` and `continue`.
 type Reached = Option<HtmlContext>;
 
 impl<'t> HtmlChecker<'t> {
@@ -96,7 +96,7 @@ impl<'t> HtmlChecker<'t> {
         Ok(end)
     }
 
-    /// Follows a template. One that calls itself is taken to end where it begins.
+    /// Follows a template. One that calls itself is assumed to end where it begins.
     fn call(&mut self, name: &str, at: usize, place: HtmlContext) -> Result<Reached, TemplateError> {
         let key = (name.to_owned(), place);
         if let Some(end) = self.ends.get(&key) {
@@ -121,7 +121,7 @@ impl<'t> HtmlChecker<'t> {
         Ok(end)
     }
 
-    /// Returns the place where two branches meet; they must not differ by more than the part of a URL.
+    /// Returns the context where two branches meet; they must not differ by more than the part of a URL.
     fn join(&self, at: usize, one: Reached, other: Reached) -> Result<Reached, TemplateError> {
         match (one, other) {
             (None, place) | (place, None) => Ok(place),

@@ -1,4 +1,4 @@
-//! Escapes values for their place in an HTML text.
+//! Escapes values for their context in an HTML text.
 
 use std::fmt::Write;
 
@@ -9,10 +9,10 @@ use crate::value::{SafeKind, TemplateValue};
 /// Replaces a URL that could run a script.
 const UNSAFE_URL: &str = "#ZgotmplZ";
 
-/// Returns a value as it may stand at this place.
+/// Returns a value escaped for this context.
 ///
 /// # Errors
-/// Why no action may stand there.
+/// Why no action is allowed in this context.
 pub(crate) fn escape(place: HtmlContext, value: &TemplateValue) -> Result<String, String> {
     refuse(place)?;
     let (text, safe) = match value {
@@ -30,7 +30,7 @@ pub(crate) fn escape(place: HtmlContext, value: &TemplateValue) -> Result<String
     })
 }
 
-/// Refuses places where a value cannot be made safe.
+/// Refuses contexts where a value cannot be made safe.
 pub(super) fn refuse(place: HtmlContext) -> Result<(), String> {
     let reason = match place {
         HtmlContext::Text
@@ -52,7 +52,7 @@ pub(super) fn refuse(place: HtmlContext) -> Result<(), String> {
     Err(format!("a value may not stand {reason}"))
 }
 
-/// Escapes text; what is HTML already keeps its entities.
+/// Escapes text; text that is already HTML keeps its entities.
 fn escape_html(text: &str, safe: Option<SafeKind>) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,6 +1,6 @@
-//! Tracks the place in an HTML text.
+//! Tracks the context in an HTML text.
 
-/// A place in an HTML text.
+/// A context in an HTML text, which decides how values are escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum HtmlContext {
     /// Text between tags.
@@ -29,7 +29,7 @@ pub(crate) enum HtmlElement {
     Meta,
 }
 
-/// What the value of an attribute is.
+/// The kind of an attribute's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AttributeKind {
     Plain,
@@ -50,7 +50,7 @@ pub(crate) enum UrlPart {
     Unclear,
 }
 
-/// What ends an attribute's value.
+/// The delimiter that ends an attribute's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum QuoteStyle {
     Double,
@@ -140,7 +140,7 @@ impl AttributeKind {
 }
 
 impl HtmlContext {
-    /// Returns the place after some text of a template, and writes what is shown of it.
+    /// Returns the context after some text of a template, and writes its visible part.
     pub(crate) fn after(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<Self, String> {
         let mut place = self;
         let mut rest = text;
@@ -152,7 +152,7 @@ impl HtmlContext {
         Ok(place)
     }
 
-    /// Reads up to the next change of place; returns it and how many bytes were read.
+    /// Reads up to the next change of context; returns it and how many bytes were read.
     fn step(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<(Self, usize), String> {
         let all = text.len();
         let spaces = all - text.trim_start_matches(SPACES).len();
@@ -214,7 +214,7 @@ impl HtmlContext {
     }
 }
 
-/// Returns the place after a tag.
+/// Returns the context after a tag.
 fn after_tag(element: HtmlElement) -> HtmlContext {
     match element {
         HtmlElement::Other | HtmlElement::Meta => HtmlContext::Text,

@@ -19,7 +19,7 @@ impl<'t> TemplateRunner<'t> {
         self.call(dot, function, None, place, args, last)
     }
 
-    /// Calls a function, or the method of a value. A message that it gives names the place.
+    /// Calls a function, or the method of a value. Its errors name the position.
     pub(super) fn call(
         &mut self,
         dot: &TemplateValue,
@@ -86,7 +86,7 @@ impl<'t> TemplateRunner<'t> {
     }
 }
 
-/// Returns what a value that was made costs, so that a run cannot fill the memory.
+/// Returns the cost of a new value in steps, so that a run cannot fill the memory.
 fn size_in_steps(value: &TemplateValue) -> usize {
     match value {
         TemplateValue::String(text) | TemplateValue::Safe(_, text) => text.len() / TEXT_BYTES_A_STEP,

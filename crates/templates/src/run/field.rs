@@ -94,7 +94,7 @@ impl<'t> TemplateRunner<'t> {
         self.checked(kind, value)
     }
 
-    /// Returns a constant as what is asked for: `1` is an integer, a float or a duration.
+    /// Returns a constant as the requested kind: `1` is an integer, a float or a duration.
     fn constant(&self, kind: ArgumentKind, operand: &'t CommandOperand) -> Result<TemplateValue, RunStop> {
         let expected = |what: &str| self.fail(format!("expected {what}; found {operand}"));
         match (kind, &operand.term) {

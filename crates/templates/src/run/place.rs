@@ -16,7 +16,7 @@ pub(super) enum MessagePlace<'t> {
 }
 
 impl MessagePlace<'_> {
-    /// Returns an error at this place.
+    /// Returns an error at this position.
     pub(super) fn error(self, template: &Template, cause: String) -> TemplateError {
         let (at, text) = match self {
             Self::Start => return template.source.error(0, cause),

@@ -6,10 +6,10 @@ use crate::format::{code_point, quote};
 
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
-/// What trim markers remove, and what separates arguments.
+/// The characters that trim markers remove and that separate arguments.
 const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TokenKind {
     /// Text between actions.
@@ -39,7 +39,7 @@ pub(super) enum TokenKind {
     /// Any other sign, such as a comma.
     Sign,
     End,
-    /// The text cannot go on like this; says why.
+    /// A lexical error, with its reason.
     Fault(String),
 }
 
@@ -146,7 +146,7 @@ impl<'t> TemplateLexer<'t> {
         }
     }
 
-    /// Passes over a comment, whose `/*` stands this many bytes ahead, and what closes its action.
+    /// Skips a comment, whose `/*` is this many bytes ahead, and the end of its action.
     fn skip_comment(&mut self, ahead: usize) -> Result<(), &'static str> {
         let body = &self.rest()[ahead + 2..];
         let length = body.find("*/").ok_or("unclosed comment")?;

@@ -3,7 +3,7 @@
 /// A number in a template: an integer, a float, or either, whichever is asked for.
 #[derive(Debug)]
 pub(crate) struct NumberLiteral {
-    /// The number as the template has it.
+    /// The number as written in the template.
     pub(crate) text: String,
     pub(crate) int: Option<i64>,
     pub(crate) float: Option<f64>,
@@ -75,7 +75,7 @@ fn integer(text: &str) -> (Option<i64>, Option<u64>) {
 pub(crate) fn read_float(text: &str) -> Result<f64, &'static str> {
     match float(text) {
         None => Err("invalid syntax"),
-        // What is called infinite has letters.
+        // A literal infinity has no digits, so this is an overflow.
         Some(float) if float.is_infinite() && text.contains(|c: char| c.is_ascii_digit()) => {
             Err("value out of range")
         }
@@ -110,7 +110,7 @@ fn hex_float(text: &str) -> Option<f64> {
     Some(mantissa as f64 * 2f64.powi(exponent - 4 * fraction.len() as i32))
 }
 
-/// Returns whether each underscore stands between two digits, or after `0x` and the like.
+/// Returns whether each underscore is between two digits, or after `0x` and the like.
 fn underscores_separate_digits(text: &str) -> bool {
     let is_digit = |c: Option<char>| c.is_some_and(|c| c.is_ascii_hexdigit());
     let has_prefix = text.len() > 2 && ["0x", "0o", "0b"].iter().any(|prefix| text.starts_with(prefix));
@@ -120,7 +120,7 @@ fn underscores_separate_digits(text: &str) -> bool {
     })
 }
 
-/// Returns what a string in double quotes or backquotes means. Bytes that are no UTF-8 become U+FFFD.
+/// Returns the value of a string in double quotes or backquotes. Bytes that are not UTF-8 become U+FFFD.
 pub(super) fn unquote(text: &str) -> Option<String> {
     let body = &text[1..text.len() - 1];
     if text.starts_with('`') {

@@ -1,4 +1,5 @@
-//! The parser: tokens to templates. Refuses what Go refuses, in its words, and what is nested too deeply.
+//! The parser: tokens to templates. Refuses what Go refuses, with the same messages, and templates that are nested too
+//! deeply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ const OPEN_MAX: usize = 50;
 /// The templates of a text.
 #[derive(Debug)]
 pub(crate) struct ParsedText {
-    /// What stands outside of all definitions.
+    /// The text outside of all definitions.
     pub(crate) main: Template,
-    /// By `define` and `block`.
+    /// The templates from `define` and `block`.
     pub(crate) defined: Vec<Template>,
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn parse(
     Ok(ParsedText { main, defined: parser.defined })
 }
 
-/// What ended a list of nodes, and where.
+/// The token that ended a list of nodes, and its position.
 struct ListEnd {
     kind: ListEndKind,
     at: usize,
@@ -75,7 +76,7 @@ enum ListEndKind {
     Text,
 }
 
-/// What an action is.
+/// The result of parsing an action.
 enum ParsedAction {
     Node(TemplateNode),
     Ends(ListEndKind),

@@ -96,7 +96,7 @@ pub(super) fn days_to(year: i64, month: i64, day: i64) -> i64 {
     year.div_euclid(400) * ERA_DAYS + days - EPOCH_DAY + day - 1
 }
 
-/// Returns the seconds since the epoch that a clock in UTC shows so.
+/// Returns the seconds since the epoch of a date and time in UTC.
 pub(super) fn seconds_to(date: (i64, i64, i64), clock: (i64, i64, i64)) -> i64 {
     let (hour, minute, second) = clock;
     days_to(date.0, date.1, date.2) * DAY_SECONDS + hour * 3600 + minute * 60 + second

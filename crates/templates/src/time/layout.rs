@@ -1,4 +1,4 @@
-//! Layouts, in which a certain moment shows how times read: `Mon Jan 2 15:04:05 2006`.
+//! Go's time layouts, which show the format by a reference time: `Mon Jan 2 15:04:05 2006`.
 
 use super::ZonedTime;
 use super::civil::{CivilTime, MONTHS, WEEKDAYS};
@@ -30,9 +30,9 @@ pub(super) enum LayoutElement {
     LowerHalf,
     Abbreviation,
     Offset(OffsetStyle),
-    /// So many digits of a second, after this sign.
+    /// This many digits of a second, after this sign.
     Fraction(usize, char),
-    /// The same without zeros at the end.
+    /// Like `Fraction`, without trailing zeros.
     ShortFraction(usize, char),
 }
 
@@ -46,7 +46,7 @@ pub(super) struct OffsetStyle {
     pub(super) parts: usize,
 }
 
-/// In order: a name that begins with another stands before it.
+/// In order: a name that begins with another comes before it.
 const FIXED: [(&str, LayoutElement); 23] = [
     ("January", LayoutElement::LongMonth),
     ("Jan", LayoutElement::Month),
@@ -119,7 +119,7 @@ fn fraction(text: &str) -> Option<(LayoutElement, usize)> {
 }
 
 impl ZonedTime {
-    /// Returns the time as a layout has it.
+    /// Formats the time by a layout.
     pub(crate) fn format(&self, layout: &str) -> String {
         let civil = self.civil();
         let mut text = String::new();
@@ -188,7 +188,7 @@ fn offset_text(seconds: i32, offset: OffsetStyle) -> String {
     let size = seconds.abs();
     let parts = [size / 3600, size / 60 % 60, size % 60];
     let parts: Vec<_> = parts[..offset.parts].iter().map(|part| format!("{part:02}")).collect();
-    // What is less than a minute west of UTC has no sign of its own.
+    // An offset less than a minute west of UTC has no sign of its own.
     let sign = if seconds <= -60 { '-' } else { '+' };
     format!("{sign}{}", parts.join(if offset.has_colons { ":" } else { "" }))
 }

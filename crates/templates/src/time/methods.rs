@@ -1,4 +1,4 @@
-//! What templates can ask times and durations, under the names of Go's methods.
+//! The methods of times and durations in templates, with Go's names.
 
 use super::civil::{MONTHS, WEEKDAYS, seconds_to};
 use super::{GoDuration, ZERO_SECONDS, ZonedTime};

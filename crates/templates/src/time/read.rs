@@ -1,4 +1,4 @@
-//! Reads times by a layout, as `toDate` does. What the layout leaves out is zero, or the first of January.
+//! Reads times by a layout, as `toDate` does. Parts that the layout omits are zero, or the first of January.
 
 use super::civil::{MONTHS, WEEKDAYS, days_to, seconds_to};
 use super::layout::{LayoutElement, OffsetStyle, next_element};
@@ -46,7 +46,7 @@ pub(crate) fn read(layout: &str, text: &str) -> Result<ZonedTime, String> {
 }
 
 impl<'t> TimeReader<'t> {
-    /// Passes over text of the layout; any number of spaces is like one.
+    /// Skips text of the layout; any number of spaces is like one.
     fn skip(&mut self, literal: &str) -> Option<()> {
         let mut literal = literal;
         while let Some(c) = literal.chars().next() {

@@ -3,10 +3,10 @@
 use super::TemplateValue;
 use crate::functions::TemplateFunction;
 
-/// What a list, map or record is in Go.
+/// The Go type of a list, map or record.
 #[derive(Debug)]
 pub(crate) struct ContainerType {
-    /// As messages and `%T` have it.
+    /// The name in messages and for `%T`.
     pub(crate) name: &'static str,
     pub(crate) holds: ElementKind,
     pub(crate) methods: &'static [TemplateFunction],
@@ -16,7 +16,7 @@ pub(crate) struct ContainerType {
     pub(crate) json: &'static [&'static str],
 }
 
-/// What the elements of a container are.
+/// The kind of a container's elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ElementKind {
     Anything,
@@ -28,7 +28,7 @@ impl ContainerType {
         Self { name, holds, methods: &[], text: None, json: &[] }
     }
 
-    /// Returns what a map gives for a key that it lacks.
+    /// Returns a map's value for a missing key.
     pub(crate) fn missing(&self) -> TemplateValue {
         match self.holds {
             ElementKind::Anything => TemplateValue::Nil,

@@ -38,7 +38,7 @@ struct CompositeSide {
 }
 
 impl CompositeValue {
-    /// Reads from behind the opening brace to behind the closing one.
+    /// Reads from after the opening brace through the closing one.
     pub(super) fn read(cursor: &mut LexerCursor<'_>, metric_type: MetricType) -> Result<Self, ParseError> {
         let mut composite = Self::default();
         loop {
@@ -72,7 +72,7 @@ impl CompositeValue {
         }
     }
 
-    /// Takes a field; false when it was given before.
+    /// Sets a field; false when it was given before.
     fn set(&mut self, metric_type: MetricType, name: &[u8], value: &[u8]) -> Result<bool, String> {
         use MetricType::{GaugeHistogram, Histogram, Summary};
         let is_first = match (metric_type, name) {
@@ -110,7 +110,7 @@ impl CompositeValue {
         Ok(is_first)
     }
 
-    /// Returns the samples that the value is told as, or what it lacks.
+    /// Returns the samples that the value expands to, or a message about a missing field.
     pub(super) fn into_parts(
         mut self,
         metric_type: MetricType,
@@ -148,7 +148,7 @@ impl CompositeValue {
         let zero_count = self.zero_count.ok_or("missing field: zero_count")?;
         let sides = [self.positive, self.negative]
             .map(|side| (side.spans.unwrap_or_default(), side.counts.unwrap_or_default()));
-        // What is no whole number, or too large for one, makes all of them floats.
+        // One count that is fractional or too large for an integer makes all of them floats.
         let is_fraction = |number: &f64| number.fract() != 0.0 || *number >= i64::MAX as f64;
         let is_float =
             [count, zero_count].iter().chain(sides.iter().flat_map(|(_, counts)| counts)).any(is_fraction);
@@ -178,7 +178,7 @@ impl CompositeValue {
     }
 }
 
-/// Returns count and sum, and what has a bound.
+/// Returns count and sum, and the buckets or quantiles.
 fn series(names: [PartName; 3], count: f64, sum: f64, bounded: Vec<(f64, f64)>) -> Vec<LinePart> {
     let mut parts = Vec::with_capacity(bounded.len() + 2);
     parts.extend([LinePart::float(names[0], 0.0, count), LinePart::float(names[1], 0.0, sum)]);
