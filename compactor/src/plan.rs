@@ -78,7 +78,7 @@ mod tests {
         }
     }
 
-    /// Makes the state of a founded cluster.
+    /// Creates the state of a founded cluster.
     pub(super) fn empty_state() -> ControlState {
         let mut state = ControlState::default();
         let settings = cluster::ClusterSettings {

@@ -1,6 +1,6 @@
 //! Compiles the .proto file, with what serde needs to read the same messages as JSON.
 
-/// How JSON has fields that it does not have as the plain value: by the end of their path, a function of `src/json.rs`.
+/// Fields that JSON does not store as plain values: the end of each path, and its reader function in `src/json.rs`.
 const READERS: [(&str, &str); 23] = [
     ("value.int_value", "number"),
     ("value.double_value", "number"),

@@ -69,12 +69,12 @@ impl From<QueryError> for ApiError {
 }
 
 impl ApiError {
-    /// Makes the error of one parameter.
+    /// Creates the error of one parameter.
     pub(crate) fn parameter(name: &'static str, reason: impl Into<String>) -> Self {
         Self::Parameter { name, reason: reason.into() }
     }
 
-    /// Returns what the caller can do about it.
+    /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::BadData(_) | Self::Parameter { .. } => ErrorKind::Invalid,

@@ -39,7 +39,7 @@ pub enum Protocol {
     RemoteWrite2,
     /// OTLP, the protocol of OpenTelemetry.
     Otlp,
-    /// Groups of metrics that batch jobs left behind, stored again and again.
+    /// Groups of metrics that batch jobs left behind, stored repeatedly.
     Pushgateway,
 }
 
@@ -237,7 +237,7 @@ pub enum PushVerdict {
 }
 
 impl Pushed {
-    /// Makes the result of a push that fails before anything is stored.
+    /// Creates the result of a push that fails before anything is stored.
     pub(crate) fn of(fate: PushVerdict) -> Self {
         Self { fate, ..Self::default() }
     }
@@ -279,7 +279,7 @@ impl Pushed {
         }
     }
 
-    /// Makes the HTTP answer.
+    /// Creates the HTTP answer.
     pub(crate) fn respond(&self, success: StatusCode) -> Response {
         let status = self.status(success);
         let response = match self.reason() {

@@ -103,7 +103,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     }
 }
 
-/// Makes the answer to a push that is not known to be stored.
+/// Creates the answer to a push that is not known to be stored.
 fn refuse(form: Form, pushed: &Pushed) -> Response {
     let code = match pushed.fate {
         PushVerdict::Later(_) => 14,

@@ -145,7 +145,7 @@ impl Drop for Tracked<'_> {
 }
 
 impl Queries {
-    /// Makes an empty list.
+    /// Creates an empty list.
     pub fn new(ports: QueryPorts) -> Self {
         let gate = || Gate {
             places: Semaphore::new(ports.limits.concurrency_max),

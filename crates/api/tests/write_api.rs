@@ -12,7 +12,7 @@ use model::{ErrorKind, LabelSet, TimestampMs};
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tower::ServiceExt;
 
-/// Keeps what it is given, and answers as it is told to.
+/// Stores the writes that it receives, and returns a configured answer.
 #[derive(Default)]
 struct Kept {
     requests: Mutex<Vec<WriteRequest>>,
@@ -27,7 +27,7 @@ impl PushObserver for Silent {
     fn pushed(&self, _: Protocol, _: &Pushed) {}
 }
 
-/// Listens to the replica `a` of every pair.
+/// Elects the replica `a` of every pair.
 struct OnlyA;
 
 #[async_trait]
@@ -199,7 +199,7 @@ const V2: &[(&str, &str)] = &[
     ("x-prometheus-remote-write-version", "2.0.0"),
 ];
 
-/// Of version 2.0: `up 1.5 @ 7` and a native histogram `up{a="b"}` without observations at the same time.
+/// A 2.0 request: `up 1.5 @ 7` and a native histogram `up{a="b"}` without observations at the same time.
 fn body_of_v2() -> Vec<u8> {
     let mut message = Vec::new();
     for symbol in ["", "__name__", "up", "a", "b"] {

@@ -17,7 +17,7 @@ const HEADER_BYTES_MAX: usize = 1 + 7 * 10;
 pub struct BatchBuilder {
     declared: ByteColumn,
     metadata: ByteColumn,
-    /// Completed runs; the present one is in `run`.
+    /// Completed runs; the current one is in `run`.
     runs: ByteColumn,
     run: SeriesRun,
     slots: Vec<u8>,

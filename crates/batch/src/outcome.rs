@@ -21,7 +21,7 @@ pub enum RefusalKind {
     TooNew,
     /// The series is new and the shard is at its series limit.
     OverLimit,
-    /// The series is new and the value of its limited label is at its series limit.
+    /// The series is new and the value of its limited label has reached its series limit.
     OverLabelLimit,
     /// The series is new and the cluster is at its series limit.
     OverTotal,

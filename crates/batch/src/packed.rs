@@ -3,8 +3,8 @@
 //! Values are nearly all of a compressed batch. Each becomes a tag and a few bytes ([`value`]), which go into streams of their
 //! own, so that each is compressed by its own statistics.
 //!
-//! In the log a value is the difference to its *base*: an earlier sample of its series, named by its time. The leader has applied
-//! that sample, so every replica has it when it applies the entry (decision 0035).
+//! In the log a value is the difference from its *base*: an earlier sample of its series, named by its time.
+//! The leader has applied that sample, so every replica has it when it applies the entry (decision 0035).
 //!
 //! Invariants: values come back bit for bit; each stream, and the unpacked batch, has at most [`BATCH_BYTES_MAX`].
 

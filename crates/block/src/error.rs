@@ -21,7 +21,7 @@ pub enum BlockError {
     /// A file could not be encoded.
     #[error("encoding {file} failed: {reason}")]
     Encode {
-        /// Which of the two files.
+        /// The name of the file: one of the block's two.
         file: &'static str,
         /// The encoder's error message.
         reason: String,
@@ -132,7 +132,7 @@ pub enum BlockError {
 }
 
 impl BlockError {
-    /// Returns what a caller can do about it.
+    /// Returns the kind of the error, which says what a caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::InvalidInput { .. } | Self::Config { .. } | Self::Unlike { .. } => ErrorKind::Invalid,

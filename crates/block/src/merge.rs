@@ -77,7 +77,7 @@ pub struct MergeOutput {
     pub id: BlockId,
     /// The compaction level, above those of the inputs.
     pub level: u8,
-    /// Which of the inputs' series it gets.
+    /// The range of the inputs' series that the output gets.
     pub sort_range: SortRange,
 }
 

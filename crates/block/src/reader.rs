@@ -226,7 +226,7 @@ impl BlockReader {
         in_place_if(is_small, key, sort).await
     }
 
-    /// Returns the chunks of some rows, which ascend, that overlap a range, in the order of rows: grouped by
+    /// Returns the chunks of some rows, which ascend, that overlap a range, in row order and grouped by
     /// content. Cancel-safe.
     pub(crate) async fn read_rows(
         &self,

@@ -1,5 +1,5 @@
-//! Damage is contained: whatever byte of a block is flipped, an answer is right or an error names the place; bytes that were
-//! damaged on the way are asked for again; and what is not damaged is still answered.
+//! Damage is contained: whatever byte of a block is flipped, an answer is right or an error names the location;
+//! bytes that were damaged in transit are read again; and undamaged parts are still served.
 
 mod support;
 
@@ -24,7 +24,7 @@ fn big_block() -> (Vec<PlainSeries>, BuiltBlock) {
     (series, built)
 }
 
-/// Gives damaged bytes for each read until they were to be forgotten.
+/// Returns damaged bytes for each read until the reader asks it to forget them.
 struct BadCache {
     inner: MemoryReader,
     forgotten: AtomicUsize,
@@ -115,7 +115,7 @@ fn questions() -> [(Vec<Matcher>, TimeRange); 3] {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// Several bytes of either object at any places, and cut objects.
+    /// Several bytes of either object at any offsets, and cut objects.
     #[test]
     fn answers_are_right_or_errors(
         flips in prop::collection::vec((any::<bool>(), any::<prop::sample::Index>(), 1u8..), 1..4),

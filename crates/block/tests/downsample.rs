@@ -17,7 +17,7 @@ use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use support::{PlainSeries, build_plain, labels, spec};
 
-/// What one series has of an aggregate.
+/// The points of one series for an aggregate.
 type Points = Vec<(i64, u64, u32)>;
 
 const MINUTE_MS: i64 = 60_000;
@@ -96,7 +96,7 @@ impl TestStore {
         self.0.get(&Path::from(key)).await.expect("it is there").bytes().await.expect("readable")
     }
 
-    /// Returns what a query reads of a block: times, bits of values, what they stand for besides themselves.
+    /// Returns the samples that a query reads from a block: times, bits of values, and hidden counts.
     async fn read(&self, meta: &BlockMeta, aggregate: SlotAggregate) -> Vec<(String, Vec<(i64, u64, u32)>)> {
         let reader = self.open(meta).await.expect("undamaged");
         let limits = SelectLimits { series: 100, bytes: u64::MAX };
@@ -158,7 +158,7 @@ async fn steps_give_what_one_step_gives() {
             let once = store.read(&coarse_at_once, aggregate).await;
             assert_eq!(steps, once, "{aggregate:?}");
         } else {
-            // The first sample of the second block stands there as well.
+            // The first sample of the second block is there as well.
             let is_kept = |(once, steps): (&Points, &Points)| {
                 once.iter().all(|point| steps.contains(point)) && steps.len() <= once.len() + 1
             };

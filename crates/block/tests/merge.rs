@@ -147,7 +147,7 @@ impl TestDeletions {
     }
 }
 
-/// What must come out: of equal timestamps the block with the lowest id wins.
+/// The expected result: on equal timestamps the block with the lowest id wins.
 fn naive(blocks: &[(BlockRange, Vec<PlainSeries>)]) -> Vec<PlainSeries> {
     let mut all: BTreeMap<LabelSet, BTreeMap<i64, u64>> = BTreeMap::new();
     for (_, series) in blocks.iter().rev() {
@@ -298,7 +298,7 @@ async fn what_is_erased_is_not_listed_and_is_counted() {
         let listed = reader.series(&[], &range, None, erase).expect("undamaged");
         listed.iter().map(|labels| labels.get("a").to_owned()).collect()
     };
-    // Samples lie from 1 to 99,001 ms.
+    // Samples range from 1 to 99,001 ms.
     for (erase, range, expected, counted) in [
         (of("x", 0, 99_001), TimeRange::ALL, &["y"][..], 100),
         (of("x", 0, 99_000), TimeRange::ALL, &["x", "y"], 100),

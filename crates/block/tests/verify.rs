@@ -1,4 +1,4 @@
-//! What the tools for people say of a block: that it is whole, where it is not, and what it is made of.
+//! Tests of the operator tools: whether a block is intact, where it is damaged, and its structure.
 
 mod support;
 

@@ -1,12 +1,12 @@
-//! Bytes and nanoseconds a sample of the open and the sealed encoding next to plain Gorilla XOR, on series as targets
-//! have them.
+//! Bytes and nanoseconds per sample of the open and the sealed encoding next to plain Gorilla XOR, on series
+//! like those of real targets.
 //!
 //!     cargo bench -p chunk
 //!
-//! Gorilla (Pelkonen et al., VLDB 2015, section 4.1) is written here as the paper has it, with Prometheus's millisecond
-//! widths, to compare with; nothing else uses it. A native histogram is compared with one Gorilla chunk for each of its counts,
-//! which is what classic buckets are; its figures are for one count, so that the rows compare. Absolute times mean little on
-//! a shared machine.
+//! Gorilla (Pelkonen et al., VLDB 2015, section 4.1) is written here as in the paper, with Prometheus's
+//! millisecond widths, to compare with; nothing else uses it. A native histogram is compared with one Gorilla
+//! chunk for each of its counts, which is what classic buckets are; its figures are for one count, so that the
+//! rows compare. Absolute times mean little on a shared machine.
 
 mod gorilla;
 
@@ -51,7 +51,7 @@ fn histograms(seed: u64) -> Samples {
     let mut sum = 0.0;
     for at in 0..SAMPLES as i64 {
         for (bucket, count) in counts.iter_mut().enumerate() {
-            // Most observations lie in the middle.
+            // Most observations are in the middle.
             let width = 10 - bucket.abs_diff(BUCKETS / 2) as u64;
             *count += random.below(1 + width * width) as f64;
         }
@@ -126,7 +126,7 @@ fn sealed(samples: &Samples) -> Vec<bytes::Bytes> {
     runs(samples).map(|run| encode_run(samples, run).data).collect()
 }
 
-/// Every number of the samples in a chunk of its own, as Gorilla has it.
+/// Every number of the samples in a chunk of its own, as in Gorilla.
 fn gorilla(samples: &Samples) -> Vec<Vec<u8>> {
     if samples.histograms.is_empty() {
         return vec![gorilla::encode(&samples.timestamps, &samples.floats)];

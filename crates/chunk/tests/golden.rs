@@ -1,4 +1,5 @@
-//! Golden bytes: what was once written can be read for ever, and is still written so. See `docs/formats/chunk.md`.
+//! Golden bytes: old bytes stay readable forever, and the encoder still writes the same bytes. See
+//! `docs/formats/chunk.md`.
 
 mod support;
 
@@ -85,7 +86,7 @@ fn open() {
     );
 }
 
-/// Seals and opens samples that are one run, holds both against golden bytes, and reads both back.
+/// Seals and opens samples that are one run, compares both with golden bytes, and reads both back.
 fn check_wide(samples: &Samples, sealed: &str, open: &str) {
     assert!(runs(samples).eq(std::iter::once(0..samples.len())), "the samples are one run");
     let chunk = encode_run(samples, 0..samples.len());

@@ -1,4 +1,5 @@
-//! Nanoseconds a sample for decoding a batch and applying it: floats of known series, scrape after scrape, and histograms.
+//! Nanoseconds per sample for decoding a batch and applying it: floats of known series, scrape after scrape, and
+//! histograms.
 //!
 //!     cargo bench -p head
 
@@ -29,7 +30,7 @@ fn apply(head: &Head, stamp_ms: i64, bytes: &[u8]) -> BatchOutcome {
     head.apply(TimestampMs(stamp_ms), &AppendBatch::decode(bytes).expect("a builder writes batches"))
 }
 
-/// Applies scrapes of some series and says what a sample costs; building the batches does not count.
+/// Applies scrapes of some series and prints the cost per sample; building the batches does not count.
 fn measure(what: &str, series: usize, scrapes: i64, push: impl Fn(&mut BatchBuilder, SeriesRef, i64, usize)) {
     let head = Head::new(CONFIG);
     let refs = declared(&head, series);

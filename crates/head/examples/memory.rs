@@ -1,8 +1,8 @@
-//! Bytes a series that a head takes, by part, hour by hour, while two windows of two hours pass through it.
+//! Bytes per series that a head takes, by part, hour by hour, while two windows of two hours pass through it.
 //!
 //!     cargo run --release -p head --example memory [SERIES]
 //!
-//! Series as in `load`, scraped every 15 s. Resident memory counts this program's own lists too (8 bytes a series).
+//! Series as in `load`, scraped every 15 s. Resident memory counts this program's own lists too (8 bytes per series).
 
 mod load;
 

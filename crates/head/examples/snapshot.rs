@@ -1,4 +1,4 @@
-//! What a snapshot costs apply, how large it is, and how long a restart from it takes.
+//! Measures how much a snapshot slows apply, how large it is, and how long a restart from it takes.
 //!
 //!     cargo run --release -p head --example snapshot [SERIES] [HOURS]
 //!
@@ -26,7 +26,7 @@ const CONFIG: HeadConfig = HeadConfig {
     exemplars_max: 0,
 };
 
-/// Applies scrapes until told to stop, with a pause after each batch; prints the latency of batches.
+/// Applies scrapes until it is stopped, with a pause after each batch; prints the latency of batches.
 fn apply(head: &Head, load: &mut ScrapeLoad, what: &str, pause: Duration, mut goes_on: impl FnMut() -> bool) {
     let mut took = Vec::new();
     while goes_on() {

@@ -82,7 +82,7 @@ pub enum HeadError {
 }
 
 impl HeadError {
-    /// Returns what the caller can do about it.
+    /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Stale { .. } => ErrorKind::Conflict,

@@ -231,7 +231,7 @@ impl HeadFreeze {
         }
     }
 
-    /// Makes the head forget the freeze.
+    /// Unregisters the freeze from the head.
     fn forget(&self) {
         self.head.state.write().freezes.retain(|freeze| !Arc::ptr_eq(&freeze.stream, &self.stream));
     }

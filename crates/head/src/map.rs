@@ -20,7 +20,7 @@ const PREFIX: &str = "segment-";
 #[derive(Debug)]
 pub(crate) struct MappedFile {
     map: Mmap,
-    /// Its name, which is removed when this value is dropped; none when the file belongs to a snapshot.
+    /// Its path; the file is removed when this value is dropped. `None` when the file belongs to a snapshot.
     path: Option<TempPath>,
 }
 

@@ -39,7 +39,7 @@ fn values(head: &Head) -> Vec<f64> {
 
 #[test]
 fn a_base_is_found_after_later_samples_came() {
-    // With 300 entries under way, the base ends up in a sealed chunk.
+    // With 300 entries in flight, the base ends up in a sealed chunk.
     let (head, series) = head();
     let expected: Vec<f64> = (0..300).map(|step| 1000.5 + f64::from(step)).collect();
     let entries: Vec<Bytes> =

@@ -21,7 +21,7 @@ fn declare(head: &Head) -> Vec<SeriesRef> {
     outcome.declared_refs.into_iter().map(|series| series.expect("below the limit")).collect()
 }
 
-/// Writes one sample a series each round; `applied` tells the rounds that are complete.
+/// Writes one sample per series and round; `applied` counts the rounds that are complete.
 fn write(head: &Head, refs: &[SeriesRef], applied: &AtomicI64) {
     for round in 0..ROUNDS {
         let mut builder = BatchBuilder::new();
@@ -104,7 +104,7 @@ fn the_writer_needs_nothing_of_a_reader_that_holds_a_selection() {
     let mut read = 0;
     while let Some(slice) = selection.next_slice(&head).expect("nothing was dropped") {
         read += slice.len() as u64;
-        // On this very thread: it would wait for ever for a lock that the selection held.
+        // Write on the same thread: this would deadlock if the selection held a lock.
         assert_eq!(append(1 + read as i64), SERIES);
     }
     assert_eq!(read, SERIES);

@@ -1,4 +1,4 @@
-//! A head whose sealed chunks lie in files answers like one that keeps them in memory.
+//! A head whose sealed chunks are stored in files answers like one that keeps them in memory.
 
 mod support;
 
@@ -11,7 +11,7 @@ use model::{BlockRange, LabelSet, SeriesRef, TimeRange, TimestampMs};
 use support::{config, snapshot};
 
 const SERIES: usize = 5;
-/// So many samples of eight random bytes that some segments get full.
+/// Enough samples of eight random bytes to fill some segments.
 const SAMPLES: i64 = 130_000;
 
 fn apply(head: &Head, stamp_ms: i64, builder: BatchBuilder) -> BatchOutcome {

@@ -22,7 +22,7 @@ struct HeadModel {
     dropped_until_ms: i64,
     published_until_ms: i64,
     newest_ms: i64,
-    /// What readers leave out, and whoever writes the frozen window.
+    /// The ranges that readers omit, and those that the frozen window's block omits.
     deleted: Deleted,
     deleted_at_cut: Deleted,
 }
@@ -34,7 +34,7 @@ fn is_in(deleted: &Deleted, series: SeriesRef, time_ms: i64) -> bool {
     deleted.get(&series).into_iter().flatten().any(|(start, end)| (*start..=*end).contains(&time_ms))
 }
 
-/// Returns what a head says of the sample that a number stands for.
+/// Returns the stored sample that a head reports for a number.
 fn existing(code: f64) -> ExistingSample {
     if histogram_of(code).is_some() { ExistingSample::Histogram } else { ExistingSample::Float(code) }
 }
@@ -173,7 +173,7 @@ impl HeadModel {
         }
     }
 
-    /// What readers see.
+    /// Returns the samples that readers see.
     fn content(&self, start_ms: i64, end_ms: i64) -> Content {
         self.without(&self.deleted, start_ms, end_ms)
     }
@@ -192,7 +192,7 @@ impl HeadModel {
     }
 }
 
-/// Returns from what time a head that was never told of a delete takes a series to have samples: dropped ones count that share
+/// Returns the time of a series' first sample in a head that saw no delete; dropped samples count if they share
 /// a chunk with others.
 fn first_ms(undeleted: &Head, labels: &LabelSet) -> i64 {
     let all = undeleted.select(&[], TimeRange::ALL, undeleted.dropped_until_ms(), usize::MAX);

@@ -1,4 +1,4 @@
-//! Snapshots: golden bytes, and that nothing damaged is taken for one.
+//! Snapshots: golden bytes, and that damaged snapshots are refused.
 
 mod support;
 
@@ -113,7 +113,7 @@ proptest! {
         let mut damaged = bytes;
         damage(&mut damaged, frame, &changes);
         if let Ok(head) = read(&damaged) {
-            // A chunk that does not decode is an error of whoever reads it.
+            // A chunk that does not decode is an error for its reader.
             for series in head.select(&[], TimeRange::ALL, head.dropped_until_ms(), 1000).into_iter().flatten() {
                 let read = chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut Samples::default());
                 prop_assert!(read.is_ok() || read.is_err());

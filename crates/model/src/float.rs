@@ -43,7 +43,7 @@ pub fn format_general_digits(value: f64, digits: usize) -> String {
     with_exponent(shown, exponent)
 }
 
-/// Prints as OpenMetrics requires for bounds and quantiles: like [`format_general`], with a `.0` after whole numbers.
+/// Prints bounds and quantiles as OpenMetrics requires: like [`format_general`], with a `.0` after whole numbers.
 pub fn format_open_metrics(value: f64) -> String {
     let mut text = format_general(value);
     if value.is_finite() && !text.contains(['.', 'e']) {

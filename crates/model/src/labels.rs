@@ -372,7 +372,7 @@ impl LabelSetBuilder {
         self
     }
 
-    /// Returns the present value of a label, or `""`.
+    /// Returns the current value of a label, or `""`.
     pub fn get(&self, name: &str) -> &str {
         self.labels.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
     }

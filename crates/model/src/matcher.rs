@@ -94,7 +94,7 @@ impl Matcher {
         Ok(matchers)
     }
 
-    /// Makes the matcher `name="value"`, which cannot fail.
+    /// Creates the matcher `name="value"`, which cannot fail.
     pub fn equal(name: impl Into<Arc<str>>, value: impl Into<Arc<str>>) -> Self {
         Self { name: name.into(), op: MatchOp::Equal, value: value.into(), pattern: None }
     }

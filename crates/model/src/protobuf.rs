@@ -148,7 +148,7 @@ impl<'a> MessageFields<'a> {
         Ok(())
     }
 
-    /// Makes the error of a field that has another wire type than its number calls for.
+    /// Creates the error of a field that has another wire type than its number calls for.
     pub fn wrong_type(&self) -> FieldError {
         self.fault("a field of the wrong wire type")
     }

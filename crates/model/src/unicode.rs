@@ -8,7 +8,7 @@ use regex_syntax::hir::{Class, ClassUnicode, HirKind};
 struct CharTable(ClassUnicode);
 
 impl CharTable {
-    /// Makes the table of a character class, which is a constant.
+    /// Creates the table of a character class, which is a constant.
     fn new(class: &str) -> Self {
         match regex_syntax::parse(class).map(regex_syntax::hir::Hir::into_kind) {
             Ok(HirKind::Class(Class::Unicode(class))) => Self(class),

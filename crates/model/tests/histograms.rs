@@ -33,7 +33,7 @@ fn side(first: std::ops::Range<i32>) -> impl Strategy<Value = (Vec<HistogramSpan
     })
 }
 
-/// The zero bucket ends at or before the first bucket of either side, as instrumentation has it.
+/// The zero bucket ends at or before the first bucket of either side, as in instrumentation libraries.
 fn exponential() -> impl Strategy<Value = FloatHistogram> {
     let zero = (prop_oneof![Just(0.0), Just(1.0), 0.0..1.0], count());
     (-4..=8i32, zero, side(-12..12), side(-12..12), hint(), -1000..1000i32).prop_map(
@@ -191,7 +191,7 @@ proptest! {
         let mut grown = added(&a, &b);
         grown.reset_hint = CounterResetHint::Unknown;
         let same_bounds = a.custom_bounds == b.custom_bounds;
-        // Buckets that were cut by the wider zero bucket of the other one are taken for a reset.
+        // Buckets that were cut by the wider zero bucket of the other one count as a reset.
         if same_bounds && a.zero_threshold == b.zero_threshold {
             prop_assert!(!grown.detect_reset(&a), "{} then {}", a, grown);
         }
@@ -237,7 +237,7 @@ proptest! {
         prop_assert_eq!(histogram.reset_hint, CounterResetHint::Gauge);
     }
 
-    /// Whatever bytes from elsewhere decode to: nothing panics, and the validation has its say.
+    /// No decoded histogram causes a panic, whether validation accepts it or not.
     #[test]
     fn nothing_panics_whatever_the_layout(
         schemas in (any_schema(), any_schema()),

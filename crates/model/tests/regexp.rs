@@ -6,7 +6,7 @@
 use model::regexp::{PatternFault, Regexp};
 use proptest::prelude::*;
 
-/// Patterns that are refused, what is said, and the part that is named.
+/// Patterns that are refused, the message, and the part that is named.
 const REFUSED: &[(&str, &str, &str)] = &[
     ("(", "missing closing )", "("),
     ("(a|b", "missing closing )", "(a|b"),
@@ -101,7 +101,7 @@ const MATCHED: &[Case] = &[
     (r"\Aa\z", &["a"], &["a\n"]),
     ("^a$", &["a"], &["a\n"]),
     ("(?m)a$\n^b", &["a\nb"], &["a\n\nb"]),
-    // Braces that are no repetition.
+    // Braces that are not a repetition.
     ("a{,2}", &["a{,2}"], &["aa"]),
     ("a{01}{", &["a{01}{"], &[]),
     ("(a{2}){0,2}", &["", "aa", "aaaa"], &["a", "aaa"]),

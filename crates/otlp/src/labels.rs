@@ -115,7 +115,7 @@ impl ScopeLabels {
     }
 }
 
-/// Makes labels of attributes.
+/// Converts attributes to labels.
 fn own_labels<'a>(
     attributes: impl Iterator<Item = &'a KeyValue>,
     rules: &OtlpConfig,
@@ -139,7 +139,7 @@ fn own_labels<'a>(
     Ok(pairs)
 }
 
-/// Puts labels together with a name and one more label, which win over others of the same name.
+/// Builds a label set with a name and one more label, which win over others of the same name.
 pub(crate) fn label_set(pairs: &LabelPairs, name: &str, more: Option<(&str, &str)>) -> LabelSet {
     let own = [(METRIC_NAME, name)].into_iter().chain(more);
     let is_own = |label: &str| label == METRIC_NAME || more.is_some_and(|(name, _)| name == label);

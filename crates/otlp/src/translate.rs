@@ -67,7 +67,7 @@ pub(crate) struct SeriesCollector<'a> {
     places: HashMap<LabelSet, usize>,
     label_bytes: usize,
     translation: TranslatedRequest,
-    /// The first and the last time of the present resource.
+    /// The first and the last time of the current resource.
     times: Option<(TimestampMs, TimestampMs)>,
 }
 

@@ -1,7 +1,7 @@
 //! Annotations: warnings and infos about a query's result.
 //!
 //! Equal texts are one annotation, at the position of the node that is evaluated last, as in Prometheus; the
-//! position is appended at the end, as `(line:column)`.
+//! position is appended as `(line:column)`.
 
 use std::collections::BTreeMap;
 

@@ -123,7 +123,7 @@ pub struct VectorSelector {
     pub mode: Option<RangeMode>,
 }
 
-/// `expr[5m:1m] offset 5m @ 0`.
+/// A subquery: `expr[5m:1m] offset 5m @ 0`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubqueryExpr {
     /// The expression that is evaluated at each step.
@@ -198,7 +198,7 @@ pub struct BinaryExpr {
     pub matching: VectorMatching,
 }
 
-/// `op by (labels) (param, expr)`.
+/// An aggregation: `op by (labels) (param, expr)`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AggregateExpr {
     /// The aggregation, such as `sum`.

@@ -20,7 +20,7 @@ impl QueryControl {
         self.0.memory.used()
     }
 
-    /// Returns the most bytes that the query has held at once.
+    /// Returns the peak number of bytes that the query has held at once.
     pub fn memory_bytes_peak(&self) -> u64 {
         self.0.memory.peak()
     }

@@ -88,7 +88,7 @@ pub enum QueryError {
 }
 
 impl QueryError {
-    /// Returns what the caller can do about it.
+    /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Parse(_) | Self::Invalid(_) => ErrorKind::Invalid,

@@ -45,8 +45,8 @@ use crate::exec::{
 };
 use crate::plan::{NodePlan, NodeTask, QueryPlan};
 
-/// How much may be cut where the caller runs, as pushed nodes times nodes of the query times seams; more would hold up
-/// an async thread.
+/// Maximum cutting work on the caller's thread, as pushed nodes times nodes of the query times seams; more
+/// would block an async thread.
 const INLINE_CUT_WORK_MAX: usize = 300;
 
 /// The pushdown of one query to its evaluators.
@@ -279,7 +279,7 @@ fn is_final(error: &StorageError) -> bool {
         )
 }
 
-/// Returns how many series parts had for a node of their plan; none when it is not a selector.
+/// Returns how many series the parts selected for a node of their plan; 0 when it is not a selector.
 fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
     parts
         .iter()

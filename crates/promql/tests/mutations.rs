@@ -74,7 +74,7 @@ impl RandomNumbers {
         ((mixed ^ (mixed >> 31)) % bound.max(1) as u64) as usize
     }
 
-    /// Returns a place between two characters.
+    /// Returns an offset between two characters.
     fn place(&mut self, text: &str) -> usize {
         let mut at = self.below(text.len() + 1);
         while !text.is_char_boundary(at) {

@@ -1,4 +1,4 @@
-//! The parser against 2,210 expressions with Prometheus's verdict, when the corpus lies next to the checkout.
+//! The parser against 2,210 expressions with Prometheus's verdict, when the corpus is next to the checkout.
 //!
 //! The corpus is not part of the project. The counts are printed, and a floor holds them.
 

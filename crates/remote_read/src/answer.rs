@@ -172,7 +172,7 @@ fn labels(labels: &[Label]) -> Result<LabelSet, String> {
     Ok(LabelSet::from_pairs(labels.iter().map(|label| (label.name.as_str(), label.value.as_str()))))
 }
 
-/// Puts floats and histograms into one run in time order; of several at one time the first one wins.
+/// Puts floats and histograms into one run in time order; on equal timestamps the first one wins.
 fn samples(series: &TimeSeries) -> Result<Samples, String> {
     let mut points: Vec<(TimestampMs, SampleValue)> = series
         .samples

@@ -101,7 +101,7 @@ fn within(samples: &Samples, range: TimeRange) -> Samples {
     found
 }
 
-/// Puts samples together in time order; of two at one time the first one wins.
+/// Merges samples in time order; on equal timestamps the first one wins.
 fn joined(mut first: Samples, second: Samples) -> Samples {
     if first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next) {
         first.extend_from(&second, 0..second.len());

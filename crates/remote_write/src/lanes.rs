@@ -69,7 +69,7 @@ pub(super) struct SendBatch {
 }
 
 impl SendQueue {
-    /// Makes `count` lanes that hold `capacity` items each.
+    /// Creates `count` lanes that hold `capacity` items each.
     pub(super) fn new(count: usize, capacity: usize, batch_max: usize, batch_deadline: Duration) -> Self {
         let lanes = std::iter::repeat_with(SendLane::default).take(count.max(1)).collect();
         Self { lanes, capacity, batch_max, batch_deadline, next: 0 }

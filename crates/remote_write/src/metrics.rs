@@ -28,7 +28,7 @@ pub(super) struct RemoteMetrics {
 pub(super) struct ReceiverMetrics {
     /// Acknowledged as stored.
     pub(super) sent: Counter,
-    /// Refused permanently.
+    /// Refused permanently by the receiver.
     pub(super) failed: Counter,
     /// Never sent, since the queue was full or they became too old.
     pub(super) dropped: Counter,

@@ -1,4 +1,4 @@
-//! Megabytes a second and nanoseconds a sample of reading expositions, beside a scan that knows no grammar.
+//! Megabytes per second and nanoseconds per sample of reading expositions, beside a scan that knows no grammar.
 //!
 //!     cargo bench -p scrape
 //!

@@ -96,7 +96,7 @@ impl<'a> ExpositionParser<'a> {
         }
     }
 
-    /// Puts together the labels of the last sample. A label given twice keeps its last value.
+    /// Builds the labels of the last sample. A label given twice keeps its last value.
     ///
     /// # Errors
     /// [`ParseError`] when a name or value in a protobuf is not UTF-8.

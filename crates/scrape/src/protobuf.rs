@@ -146,7 +146,7 @@ impl<'a> ProtobufReader<'a> {
         Ok(())
     }
 
-    /// Makes the present part a sample, and its key.
+    /// Turns the current part into a sample, and builds its key.
     fn sample(&mut self) -> Result<ExpositionEntry<'a>, ParseError> {
         let part = &self.parts[self.part];
         self.key.truncate(self.key_shared);

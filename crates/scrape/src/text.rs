@@ -109,7 +109,7 @@ impl<'a> TextReader<'a> {
         entry
     }
 
-    /// Puts together the labels of the last sample. A label given twice keeps its last value.
+    /// Builds the labels of the last sample. A label given twice keeps its last value.
     pub(crate) fn labels(&self) -> LabelSetBuilder {
         let mut labels = LabelSetBuilder::default();
         let Some(name) = self.name else { return labels };

@@ -6,7 +6,7 @@ use model::varint::push_bytes;
 use proptest::prelude::*;
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError, ParsePosition};
 
-/// Prints all entries, one a line.
+/// Prints all entries, one per line.
 fn read(format: ExpositionFormat, body: &[u8]) -> Result<Vec<String>, ParseError> {
     let mut parser = ExpositionParser::new(format, HistogramForm::Classic, body);
     let mut lines = Vec::new();
@@ -125,7 +125,7 @@ fn openmetrics() {
     check(ExpositionFormat::OpenMetrics, "# EOF", &[]);
 }
 
-/// What Prometheus 3.5 takes, found by giving both the same bytes.
+/// Input that Prometheus 3.5 accepts, found by giving both the same bytes.
 #[test]
 fn unusual_lines_that_are_valid() {
     let cases = [

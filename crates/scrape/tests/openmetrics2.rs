@@ -1,4 +1,4 @@
-//! OpenMetrics 2.0: what its lines are told as, and what of it is refused.
+//! OpenMetrics 2.0: the samples that its lines expand to, and which lines are refused.
 
 mod printed;
 

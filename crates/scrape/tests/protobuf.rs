@@ -57,7 +57,7 @@ fn exemplar(number: u64, id: &str, value: f64, time: Option<u64>) -> Vec<u8> {
     message(number, &[label("id", id), double(2, value), time])
 }
 
-/// Writes a family; what stands before its metrics is name, help and type.
+/// Writes a family; name, help and type come before its metrics.
 fn family(name: &str, kind: u64, rest: &[Vec<u8>]) -> Vec<u8> {
     let fields = [text(1, name), text(2, "Help."), integer(3, kind), rest.concat()].concat();
     let mut out = Vec::new();

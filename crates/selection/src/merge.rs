@@ -9,7 +9,7 @@ use storage::{QuerySeries, StorageError};
 use crate::external::ExternalLabels;
 use crate::source::ChunkSource;
 
-/// Answers of more series are merged off the async threads.
+/// Answers with more series than this are merged off the async threads.
 const INLINE_SERIES_MAX: usize = 1000;
 
 /// One series of one answer.

@@ -19,7 +19,8 @@ pub struct SeriesWrite {
     /// When the counters of samples started: `(ms of the sample, ms of its start)` in time order, floats and histograms
     /// alike. Samples without an entry have no start.
     pub starts: Vec<(TimestampMs, TimestampMs)>,
-    /// In time order. The outcome does not count them: they help people, and no sample depends on them.
+    /// The exemplars, in time order. The outcome does not count them: they are a debugging aid, and no sample depends
+    /// on them.
     pub exemplars: Vec<Exemplar>,
 }
 
@@ -55,7 +56,7 @@ pub struct LimitRefusal {
     pub label: String,
     /// The value of the limited label.
     pub value: String,
-    /// A sentence for the sender of the samples.
+    /// A message for the sender of the samples.
     pub reason: String,
 }
 
@@ -86,7 +87,7 @@ pub struct AppendOutcome {
     pub over_limit: u64,
     /// Why series were refused by limits, once for each value of the limited label; [`LIMIT_REFUSALS_MAX`] at most.
     pub limit_refusals: Vec<LimitRefusal>,
-    /// The first refusal as a sentence that names the series and the timestamp.
+    /// The first refusal as a message that names the series and the timestamp.
     pub first_refusal: Option<String>,
     /// Series, not samples, whose labels cannot be stored. Their samples are in no other count.
     pub invalid_series: u64,

@@ -16,12 +16,12 @@ pub struct StorageError {
 }
 
 impl StorageError {
-    /// Makes an error without a source.
+    /// Creates an error without a source.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), source: None }
     }
 
-    /// Makes the error of a selector that matches more series than allowed, wherever that was noticed.
+    /// Creates the error of a selector that matches more series than allowed, wherever that was noticed.
     pub fn too_many_series(series_max: usize) -> Self {
         let message =
             format!("a selector matches more series than the {series_max} that --query.max-series allows");

@@ -45,7 +45,7 @@ pub enum MemoryError {
 }
 
 impl MemoryError {
-    /// Returns what the caller can do about it.
+    /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Query { .. } => ErrorKind::LimitExceeded,
@@ -112,7 +112,7 @@ impl QueryMemory {
         self.0.1.used.load(Ordering::Relaxed)
     }
 
-    /// Returns the most bytes that were reserved at a time.
+    /// Returns the peak number of bytes that were reserved at a time.
     pub fn peak(&self) -> u64 {
         self.0.1.peak.load(Ordering::Relaxed)
     }
@@ -171,7 +171,7 @@ impl MemoryReservation {
         self.bytes
     }
 
-    /// Returns the most bytes that were held at a time.
+    /// Returns the peak number of bytes that were held at a time.
     pub fn peak(&self) -> u64 {
         self.peak
     }

@@ -6,7 +6,7 @@
 pub struct TemplateError {
     /// The template's name.
     pub name: String,
-    /// Counted from 1.
+    /// The line, counted from 1.
     pub line: usize,
     /// Bytes before the position on its line, as Go counts.
     pub column: usize,

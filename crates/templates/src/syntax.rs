@@ -71,7 +71,7 @@ pub(crate) struct IfBranches {
     pub(crate) otherwise: Vec<TemplateNode>,
 }
 
-/// `{{template "name" pipeline}}`
+/// A call of another template: `{{template "name" pipeline}}`.
 #[derive(Debug)]
 pub(crate) struct TemplateCall {
     pub(crate) at: usize,

@@ -175,7 +175,7 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Makes the directory of segments in a block's directory.
+    /// Creates the directory of segments in a block's directory.
     pub(crate) fn create(dir: &Path) -> Result<Self, TsdbError> {
         let dir = dir.join(CHUNKS_DIR);
         fs::create_dir_all(&dir).map_err(TsdbError::io("cannot make", &dir))?;

@@ -106,7 +106,8 @@ fn read(dir: &Path, range: TimeRange) -> Result<Vec<(LabelSet, Samples)>, tsdb::
     Ok(found)
 }
 
-/// What a reader gives of samples: of a counter, whether the first after a reset is one is said by the chunk.
+/// Returns samples as a reader yields them: for a counter, the chunk decides the reset hint of the first sample after a
+/// reset.
 fn without_hints(samples: &Samples) -> Samples {
     let mut samples = samples.clone();
     for (_, histogram) in &mut samples.histograms {
@@ -192,7 +193,7 @@ fn damage_is_an_error_that_names_the_file() {
     }
 }
 
-/// Either the damage is told, or it is in what nobody reads (padding, postings) and the answer is the same.
+/// Either the damage is reported, or it is in a part that is never read (padding, postings) and the answer is the same.
 fn check_damaged(block: &Path, name: &str, at: usize, expected: &[String]) {
     match read(block, TimeRange::ALL) {
         Err(error) => assert!(error.to_string().contains(name), "{name} at {at}: {error}"),

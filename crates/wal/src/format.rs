@@ -45,7 +45,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 pub(crate) struct SegmentHeader {
     pub(crate) epoch: u64,
     pub(crate) salt: u64,
-    /// The LSN of the first batch here; the segment before ends with the one before.
+    /// The LSN of the segment's first batch; the previous segment ends with the LSN before it.
     pub(crate) first_lsn: u64,
     /// Where the previous segment ends, exclusive; 0 for the first segment.
     pub(crate) previous_end: u64,
@@ -64,7 +64,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Returns nothing when the bytes are too few, damaged, or of another format.
+    /// Returns `None` when the bytes are too few, damaged, or of another format.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.get(..SEGMENT_HEADER_BYTES)?;
         if bytes[..8] != SEGMENT_MAGIC || u32_at(bytes, 60) != crc32c::crc32c(&bytes[..60]) {
@@ -136,11 +136,11 @@ impl BatchHeader {
 pub(crate) enum RecordKind {
     /// The entry `id` with the payload; everything at or after its index is gone.
     Entry = 1,
-    /// The vote `(term, node)`; the flag says committed.
+    /// The vote `(term, node)`; the flag marks it as committed.
     Vote = 2,
     /// The committed position; none without the flag.
     Committed = 3,
-    /// Entries after `index` are gone; all are without the flag.
+    /// Entries after `index` are removed; without the flag, all entries are.
     Truncate = 4,
     /// Entries up to `id`, inclusive, are gone.
     Purge = 5,
@@ -207,7 +207,7 @@ impl RecordHeader {
 
     /// Reads the record at the start of the bytes: its header, its payload, and how many bytes it takes.
     ///
-    /// Returns nothing when the bytes are too few or damaged.
+    /// Returns `None` when the bytes are too few or damaged.
     pub(crate) fn decode(bytes: &[u8], seed: u32) -> Option<(Self, &[u8], usize)> {
         let header = bytes.get(..RECORD_HEADER_BYTES)?;
         let payload_bytes = u32_at(header, 0) as usize;

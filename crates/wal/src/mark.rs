@@ -1,9 +1,8 @@
 //! The mark: a small file that says up to which LSN everything was durable, and which segment is the oldest.
 //!
 //! Without it, damage to the last batch of the log could not be distinguished from a write that a crash interrupted. It
-//! is written after each sync of the log (so it survives the death of the process exactly) and synced itself about once
-//! per second (so it survives the death of the machine nearly). It may lag behind the durable LSN, but is never ahead
-//! of it.
+//! is written after each sync of the log (so it is exact after a process crash) and synced itself about once per second
+//! (so it is nearly exact after a machine crash). It may lag behind the durable LSN, but is never ahead of it.
 //!
 //! ```text
 //! file = slot (64 bytes) at 0, slot at 2048; slot = magic 8, generation u64, durable_upto u64, oldest_epoch u64, zeros 28, crc u32
@@ -55,7 +54,7 @@ impl DurableMark {
         }
     }
 
-    /// Writes the present values, without a sync.
+    /// Writes the current values, without a sync.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.generation += 1;
         let mut slot = [0; SLOT_BYTES];

@@ -145,7 +145,8 @@ impl CommandQueue {
 
     /// Takes commands up to about that many bytes, waiting for the first one; forever when no time is given.
     ///
-    /// Returns no commands when the time is over or the writer was nudged, and nothing when the queue is closed and empty.
+    /// Returns no commands when the time is over or the writer was nudged, and `None` when the queue is closed and
+    /// empty.
     pub(crate) async fn take(&self, bytes_max: u64, wait: Option<Duration>) -> Option<Vec<QueuedCommand>> {
         loop {
             {

@@ -33,7 +33,7 @@ pub(crate) fn segment_name(epoch: u64) -> String {
     format!("{epoch:016x}{SEGMENT_SUFFIX}")
 }
 
-/// Returns the epoch of a segment file, and nothing for other files.
+/// Returns the epoch of a segment file, and `None` for other files.
 pub(crate) fn epoch_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SEGMENT_SUFFIX)?;
     if digits.len() != 16 {

@@ -1,7 +1,7 @@
 //! Empty segment files for later use: created ahead as zeros, or recycled from old segments.
 //!
 //! The log takes a spare whenever it rolls; it never creates a file while a batch waits, so a full disk shows
-//! here, before any append is accepted.
+//! here, before it accepts appends that need the space.
 
 use std::io;
 use std::sync::Arc;

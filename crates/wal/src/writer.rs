@@ -2,7 +2,7 @@
 //! segments.
 //!
 //! One cycle:
-//! 1. Take what is queued, up to the batch limit. Encode it; roll to a spare segment when the present one is full.
+//! 1. Take what is queued, up to the batch limit. Encode it; roll to a spare segment when the current one is full.
 //! 2. Sync once, if any caller waits for durability.
 //! 3. Record the entries' locations; call back; drop the oldest cached payloads beyond the limit.
 //! 4. Create and free segments (`upkeep`).

@@ -15,7 +15,7 @@ const GROUP: GroupId = GroupId(1);
 /// Enough to roll, recycle and rewrite segments.
 const ENTRIES: u64 = 120;
 
-/// What callers were told.
+/// The acknowledgements that callers received.
 #[derive(Default)]
 struct AcknowledgedState {
     entries: AtomicU64,
@@ -60,7 +60,7 @@ async fn work(disk: &MemoryDisk, acknowledged: &Arc<AcknowledgedState>) -> Resul
         if index % 10 == 9 {
             log.purge(id(1 + (index - 9) / 20, index - 9))?;
         }
-        // Lets the writer go on now and then, so that batches differ in size.
+        // Lets the writer run now and then, so that batches differ in size.
         if index % 3 == 0 {
             tokio::task::yield_now().await;
         }

@@ -1,4 +1,4 @@
-//! Torn tails are cut; damage to what was acknowledged is refused, with the place.
+//! Torn tails are cut; damage to what was acknowledged is refused, with the location.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
 

@@ -154,7 +154,7 @@ fn a_full_disk_refuses_appends_and_takes_votes() {
     disk.set_full(false);
     support::wait(wal.room(1600));
     append(&wal, &log, vec![entry(1, index, "after")]).unwrap();
-    // It says so once its reserve is there again.
+    // The log reports that it is ready once its reserve is there again.
     while wal.health() != WalHealth::Ready {
         vote(&log, PROMISE).unwrap();
     }

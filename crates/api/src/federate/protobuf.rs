@@ -94,7 +94,7 @@ pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme) 
     bytes
 }
 
-/// Makes the message of one family.
+/// Creates the message of one family.
 pub(super) fn message(family: &FederatedFamily<'_>, escaping: EscapingScheme) -> MetricFamily {
     let metric_type = match family.kind {
         FamilyKind::Float => 3,

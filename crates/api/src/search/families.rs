@@ -1,4 +1,5 @@
-//! Which family a metric belongs to, by its name alone (Prometheus `web/api/v1/search.go`, `metadataForMetric`).
+//! Finds the family that a metric belongs to, by its name alone (Prometheus `web/api/v1/search.go`,
+//! `metadataForMetric`).
 
 use std::collections::HashMap;
 

@@ -51,7 +51,7 @@ pub struct Targets {
     pub active: Vec<ActiveTarget>,
     /// The targets that relabeling dropped.
     pub dropped: Vec<DroppedTarget>,
-    /// Which scrapers did not answer, by name.
+    /// Warnings that name the scrapers that did not answer.
     pub warnings: Vec<String>,
 }
 
@@ -69,7 +69,7 @@ pub struct TargetMetadata {
 pub struct TargetsMetadata {
     /// Sorted by target.
     pub entries: Vec<TargetMetadata>,
-    /// Which scrapers did not answer, by name.
+    /// Warnings that name the scrapers that did not answer.
     pub warnings: Vec<String>,
 }
 

@@ -68,8 +68,7 @@ fn gather_labels(message: &[u8]) -> Result<Bytes, FieldError> {
     Ok(gathered.into())
 }
 
-/// Reads an exemplar. An exemplar with invalid labels is left out: as in Prometheus, that does not make the request
-/// fail.
+/// Reads an exemplar, and skips it if its labels are invalid: as in Prometheus, that does not make the request fail.
 fn push_exemplar(bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
     let mut fields = MessageFields::new("an exemplar", bytes);
     let mut pairs = Vec::new();

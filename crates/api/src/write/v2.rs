@@ -183,7 +183,7 @@ impl<'a> SeriesReader<'a> {
         Ok(start..self.labels.len())
     }
 
-    /// Reads an exemplar. An exemplar with invalid labels is left out, and does not make the request fail.
+    /// Reads an exemplar, and skips it if its labels are invalid; that does not make the request fail.
     fn exemplar(&self, bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
         let mut fields = MessageFields::new("an exemplar", bytes);
         let mut references = Vec::new();

@@ -11,7 +11,7 @@ use storage::StorageError;
 
 use crate::support::{Memory, admin_routes, send};
 
-/// Notes what is asked of it.
+/// Records the requests that it receives.
 #[derive(Default)]
 struct Notes {
     asked: Mutex<Vec<String>>,

@@ -1,4 +1,4 @@
-//! What is told of the cluster and of its blocks.
+//! The status of the cluster and of its blocks.
 
 use axum::body::Body;
 use http::Request;

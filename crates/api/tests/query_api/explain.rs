@@ -1,4 +1,4 @@
-//! What a query tells of itself: its plan, what each node took, and Prometheus's statistics.
+//! Query explanations: the plan, the cost of each node, and Prometheus's statistics.
 
 use crate::support::{Memory, limited_routes, send};
 use axum::body::Body;

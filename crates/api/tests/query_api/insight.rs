@@ -1,4 +1,4 @@
-//! What follows from a result: which series made it change, and why there is none.
+//! Insights into a result: which series made it change, and why it is empty.
 
 use axum::body::Body;
 use http::Request;

@@ -154,7 +154,7 @@ async fn rules_have_prometheus_s_shape_and_are_filtered() {
     let first = group("first", &format!("{a},{alerting}"));
     let second = group("second", &b);
     for (query, groups) in [
-        // As Grafana asks.
+        // The request that Grafana sends.
         ("?file=&file[]=&rule_group[]=&rule_name[]=&type=", format!("{first},{second}")),
         ("?type=alert", group("first", &alerting)),
         ("?type=alert&exclude_alerts=true", group("first", &without_alerts)),

@@ -26,10 +26,10 @@ use storage::{
 };
 use tower::ServiceExt;
 
-/// The time that the tests call now.
+/// The current time of the tests.
 pub(crate) const NOW_MS: i64 = 1_000_000;
 
-/// What the process says of itself.
+/// The metrics of the process.
 const OWN_METRICS: &str = r#"# HELP norn_requests Requests.
 # TYPE norn_requests counter
 norn_requests_total{code="200"} 3
@@ -66,12 +66,12 @@ pub(crate) struct Memory {
     pub(crate) conflicts: AtomicUsize,
     /// Whether reads never end.
     pub(crate) hangs: bool,
-    /// What every read fails with, if anything.
+    /// The error kind of every read, if reads fail.
     pub(crate) fault: Option<ErrorKind>,
 }
 
 impl Memory {
-    /// Makes three series of `up` and one of `http_requests_total`, a sample each 10 s until [`NOW_MS`].
+    /// Creates three series of `up` and one of `http_requests_total`, one sample every 10 s until [`NOW_MS`].
     pub(crate) fn new() -> Self {
         let make = |pairs: &[(&str, &str)], scale: f64| QuerySeries {
             labels: LabelSet::from_pairs(pairs.iter().copied()),
@@ -218,7 +218,7 @@ impl ViewSource for OneView {
 struct TwoTargets;
 
 impl TwoTargets {
-    /// Makes what two targets say of one family and the first also of another.
+    /// Returns the metadata of two targets for one family, and of the first target for a second family.
     fn told() -> Vec<TargetMetadata> {
         let entry = |instance: &str, family: &str| TargetMetadata {
             labels: [("instance".to_owned(), instance.to_owned())].into(),
@@ -356,7 +356,7 @@ impl ClusterSource for SmallCluster {
 /// Observer that counts queries.
 #[derive(Default)]
 pub(crate) struct Counts {
-    /// Queries under way.
+    /// Number of running queries.
     pub(crate) running: AtomicUsize,
     /// Queries that had a result.
     pub(crate) succeeded: AtomicUsize,
@@ -400,7 +400,7 @@ pub(crate) fn limited_routes(
     (routes_of(Arc::clone(&queries), None), queries)
 }
 
-/// Returns the routes over some data, with what changes it.
+/// Returns the routes over some data, with an admin port.
 pub(crate) fn admin_routes(memory: Memory, admin: Option<Arc<dyn Admin>>) -> Router {
     let engine = promql::EngineConfig::default();
     let queries = limited_routes(memory, Arc::default(), engine, QueryLimits::default()).1;

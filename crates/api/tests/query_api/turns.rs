@@ -1,4 +1,4 @@
-//! Turns of queries: who runs, who waits, who is refused, and how one is watched and stopped.
+//! Admission of queries: which run, wait or are refused, and how one is watched and stopped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +25,7 @@ async fn post(routes: &Router, path: &str) -> (u16, Value) {
     ask(routes, Request::post(format!("/api/v1/{path}")).body(Body::empty()).expect("a sound request")).await
 }
 
-/// Returns routes over data that never answers, with this many places to run and to wait.
+/// Returns routes over data that never answers, with this many permits and queue slots.
 fn hanging(concurrency_max: usize, queued_max: usize) -> (Router, Arc<Counts>) {
     let mut memory = Memory::new();
     memory.hangs = true;

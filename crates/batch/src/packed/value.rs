@@ -1,4 +1,4 @@
-//! One value as a tag and a few bytes: its difference to a base.
+//! One value as a tag and a few bytes: its difference from a base.
 //!
 //! Most values are whole numbers or short decimals, whose digits a float spreads over eight bytes, and they change little from
 //! one sample to the next. Tags repeat from target to target; the bytes of the differences do not.

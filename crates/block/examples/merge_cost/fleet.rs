@@ -1,5 +1,6 @@
-//! A fleet of pods with a hundred series each, as a Kubernetes cluster has them: values and labels are a pure function of the pod,
-//! the series and the step. The mix is that of the benchmark's workload: constants, counters, gauges, histograms, full-precision sums.
+//! A fleet of pods with a hundred series each, as in a Kubernetes cluster: values and labels are a pure function of the
+//! pod, the series and the step. The mix is that of the benchmark's workload: constants, counters, gauges, histograms,
+//! full-precision sums.
 
 use model::{LabelSet, Samples, TimestampMs};
 
@@ -14,21 +15,21 @@ pub(crate) const POD_SERIES: usize = 100;
 #[derive(Clone, Copy)]
 enum SeriesPattern {
     Const(f64),
-    /// Counts in units of 10^-decimals, at most `rate` a second.
+    /// Counts in units of 10^-decimals, at most `rate` per second.
     Counter {
         decimals: i32,
         rate: f64,
     },
     /// Adds up floats of full precision.
     Sum,
-    /// Walks by up to `spread` units of 10^-decimals, with a probability a step.
+    /// Walks by up to `spread` units of 10^-decimals, with a probability per step.
     Gauge {
         decimals: i32,
         base: f64,
         spread: f64,
         p: f64,
     },
-    /// A float of full precision, drawn again with a probability a step.
+    /// A float of full precision, drawn again with a probability per step.
     Float {
         base: f64,
         p: f64,

@@ -1,13 +1,13 @@
-//! What a merge costs: seconds, bytes, and the most memory the process ever held.
+//! Measures the cost of a merge: seconds, bytes, and peak memory.
 //!
 //! ```text
 //! cargo run --release -p block --example merge_cost -- make DIR [SERIES] [BLOCKS]
 //! cargo run --release -p block --example merge_cost -- merge DIR [LEVEL] [INPUTS]
 //! cargo run --release -p block --example merge_cost -- downsample DIR [SECONDS] [INPUTS]
 //! ```
-//! `make` fills a directory with blocks of two hours at 15 s, one process; `merge` merges them, this many at a time, and leaves the
-//! results in their place: another process, so that its memory is that of the merge alone. A day of 100,000 series is
-//! `make DIR 100000 12`, then `merge DIR 1 4` and `merge DIR 2 3`, or `merge DIR 2 12` at once.
+//! `make` fills a directory with blocks of two hours at 15 s, one process; `merge` merges them, this many at a time,
+//! and replaces them with the results: another process, so that its memory is that of the merge alone. A day of 100,000
+//! series is `make DIR 100000 12`, then `merge DIR 1 4` and `merge DIR 2 3`, or `merge DIR 2 12` at once.
 
 mod fleet;
 
@@ -99,7 +99,7 @@ async fn make(dir: &Path, store: &dyn ObjectStore, series: usize, blocks: usize)
     Ok(())
 }
 
-/// What is made of the blocks.
+/// The kind of output to build from the blocks.
 #[derive(Clone, Copy)]
 enum MergeTarget {
     /// A block of a level.
@@ -173,7 +173,7 @@ fn report(what: &str, metas: &[BlockMeta]) {
     );
 }
 
-/// Returns how long all threads of this process ran, from the clock ticks (100 a second) that the kernel counts.
+/// Returns how long all threads of this process ran, from the clock ticks (100 per second) that the kernel counts.
 fn cpu_seconds() -> Result<f64, Fault> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();

@@ -20,7 +20,7 @@ use crate::series::SeriesFile;
 /// One page of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ColumnPage {
-    /// Which column, in the order of the file.
+    /// The index of the column, in file order.
     pub(crate) column: usize,
     /// Rows of the block whose values it holds.
     pub(crate) rows: Range<u32>,
@@ -120,7 +120,7 @@ impl PageTable {
         self.columns.iter().flat_map(|column| &column.pages)
     }
 
-    /// Returns what a page's column holds.
+    /// Returns the content type of a page's column.
     pub(crate) fn content(&self, page: &ColumnPage) -> ColumnContent {
         self.columns[page.column].content
     }

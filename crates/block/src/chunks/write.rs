@@ -74,8 +74,8 @@ impl<S: Write> Write for ChecksumSink<S> {
     }
 }
 
-/// Writes the values of all rows, in row order, one per row and column, to an empty sink; returns the sink and the
-/// facts that the other file records.
+/// Writes one value per row and column, in row order, to an empty sink; returns the sink and the facts that the other
+/// file records.
 ///
 /// Values of the first column are freed soon after they were taken, those of the others with their row group,
 /// and only one row group is held. The metadata is asked for after the last value.

@@ -24,7 +24,7 @@ pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
     (is_region && !region.starts_with("external")).then(|| region.to_owned())
 }
 
-/// Asks for the region of a bucket; `None` when the store does not say (such stores mostly accept any).
+/// Asks for the region of a bucket; `None` when the store does not say (such stores mostly accept any region).
 pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> Option<String> {
     let is_aws = s3.endpoint.split(':').next()?.ends_with(".amazonaws.com");
     let bucket = s3.bucket.clone();

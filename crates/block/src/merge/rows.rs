@@ -1,4 +1,4 @@
-//! Which rows of the inputs make up each row of the output. In memory: labels of all series as numbers
+//! Maps each row of the output to its rows in the inputs. In memory: labels of all series as numbers
 //! ([`LabelTable`]), and a few bytes per input row.
 
 use hashbrown::HashTable;
@@ -14,7 +14,7 @@ use crate::reader::BlockReader;
 pub(super) struct SourceRow {
     /// The position of the input block.
     pub(super) input: u16,
-    /// Which of its rows.
+    /// The row within that block.
     pub(super) row: u32,
 }
 

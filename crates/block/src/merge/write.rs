@@ -103,7 +103,7 @@ impl MergeWork {
         Ok(MergedBlock { meta, series_bytes, chunks: Arc::new(file) })
     }
 
-    /// Makes one series; returns its value in each column, `None` when nothing is left of it.
+    /// Builds one series; returns its value in each column, `None` when nothing is left of it.
     fn row(
         &self,
         windows: &[TimestampMs],

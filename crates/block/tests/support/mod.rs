@@ -1,4 +1,5 @@
-//! What the block's tests share: building small blocks, serving their bytes from memory, and the obvious answer to a query.
+//! Code that the block's tests share: building small blocks, serving their bytes from memory, and the obvious answer to
+//! a query.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,4 +1,4 @@
-//! What the tests of this crate share: samples of any kind, and their comparison bit for bit.
+//! Code that the tests of this crate share: samples of any kind, and their comparison bit for bit.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::sync::Arc;

@@ -18,7 +18,7 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Appends the bytes that a closure writes, prefixed with their length (u32).
 ///
 /// # Panics
-/// When that is 4 GiB or more: everything in a head is bounded far below.
+/// When that is 4 GiB or more: everything in a head is limited to far less.
 pub(super) fn push_field(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     push_u32(out, 0);

@@ -86,7 +86,7 @@ impl FrameWriter {
     /// Ends the frame that is being filled.
     ///
     /// # Panics
-    /// When its records are larger than 4 GiB: each is bounded far below.
+    /// When its records are larger than 4 GiB: each is limited to far less.
     fn close(&mut self) {
         let Some((kind, begin)) = self.open.take() else { return };
         let length = u32::try_from(self.bytes.len() - begin - HEADER_BYTES);

@@ -1,4 +1,4 @@
-//! What the head's tests share: operations as a log would hold them, and batches made of them.
+//! Code that the head's tests share: operations as a log would hold them, and batches made of them.
 
 #![allow(dead_code, unreachable_pub, reason = "every test uses its part of this module")]
 
@@ -93,9 +93,9 @@ pub enum HeadCommand {
         runs: Vec<SampleRun>,
     },
     Cut(i64),
-    /// Up to this time, but for the last milliseconds before it.
+    /// Drops up to this time, except for the last milliseconds before it.
     Drop(i64, i64),
-    /// Of these series, at these times; told by a matcher, or by their labels.
+    /// Deletes these series at these times, selected by a matcher or by their labels.
     Delete {
         series: Vec<usize>,
         start_ms: i64,
@@ -260,7 +260,7 @@ pub fn snapshot(head: &Arc<Head>) -> WrittenSnapshot {
     WrittenSnapshot::finish(head.freeze(Box::new(stream.clone())), &stream)
 }
 
-/// Fails unless two heads answer alike and would go on alike.
+/// Fails unless two heads answer alike and would behave alike from now on.
 pub fn check_equal(a: &Arc<Head>, b: &Arc<Head>) -> Result<(), TestCaseError> {
     let from_ms = a.dropped_until_ms();
     let all = |head: &Head| head.select(&[], TimeRange::ALL, from_ms, 100_000).expect("few series");

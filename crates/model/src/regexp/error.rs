@@ -66,7 +66,7 @@ pub struct RegexpError {
 }
 
 impl RegexpError {
-    /// Makes the error of a pattern that is not UTF-8; the part shows from the first byte that is not.
+    /// Creates the error of a pattern that is not UTF-8; the part shows from the first byte that is not.
     pub fn not_utf8(pattern: &[u8]) -> Self {
         let valid = std::str::from_utf8(pattern).map_or_else(|error| error.valid_up_to(), |_| pattern.len());
         Self { fault: PatternFault::Utf8, part: String::from_utf8_lossy(&pattern[valid..]).into_owned() }

@@ -96,7 +96,7 @@ impl<'p> PatternParser<'p> {
         self.rest.chars().next()
     }
 
-    /// Takes the next character.
+    /// Consumes the next character.
     pub(super) fn bump(&mut self) -> Option<char> {
         let mut chars = self.rest.chars();
         let next = chars.next();

@@ -7,7 +7,7 @@ use regex_automata::util::captures::Captures;
 
 use crate::unicode::is_letter_or_digit;
 
-/// Numbers of groups from here on are names instead.
+/// Group numbers from this value on count as names.
 const GROUP_NUMBER_MAX: usize = 100_000_000;
 
 /// A match of a pattern, with its groups.

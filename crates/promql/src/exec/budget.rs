@@ -53,7 +53,7 @@ impl QueryBudget {
         let _ = self.cost.set(cost);
     }
 
-    /// Fails when this many series or samples cost more than the query may.
+    /// Fails when this many series or samples exceed the query's cost limits.
     pub(crate) fn within_cost(&self, series: u64, samples_read: u64) -> Result<(), QueryError> {
         let Some(cost) = self.cost.get() else { return Ok(()) };
         if cost.series_max.is_some_and(|max| series > max) {
@@ -104,7 +104,8 @@ impl QueryBudget {
         self.held.fetch_sub(samples as u64, Ordering::Relaxed);
     }
 
-    /// Counts decoded samples, and fails when they alone are too many at a time.
+    /// Counts decoded samples; fails when the query has read too many, or when these and the held samples exceed the
+    /// limit.
     pub(crate) fn read(&self, samples: usize) -> Result<(), QueryError> {
         let read = self.read.fetch_add(samples as u64, Ordering::Relaxed) + samples as u64;
         self.within_cost(0, read)?;
@@ -134,12 +135,12 @@ impl QueryBudget {
         self.read.load(Ordering::Relaxed)
     }
 
-    /// Returns the most samples that were held at a time.
+    /// Returns the peak number of samples that were held at a time.
     pub(crate) fn samples_peak(&self) -> u64 {
         self.held_peak.load(Ordering::Relaxed)
     }
 
-    /// Fails when a dense table of this many cells cannot be worth its memory.
+    /// Fails when a dense table of this many cells is too large for the query's sample limit.
     pub(crate) fn cells(&self, series: usize, steps: usize) -> Result<(), QueryError> {
         /// Rows are kept when one step has a sample, so a table may be this much larger than its samples.
         const CELLS_PER_SAMPLE_MAX: u64 = 8;

@@ -32,7 +32,7 @@ pub struct NodeStats {
 /// The measurements of a whole query.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueryMeasurements {
-    /// By node; `None` for nodes that were not evaluated separately.
+    /// The statistics by node; `None` for nodes that were not evaluated separately.
     pub(crate) nodes: Vec<Option<NodeStats>>,
     /// By step of the query: the samples that selectors looked at. Empty unless they were to be counted.
     pub(crate) step_samples: Vec<u64>,

@@ -90,7 +90,7 @@ impl<'a> Meter<'a> {
         self.memory.lock().absorb(block);
     }
 
-    /// Fails when a dense table of this many cells cannot be worth its memory.
+    /// Fails when a dense table of this many cells is too large for the query's sample limit.
     pub(super) fn check_cells(&self, series: usize, steps: usize) -> Result<(), QueryError> {
         self.budget.cells(series, steps)
     }
@@ -136,7 +136,8 @@ impl<'a> Meter<'a> {
         self.annotations.lock().add(level, text, AnnotationPlace { node: self.node, span });
     }
 
-    /// Says that the result cannot be merged with that of other parts of the series, where the query is evaluated in parts.
+    /// Marks the result as not mergeable with those of other parts of the series, where the query is evaluated in
+    /// parts.
     pub(super) fn note_unmergeable(&self) {
         self.is_unmergeable.store(true, Ordering::Relaxed);
     }

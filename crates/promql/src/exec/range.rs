@@ -316,7 +316,7 @@ impl RangeSamples<'_> {
         }
     }
 
-    /// Reads all samples of a series, without staleness markers: reads floats into `out` and returns the histograms.
+    /// Reads all samples of a series, without staleness markers. Puts the floats into `out` and returns the histograms.
     fn read(&self, index: usize, out: &mut Samples) -> Result<HistogramSeries, QueryError> {
         match self {
             Self::Stored(scan) => {

@@ -91,12 +91,12 @@ impl MemoryStorage {
         Ok(())
     }
 
-    /// Returns the present content for queries.
+    /// Returns the current content for queries.
     pub fn snapshot(&self) -> Arc<dyn Queryable> {
         self.snapshot_until(TimestampMs::MAX)
     }
 
-    /// Returns the present content without samples later than a time, ms.
+    /// Returns the current content without samples later than a time, ms.
     pub fn snapshot_until(&self, last_ms: TimestampMs) -> Arc<dyn Queryable> {
         Arc::new(MemoryView { series: Arc::clone(&self.series), last_ms })
     }

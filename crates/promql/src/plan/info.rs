@@ -1,4 +1,4 @@
-//! Plans the series that `info()` reads besides its operand: the info metrics, at the operand's times.
+//! Plans the data that `info()` reads besides its operand: the info metrics, at the operand's times.
 //!
 //! Which info series meets which base series is known only when both are there. All that is known before are the matchers
 //! on the metric and its data labels, and conditions on the identifying labels that every base series satisfies.

@@ -1,7 +1,7 @@
-//! Queries over clusters that differ in a label say what the same queries say over all samples in one place.
+//! Queries over clusters that differ in a label return the same results as over all samples in one place.
 //!
-//! The label is `x`, which the random queries group by, match on, overwrite and drop. Each cluster has an engine of its own, and
-//! may hold its series in shards, to which it hands on what it is asked.
+//! The label is `x`, which the random queries group by, match on, overwrite and drop. Each cluster has an
+//! engine of its own, and may hold its series in shards, to which it forwards its requests.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ struct ClusterShape {
     manners: [PeerBehaviour; 2],
     /// Whether a cluster holds its series in shards.
     has_shards: bool,
-    /// Whether series lie where their label says.
+    /// Whether each series is stored in the cluster that its label names.
     is_labelled: bool,
 }
 

@@ -1,5 +1,5 @@
-//! What of the language our own scripts evaluate: each function, aggregation, operator and modifier at least once, in a
-//! case that expects a result. So a checkout without Prometheus's scripts is tested as well.
+//! Checks that our own scripts cover the language: each function, aggregation, operator and modifier at least
+//! once, in a case that expects a result. So a checkout without Prometheus's scripts is tested as well.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Data for the engine: whatever answers a selection, behind the reading port.
+//! Data for the engine: a function that answers selections, behind the reading port.
 
 use std::sync::Arc;
 

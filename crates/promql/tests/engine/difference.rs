@@ -1,4 +1,4 @@
-//! Tells what is different between two results of one query.
+//! Describes the differences between two results of one query.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl FloatPrecision {
     }
 }
 
-/// Tells what is different, if anything.
+/// Describes the difference, if there is one.
 pub(crate) fn difference(
     query: &str,
     central: &Result<QueryResult, QueryError>,

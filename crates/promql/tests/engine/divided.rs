@@ -11,7 +11,7 @@ use storage::{
     SampleSource, Samples, Seam, SelectRequest, SeriesPartition, SeriesSet, StorageError,
 };
 
-/// Of some data, some series and some time.
+/// A slice of the data: some series over some time.
 struct DataSlice {
     data: Arc<dyn Queryable>,
     parts: u64,
@@ -108,7 +108,8 @@ impl FragmentEvaluator for TestPeer {
     }
 }
 
-/// The manner of who has what lies before all seams of a division, then each seam with the manner of who has what follows.
+/// The behaviour of the evaluator before all seams of a division, then each seam with the behaviour of the evaluator
+/// after it.
 pub(crate) type Manners = (PeerBehaviour, Vec<(i64, PeerBehaviour)>);
 
 /// Data with divisions.
@@ -196,7 +197,7 @@ pub(crate) fn seams() -> Vec<Manners> {
     ]
 }
 
-/// Has all data evaluated by one peer.
+/// Sends all evaluation to one peer.
 pub(crate) fn elsewhere(data: Arc<dyn Queryable>, engine: &Engine) -> Arc<dyn Queryable> {
     let divisions = vec![(PeerBehaviour::Answers, Vec::new())];
     Arc::new(DividedData { data, engine: engine.clone(), divisions })

@@ -1,4 +1,4 @@
-//! One query does not harm another: panics stay inside, and work stops when nobody waits for it.
+//! One query does not harm another: panics stay inside, and work stops when no caller waits for it.
 
 use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,7 +45,7 @@ async fn a_panic_is_an_error_of_its_query_alone() {
     assert!(engine.instant(data(1, PanickingSource), "vector(1)", TimestampMs(0), &options).await.is_ok());
 }
 
-/// Counts reads, tells of the first and of its own end, and lets reads wait until they may go on.
+/// Counts reads, signals the first read and its own drop, and blocks reads until they are released.
 struct WatchedSource {
     reads: Arc<AtomicUsize>,
     events: UnboundedSender<&'static str>,

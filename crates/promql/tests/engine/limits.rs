@@ -358,7 +358,7 @@ async fn a_query_costs_no_more_than_it_may() {
         let result = engine.instant(many(10), "m + m offset 1m", TimestampMs(60_000), &options).await;
         assert_eq!(result.err().map(|error| error.to_string()).as_deref(), expected);
     }
-    // What the engine allows counts for a query that asks for more, or for nothing.
+    // The engine's limit applies to a query that asks for more, or sets none.
     engine.limit_cost(CostLimits { series_max: Some(19), ..CostLimits::default() });
     for options in [cost(Some(30), None), QueryOptions::default()] {
         let error = engine.instant(many(10), "m + m offset 1m", TimestampMs(60_000), &options).await.err();

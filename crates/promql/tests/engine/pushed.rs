@@ -49,7 +49,7 @@ pub(crate) async fn evaluate(
         .await
 }
 
-/// Queries of which a part distributes, more often than among all.
+/// Generates queries that are more likely than usual to have a part that can be pushed down.
 pub(crate) fn query() -> impl Strategy<Value = String> {
     let over = prop::sample::select(vec![
         "topk by (x) (2, #)",
@@ -188,10 +188,10 @@ async fn check(query: &str) -> QueryResult {
     last.unwrap_or_else(|| panic!("{query} has no result"))
 }
 
-/// Evaluates, and tells whether others took part.
+/// Evaluates a query, and returns whether any part was pushed down.
 async fn is_pushed(query: &str) -> bool {
     let runs = check(query).await.pushed.runs;
-    // Two divisions have a seam that a step may lie across; all else must have been answered, and understood.
+    // Two divisions have a seam that a step may cross; all else must have been answered, and understood.
     let here = runs.iter().filter(|run| run.owner == promql::PushedRun::HERE).count();
     assert!(here <= 2, "{query}: {runs:?}");
     !runs.is_empty()
@@ -248,7 +248,7 @@ async fn what_does_not_distribute_stays() {
         "hour()",
         // Whether the zero bucket is widened before buckets are made coarser is up to the order of all series.
         "sum(w)",
-        // Who is named as the one with custom buckets, as well.
+        // The order also decides which series is named as the one with custom buckets.
         "sum(c)",
         // Labels that are overwritten may be those of a series elsewhere.
         "sum by (y) (label_replace(rate(m[1m]), \"y\", \"$1\", \"y\", \"(.*)\"))",

@@ -1,4 +1,5 @@
-//! Random queries over random data: nothing panics, and a range query says at each step what an instant query says there.
+//! Random queries over random data: nothing panics, and a range query returns at each step the same as an instant query
+//! there.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The engine against scripts: our own, and Prometheus's when they lie next to the checkout.
+//! The engine against scripts: our own, and Prometheus's when they are next to the checkout.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ pub(crate) fn scripts_in(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Samples that lie in one place.
+/// Keeps all samples in one storage.
 const WHOLE: Arrange = |data, _| data;
 
 async fn run_all(folder: &Path, delayed_name_removal: bool, arrange: Arrange) -> (usize, usize, Vec<String>) {

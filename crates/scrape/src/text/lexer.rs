@@ -139,7 +139,7 @@ impl<'a> LexerCursor<'a> {
         token
     }
 
-    /// Takes bytes while they belong to a class; returns how many.
+    /// Consumes bytes while they belong to a class; returns how many.
     pub(super) fn take_while(&mut self, class: impl Fn(u8) -> bool) -> usize {
         let length = self.rest().iter().position(|b| !class(*b)).unwrap_or(self.rest().len());
         self.at += length;
@@ -151,7 +151,7 @@ impl<'a> LexerCursor<'a> {
         self.at += memchr::memchr(b'\n', self.rest()).unwrap_or(self.rest().len());
     }
 
-    /// Takes a metric's or, without the colon, a label's name.
+    /// Consumes a metric's or, without the colon, a label's name.
     pub(super) fn name(&mut self, token: TextToken, state: LexerState) -> TextToken {
         let colon = token == TextToken::MetricName;
         let letter = |b: u8| b.is_ascii_alphabetic() || b == b'_' || (colon && b == b':');
@@ -163,7 +163,7 @@ impl<'a> LexerCursor<'a> {
         token
     }
 
-    /// Takes a text in double quotes with backslash escapes; the cursor is on the opening quote or it is invalid.
+    /// Consumes a text in double quotes with backslash escapes; the cursor is on the opening quote or it is invalid.
     pub(super) fn quoted(&mut self, quoted: QuotedText, token: TextToken, state: LexerState) -> TextToken {
         if self.peek() != Some(b'"') {
             return TextToken::Invalid;
@@ -192,7 +192,7 @@ impl<'a> LexerCursor<'a> {
         }
     }
 
-    /// Makes the error for a token that was not expected.
+    /// Creates the error for a token that was not expected.
     pub(super) fn unexpected(&self, expected: &str, got: TextToken) -> ParseError {
         let end = self.end.min(self.at + 1);
         let token = self.printed(self.start, end);
@@ -208,7 +208,7 @@ impl<'a> LexerCursor<'a> {
         self.error(format!("{message} while parsing: {}", self.printed(self.entry, self.at)))
     }
 
-    /// Makes an error at the line of the entry.
+    /// Creates an error at the line of the entry.
     pub(super) fn error(&self, message: String) -> ParseError {
         let before = &self.bytes[..self.entry.min(self.bytes.len())];
         ParseError {

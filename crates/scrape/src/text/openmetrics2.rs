@@ -119,7 +119,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         if self.key.is_empty() { self.cursor.slice(self.series.start, self.series.end) } else { &self.key }
     }
 
-    /// Puts together the labels of the last sample. A label given twice keeps its last value.
+    /// Builds the labels of the last sample. A label given twice keeps its last value.
     pub(crate) fn labels(&self) -> LabelSetBuilder {
         let mut labels = LabelSetBuilder::default();
         let Some(part) = self.parts.get(self.part) else { return labels };
@@ -164,7 +164,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         self.part > 0 && self.parts[0].name.is_native()
     }
 
-    /// Makes the present part a sample, and its key.
+    /// Turns the current part into a sample, and builds its key.
     fn told(&mut self) -> ExpositionEntry<'a> {
         let part = &self.parts[self.part];
         self.key.clear();
@@ -258,7 +258,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         Ok(metric_type)
     }
 
-    /// Forgets type and unit when another family begins.
+    /// Resets type and unit when another family begins.
     fn enter_family(&mut self, name: ByteSpan) {
         let name = self.cursor.slice(name.start, name.end);
         if self.family.name != name {

@@ -48,7 +48,7 @@ struct FormatFiller<'f> {
     next: usize,
     /// Whether a verb named its argument by number.
     is_reordered: bool,
-    /// Whether the present verb's numbers make sense.
+    /// Whether the current verb's numbers make sense.
     is_numbered_well: bool,
 }
 
@@ -129,7 +129,7 @@ impl FormatFiller<'_> {
         }
     }
 
-    /// Takes a number, if there is one; one that is too large ends the format.
+    /// Consumes a number, if there is one; one that is too large ends the format.
     fn number(&mut self) -> Option<usize> {
         let length = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         let number = self.rest[..length].parse().ok();
@@ -141,7 +141,7 @@ impl FormatFiller<'_> {
         number
     }
 
-    /// Takes `[3]`, if it is there: the next argument is the third.
+    /// Consumes `[3]`, if it is there: the next argument is the third.
     fn argument_number(&mut self) -> bool {
         let Some(body) = self.rest.strip_prefix('[') else { return false };
         self.is_reordered = true;
@@ -159,7 +159,7 @@ impl FormatFiller<'_> {
         is_number
     }
 
-    /// Takes an argument as a width or precision.
+    /// Consumes an argument as a width or precision.
     fn size_argument(&mut self) -> Option<i64> {
         let size = match self.values.get(self.next)? {
             TemplateValue::Int(size) | TemplateValue::Named(size, _) => Some(*size),

@@ -57,13 +57,13 @@ pub(super) fn lower(args: &FunctionArguments<'_>) -> CallResult {
     Ok(args.text(0).chars().map(|c| lower(c).unwrap_or(c)).collect::<String>().into())
 }
 
-/// `match PATTERN TEXT`
+/// Implements the function `match PATTERN TEXT`.
 pub(super) fn matches(args: &FunctionArguments<'_>) -> CallResult {
     let search = SearchPattern::new(args.text(0)).map_err(|error| error.to_string())?;
     Ok(search.is_match(args.text(1)).into())
 }
 
-/// `reReplaceAll PATTERN REPLACEMENT TEXT`
+/// Implements the function `reReplaceAll PATTERN REPLACEMENT TEXT`.
 pub(super) fn replace_all(args: &FunctionArguments<'_>) -> CallResult {
     let quoted = || crate::format::backquote(args.text(0));
     let search = SearchPattern::new(args.text(0))

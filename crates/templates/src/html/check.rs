@@ -34,7 +34,7 @@ struct HtmlChecker<'t> {
     /// For each open `range`: the contexts of its `break` and `continue`.
     loops: Vec<Vec<HtmlContext>>,
     calls: usize,
-    /// The template that is followed at present.
+    /// The template that is currently followed.
     source_of: &'t Template,
 }
 

@@ -88,7 +88,7 @@ impl<'t> TemplateLexer<'t> {
         &self.text[self.at..]
     }
 
-    /// Takes this many bytes as a token.
+    /// Consumes this many bytes as a token.
     fn take(&mut self, kind: TokenKind, length: usize) -> TemplateToken<'t> {
         let at = self.at;
         self.at += length;
@@ -212,7 +212,7 @@ impl<'t> TemplateLexer<'t> {
         token
     }
 
-    /// Takes a name after a sign of this many bytes; a dot or dollar sign may stand alone.
+    /// Consumes a name after a sign of this many bytes; a dot or dollar sign may stand alone.
     fn name(&mut self, kind: TokenKind, sign: usize) -> TemplateToken<'t> {
         let rest = self.rest();
         let length = rest[sign..].find(|c| !is_alphanumeric(c)).map_or(rest.len(), |length| sign + length);

@@ -64,7 +64,7 @@ impl<'t> TimeReader<'t> {
         Some(())
     }
 
-    /// Takes a number of this many digits.
+    /// Consumes a number of this many digits.
     fn number(&mut self, least: usize, most: usize) -> Option<i64> {
         let length = self.rest.bytes().take(most).take_while(u8::is_ascii_digit).count();
         if length < least {
@@ -75,7 +75,7 @@ impl<'t> TimeReader<'t> {
         digits.parse().ok()
     }
 
-    /// Takes the number of a name, or of its first three letters.
+    /// Consumes a name, or its first three letters, and returns its number.
     fn name(&mut self, names: &[&str], is_short: bool) -> Option<i64> {
         let found = names.iter().position(|name| {
             let name = if is_short { &name[..3] } else { name };
@@ -144,7 +144,7 @@ impl<'t> TimeReader<'t> {
         Some(())
     }
 
-    /// Takes a fraction of a second, if one comes.
+    /// Consumes a fraction of a second, if one comes.
     fn fraction(&mut self) {
         let Some(digits) = self.rest.strip_prefix(['.', ',']) else { return };
         let length = digits.bytes().take_while(u8::is_ascii_digit).count();
@@ -162,7 +162,7 @@ impl<'t> TimeReader<'t> {
         Some(())
     }
 
-    /// Takes an abbreviation of a zone: its letters say nothing of its offset, so it counts as UTC.
+    /// Consumes an abbreviation of a zone: its letters say nothing of its offset, so it counts as UTC.
     fn abbreviation(&mut self) -> Option<()> {
         let length = self.rest.bytes().take_while(u8::is_ascii_uppercase).count();
         let (name, rest) = self.rest.split_at(length);

@@ -1,4 +1,4 @@
-//! Holds templates against the answers of the real engines, which stand in `cases/`.
+//! Compares templates with the answers of the real engines, which are in `cases/`.
 //!
 //! In those files `? ` begins a template, `= ` the text that Go's engine makes of it and `! ` its message; `~ ` follows where
 //! this crate says something else on purpose. `⏎` is a newline, and `␠` a space at the end of a line. `@alerts` puts the

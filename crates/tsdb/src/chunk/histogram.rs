@@ -1,9 +1,9 @@
 //! Histograms: the layout once, then for each sample time, count, zero count, sum and every bucket.
 //!
-//! In integer chunks everything but the sum is a difference of differences, and a bucket is the difference to
-//! the bucket before it; in float chunks everything but the time is an XOR with the sample before. A staleness
-//! marker has no buckets. A chunk says once, in its flags, whether it begins with a reset or holds gauges; the
-//! samples after the first are never resets.
+//! In integer chunks everything but the sum is a delta of deltas, and a bucket is the delta from the bucket
+//! before it; in float chunks everything but the time is an XOR with the sample before. A staleness marker has
+//! no buckets. A chunk says once, in its flags, whether it begins with a reset or holds gauges; the samples
+//! after the first are never resets.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -166,7 +166,7 @@ fn read_bounds(reader: &mut BitReader<'_>) -> Result<Vec<f64>, ChunkFault> {
     (0..count).map(read).collect()
 }
 
-/// A whole number written as difference of differences.
+/// A whole number written as a delta of deltas.
 #[derive(Clone, Copy, Default)]
 struct DeltaOfDelta {
     value: i64,

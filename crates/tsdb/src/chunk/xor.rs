@@ -1,4 +1,4 @@
-//! Floats: timestamps as differences of differences, values as XOR with the one before.
+//! Floats: timestamps as deltas of deltas, values as XOR with the previous value.
 
 use std::ops::Range;
 
@@ -8,12 +8,12 @@ use model::{Samples, TimestampMs};
 use crate::bits::{BitReader, BitWriter, fits_signed, signed_of};
 use crate::error::ChunkFault;
 
-/// Bytes of the counter of samples.
+/// Size of the sample count, in bytes.
 pub(super) const COUNT_BYTES: usize = 2;
-/// Widths of a timestamp's difference of differences by the number of ones in front of it.
+/// Widths of a timestamp's delta of deltas, by the number of ones in its prefix.
 const TIME_WIDTHS: [u32; 5] = [0, 14, 17, 20, 64];
 
-/// A float that is stored as XOR with the one before: the window of bits that the last one was written in.
+/// The state of an XOR-encoded float: the previous value, and the window of bits that it was written in.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct XorValue {
     pub(super) bits: u64,
@@ -109,7 +109,7 @@ pub(super) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     let mut reader = BitReader::new(&[]);
     for at in 1..count {
         if at == 1 {
-            // The first difference is a whole number of bytes; bits begin after the value after it.
+            // The first delta takes whole bytes; bit packing begins after the value that follows it.
             delta = cursor.unsigned().map_err(malformed)? as i64;
             reader = BitReader::new(&rest[cursor.offset()..]);
         } else {

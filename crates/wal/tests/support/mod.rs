@@ -1,4 +1,4 @@
-//! What the tests of the log share: small logs in memory, and calls that wait until they are durable.
+//! Code that the tests of the log share: small logs in memory, and calls that wait until they are durable.
 
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -38,7 +38,7 @@ pub(crate) fn entry(term: u64, index: u64, payload: impl Into<Bytes>) -> LogEntr
     LogEntry { id: id(term, index), payload: payload.into() }
 }
 
-/// How long room is waited for before an append is tried again.
+/// How long to wait for room before an append is retried.
 const ROOM_PATIENCE: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// Appends, waiting for room and then for durability.

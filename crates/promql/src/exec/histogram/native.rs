@@ -141,7 +141,7 @@ pub(in crate::exec) fn fraction(
     }
     let mut below_lower = None;
     let mut below_upper = None;
-    // Observations in the buckets before, and up to, the present one.
+    // Observations in the buckets before, and up to, the current one.
     let mut rank = 0.0;
     let mut count = 0.0;
     for mut bucket in histogram.buckets() {

@@ -1,9 +1,9 @@
 //! A runner of scripts in Prometheus's promqltest format: `clear`, `load`, `eval instant`, `eval range`.
 //!
-//! [`script`] reads a script, [`starts`] its start timestamps, `promql::notation` its series, which lie in memory with
-//! the [`nhcb`] twins of classic histograms; [`check`] compares results with expectations by the rules of [`same`],
-//! [`rerun`] says which other queries must yield the same. A script is evaluated case by case: a case that fails does
-//! not stop those after it.
+//! [`script`] reads a script, [`starts`] its start timestamps, `promql::notation` its series, which are held in
+//! memory with the [`nhcb`] twins of classic histograms; [`check`] compares results with expectations by the
+//! rules of [`same`], [`rerun`] says which other queries must yield the same. A script is evaluated case by
+//! case: a case that fails does not stop those after it.
 
 pub(crate) mod check;
 mod nhcb;
@@ -21,7 +21,7 @@ use storage::Queryable;
 
 use self::script::{EvalCase, EvalKind, ScriptCommand};
 
-/// What became of a script.
+/// The outcome of a script.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptReport {
     /// Cases that passed.
@@ -48,10 +48,10 @@ pub(crate) fn settings(delayed_name_removal: bool) -> EngineConfig {
     }
 }
 
-/// What becomes of loaded data before it is queried.
+/// A function that rearranges loaded data before it is queried.
 pub(crate) type Arrange = fn(Arc<dyn Queryable>, &Engine) -> Arc<dyn Queryable>;
 
-/// Whom queries of a script are put to.
+/// The subject that a script's queries run against.
 struct TestSubject<'a> {
     engine: &'a Engine,
     arrange: Arrange,

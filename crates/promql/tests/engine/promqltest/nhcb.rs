@@ -15,7 +15,7 @@ use promql::notation::{LoadedSeries, SequenceValue, SeriesLine};
 /// A classic histogram at one time.
 #[derive(Default)]
 struct ClassicHistogram {
-    /// `(bound, cumulative count)`.
+    /// Upper bounds with their cumulative counts.
     buckets: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,

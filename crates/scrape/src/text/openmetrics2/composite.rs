@@ -18,7 +18,7 @@ use crate::text::lexer::LexerCursor;
 pub(super) struct CompositeValue {
     count: Option<f64>,
     sum: Option<f64>,
-    /// Makes it a native histogram.
+    /// If set, the value is a native histogram.
     schema: Option<i32>,
     zero_threshold: Option<f64>,
     zero_count: Option<f64>,
