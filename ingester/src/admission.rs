@@ -1,8 +1,8 @@
-//! Which node this process is: the one that its disk was given to, else a new one.
+//! Determines this process's node id: the one recorded on its disk, or else a new one.
 //!
 //! A fresh disk remembers no promise. It may found the cluster as one of the first ingesters, but only when each of the others
-//! says that it has seen no cluster either; as soon as one has, the control group gives out a node id that nobody had before.
-//! So a disk that was lost never votes under the id of the node that it belonged to.
+//! says that it has seen no cluster either; as soon as one has, the control group assigns a node id that was never used. So a
+//! disk that was lost never votes under the id of the node that it belonged to.
 
 use std::time::Duration;
 
@@ -29,12 +29,12 @@ use crate::{DataDir, IngesterError};
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before the peers are asked again.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// After how many rounds without news a person is told who is waited for.
+/// The number of rounds without progress after which the awaited peers are logged.
 const ROUNDS_PER_WORD: u32 = 25;
 
-/// Finds out which node this process is, and has the data directory remember it.
+/// Determines which node this process is, and records it in the data directory.
 ///
-/// Waits as long as it takes: for the other first ingesters, or for the cluster to take in a fresh disk.
+/// Waits as long as it takes: for the other first ingesters, or for the cluster to admit a fresh disk.
 ///
 /// # Errors
 /// [`IngesterError::WrongIdentity`], [`IngesterError::DataDir`]; [`IngesterError::Refused`] when waiting does not help.
@@ -105,7 +105,7 @@ impl AdmissionService<'_> {
         answer.ok()?.ok().map(Response::into_inner)
     }
 
-    /// Returns the number of a founding: the same for all founders, and another one with any other disk.
+    /// Returns the id of a founding: the same for all founders, and different if any disk differs.
     fn founding(&self, mut disks: Vec<Vec<u8>>) -> u64 {
         disks.sort();
         disks.push(self.own.cluster.clone().into_bytes());
@@ -134,7 +134,7 @@ impl AdmissionService<'_> {
     }
 }
 
-/// Returns what an ingester serves before it knows which node it is: whether it has seen the cluster.
+/// Returns the routes that an ingester serves before it knows its node id. They report whether it has seen the cluster.
 pub fn early_routes(data: &DataDir) -> Routes {
     Routes::new(ControlServer::new(EarlyAnswer {
         has_seen_cluster: data.has_seen_cluster(),

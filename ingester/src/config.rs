@@ -1,4 +1,4 @@
-//! What an ingester must be told.
+//! The configuration of an ingester.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,38 +12,39 @@ use promql::Engine;
 
 use crate::PushConfig;
 
-/// Typed configuration, validated by whoever makes it.
+/// Typed configuration, validated by the code that builds it.
 #[derive(Clone)]
 pub struct IngesterConfig {
     /// This ingester's name.
     pub name: String,
-    /// Who founds the cluster, the same list on each of them; node ids are positions, counted from 1.
+    /// The ingesters that found the cluster, the same list on each of them; node ids are positions, counted from 1.
     pub first_ingesters: Vec<FirstIngester>,
-    /// What the cluster is founded with, when it is not founded yet.
+    /// The settings for founding the cluster, if it is not founded yet.
     pub settings: ClusterSettings,
-    /// Where blocks go.
+    /// The object store for blocks.
     pub objects: Arc<dyn ObjectStore>,
     /// How long a membership lives after its last heartbeat.
     pub lease: Duration,
-    /// How long an ingester may be away before its replicas are made anew on others.
+    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
     pub replace_after: Duration,
-    /// How long all members must read a higher cluster level before it is raised: so long the release before can be started again.
+    /// How long all members must read a higher cluster level before it is raised: until then a rollback to the previous release
+    /// is possible.
     pub raise_level_after: Duration,
     /// How long a stop waits for others to take over all replicas; zero hands over leadership alone.
     pub drain_on_stop: Duration,
     /// The StatefulSet of this node's pod, when Kubernetes runs it.
     pub own_set: Option<Arc<OwnSet>>,
-    /// The most series a shard's head takes.
+    /// The maximum number of series in a shard's head.
     pub series_max: u64,
-    /// How many series there may be, by the value of a label and in all; the control leader's hold for the cluster.
+    /// Series limits, per label value and in total. Those of the control leader apply to the cluster.
     pub limits: SeriesLimits,
-    /// How much memory the heads of this node may take; beyond, no series is added to their shards.
+    /// How much memory the heads of this node may use; above it, no series is added to their shards.
     pub heads_bytes_max: u64,
-    /// Above how many series a shard is split; 0 for never.
+    /// The number of series above which a shard is split; 0 for never.
     pub split_series: u64,
-    /// How far in the future of the leader's clock a sample may lie, ms.
+    /// How far a sample's timestamp may be ahead of the leader's clock, ms.
     pub future_ms_max: i64,
-    /// How long a published window stays readable in the head, so that queries pinned before the publication end in peace.
+    /// How long a published window stays readable in the head, so that queries pinned before the publication can finish.
     pub publish_grace: Duration,
     /// Settings for pushed samples.
     pub pushes: PushConfig,
@@ -58,7 +59,7 @@ pub struct IngesterConfig {
 pub struct LogConfig {
     /// Its limits, and where its work runs.
     pub wal: WalConfig,
-    /// Where it and the snapshots lie instead of in the data directory.
+    /// The disk for the log and the snapshots, instead of the data directory.
     pub disk: Option<Arc<dyn Disk>>,
 }
 
@@ -67,9 +68,9 @@ impl IngesterConfig {
     pub const LEASE: Duration = Duration::from_secs(10);
     /// Five minutes: a machine that restarts is back by then, and filling a replica costs more than waiting for it.
     pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
-    /// An hour: what is wrong with a new release shows by then, and nothing waits for the level but what is new.
+    /// An hour: problems with a new release show by then, and only new features wait for the level.
     pub const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(3600);
-    /// The most series of a shard by default: four times the size that the design aims at.
+    /// The default series limit per shard: four times the size that the design aims at.
     pub const SERIES_MAX: u64 = 2_000_000;
     /// Ten minutes, as Prometheus's scrape and receive paths have it.
     pub const FUTURE_MS_MAX: i64 = 600_000;

@@ -1,8 +1,10 @@
 //! The control group's replica on this node: its state machine, its service, and the duties of its leader.
 //!
 //! Order: [`machine`] applies, [`feed`] and [`alert_feed`] publish what was applied, [`service`] answers members and watchers,
-//! [`alerts`] rulers, and [`notifications`] those who notify; [`leases`] remembers heartbeats, [`level`] decides when members may write something new, [`key_rule`] when they refuse calls without the cluster key, [`rights`] who may propose what, [`leader`] founds the cluster, places shards and
-//! expires memberships, [`manifest`] writes the state to the bucket, [`pod_watch`] tells Kubernetes of pods that nobody reaches.
+//! [`alerts`] rulers, and [`notifications`] notifiers; [`leases`] remembers heartbeats, [`level`] decides when members may
+//! write something new, [`key_rule`] when they refuse calls without the cluster key, [`rights`] which member may propose what,
+//! [`leader`] founds the cluster, places shards and expires memberships, [`manifest`] writes the state to the bucket,
+//! [`pod_watch`] reports unreachable pods to Kubernetes.
 
 pub(crate) mod alert_feed;
 pub(crate) mod alerts;

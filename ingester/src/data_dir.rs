@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::IngesterError;
 
-/// The version of the directory's layout while the cluster has the first level.
+/// The version of the directory's layout while the cluster is at the first level.
 const FORMAT: u32 = 2;
 /// The same layout, with a level that the reader must know.
 const FORMAT_WITH_LEVEL: u32 = 3;
@@ -29,7 +29,7 @@ const RAFT_DIR: &str = "raft";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct StoredIdentity {
     format: u32,
-    /// The cluster's, as last seen from this disk.
+    /// The cluster's level, as last seen from this disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     level: Option<DiskLevel>,
     /// Whether the cluster refuses calls without its key.
@@ -40,7 +40,7 @@ struct StoredIdentity {
     seat: Option<DiskSeat>,
 }
 
-/// What may be in the logs on a disk.
+/// The highest level of the entries that the logs on a disk may contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct DiskLevel {
     level: ClusterLevel,
@@ -48,22 +48,22 @@ struct DiskLevel {
     release: String,
 }
 
-/// Which node a disk was given to, and in which founding of the cluster. One that was founded again, after all was lost, must
-/// not hear from a disk that turns up later.
+/// The node that a disk was assigned to, and in which founding of the cluster. A cluster that was founded again after a total
+/// loss must reject an old disk that turns up later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIdentity {
     /// Node to which the disk was given.
     pub node: NodeId,
-    /// Follows from the disks of all founders.
+    /// Derived from the disk ids of all founders.
     pub founding: u64,
 }
 
-/// How a node came to be.
+/// How a node became a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeOrigin {
-    /// There was no cluster, and it is one of the first ingesters.
+    /// The node is one of the first ingesters, and there was no cluster yet.
     Founder,
-    /// The cluster took it in.
+    /// An existing cluster admitted the node.
     Joined,
 }
 
@@ -126,7 +126,8 @@ impl DataDir {
         &self.path
     }
 
-    /// Returns the directory for files that go with the process, made if need be, and without those of one that was killed.
+    /// Returns the directory for files that last only as long as the process. Creates it if needed, and removes the files of a
+    /// killed process.
     ///
     /// # Errors
     /// [`IngesterError::DataDir`] when it cannot be made.
@@ -148,7 +149,7 @@ impl DataDir {
         self.disk_id
     }
 
-    /// Returns where the Raft log and its snapshots lie.
+    /// Returns the directory of the Raft log and its snapshots.
     pub(crate) fn raft_dir(&self) -> PathBuf {
         self.path.join(RAFT_DIR)
     }
@@ -183,7 +184,7 @@ impl DataDir {
         self.identity.seat.as_ref().is_some_and(|seat| seat.founded)
     }
 
-    /// Gives a fresh disk to a node, which helps to found the cluster or joins the one that there is.
+    /// Assigns a fresh disk to a node, which helps to found the cluster or joins an existing one.
     pub(crate) fn give(
         &mut self,
         cluster: &str,
@@ -245,7 +246,7 @@ impl DataDir {
         }
     }
 
-    /// Makes a disk fresh again whose node left the cluster for good: it held no replica any more.
+    /// Resets a disk whose node left the cluster for good and so held no replica any more.
     pub(crate) fn renew(&mut self) -> Result<(), IngesterError> {
         let fail = |source: io::Error| self.fault("cannot be emptied", source);
         for directory in [RAFT_DIR, CHUNKS_DIR] {
@@ -312,7 +313,7 @@ fn write_identity(dir: &Path, identity: &StoredIdentity) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Returns 16 bytes that follow from the operating system's generator.
+/// Returns 16 bytes derived from the operating system's random generator.
 fn random_id() -> [u8; 16] {
     let random = RandomState::new();
     let high = random.hash_one(0);

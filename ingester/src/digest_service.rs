@@ -1,4 +1,4 @@
-//! Answers whoever compares the replicas of a shard.
+//! Serves the digests by which the replicas of a shard are compared.
 
 use std::sync::Arc;
 

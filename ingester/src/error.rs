@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// An error of starting up. What goes wrong later is answered to callers or ends a supervised worker.
+/// A startup error. Later errors are returned to callers or end a supervised worker.
 #[derive(Debug, thiserror::Error)]
 pub enum IngesterError {
     /// The data directory cannot be used.
@@ -12,11 +12,11 @@ pub enum IngesterError {
         path: PathBuf,
         /// What failed and what to do.
         what: String,
-        /// The operating system's word.
+        /// The operating system's error.
         #[source]
         source: Option<std::io::Error>,
     },
-    /// The identity in the data directory is another one's.
+    /// The data directory belongs to another node or cluster.
     #[error("data directory {}: belongs to {found}, but this is {expected}: use another --data.dir or restore the name", path.display())]
     WrongIdentity {
         /// Path of the data directory.
@@ -26,7 +26,7 @@ pub enum IngesterError {
         /// Identity that the process expects.
         expected: String,
     },
-    /// The cluster does not take this process in.
+    /// The cluster refuses to admit this process.
     #[error("the cluster refuses this node")]
     Refused(#[source] session::SessionError),
     /// The bucket holds the blocks of a cluster, and every disk here is empty.
@@ -38,7 +38,7 @@ pub enum IngesterError {
         /// The version of its last manifest.
         version: u64,
     },
-    /// Nobody knows whether the bucket is empty.
+    /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("the object store does not say whether it holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),
     /// The Raft host does not open.

@@ -29,10 +29,10 @@ use crate::shard::deletes::{TakenDelete, decode_answer};
 use crate::shard::replica::failure;
 use peers::PeerAddresses;
 
-/// How many batches of one stream may be under way; beyond, the stream is not read.
+/// The maximum number of batches in flight per stream; at the limit, the stream is not read.
 const STREAM_IN_FLIGHT_MAX: usize = 64;
 
-/// Takes appends for the shards led here.
+/// Accepts appends for the shards led here.
 #[derive(Clone)]
 pub(crate) struct IngestService {
     pub(crate) shards: Arc<HostedShards>,

@@ -5,7 +5,7 @@
 //! 2. [`admit`] finds out which node this disk belongs to; [`IngesterRole::build`] opens the Raft host and joins the control group.
 //! 3. [`IngesterRole::start`] spawns the workers: the control leader's duties (`control`), one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
-//!    reconciler of its members (`membership`). What others push comes in by `pushes`. `limits` keeps new series out.
+//!    reconciler of its members (`membership`). `pushes` receives pushed samples. `limits` keeps new series out.
 //! 4. Shutdown stops accepting, hands leadership over where another replica is there, and closes the log.
 //!
 //! Invariants: nothing is acknowledged before it is committed and applied; only the leader of a shard builds and publishes its

@@ -1,9 +1,9 @@
-//! Limits of series, beside the heads that hold them: who tells the logs, and what people are told.
+//! Series limits, apart from the heads that enforce them: how they reach the logs, and how they are reported.
 //!
 //! 1. The control leader puts the limits of its configuration into the control state (`control/leader.rs`).
-//! 2. [`limiter`] puts a shard's part of them into its log; the head refuses new series from there on.
-//! 3. [`memory`] has all shards here closed to new series while the heads take the memory they may.
-//! 4. [`series_use`] follows which values of the limited label have how many series, and says to senders why theirs were refused.
+//! 2. [`limiter`] puts a shard's share of them into its log; the head refuses new series from there on.
+//! 3. [`memory`] closes all shards here to new series while the heads are at their memory limit.
+//! 4. [`series_use`] tracks the number of series per value of the limited label, and explains refusals to senders.
 
 pub(crate) mod limiter;
 pub(crate) mod memory;

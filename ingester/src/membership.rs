@@ -1,8 +1,8 @@
 //! Brings the members of a Raft group in line with its placement. Runs beside each replica, acts on the leader.
 //!
-//! A reconciler of small steps, each right by itself: whoever shall vote learns first, and votes once it has caught up; then the
-//! leader reports who votes, and who is placed there no more deletes its replica. A leader that dies between two steps leaves nothing to
-//! clean up: the next one looks at the same two lists. What is preferred as leader is led there.
+//! A reconciler of small steps, each safe by itself: a future voter starts as a learner, and votes once it has caught up; then
+//! the leader reports the voters, and a node that is no longer in the placement deletes its replica. A leader that dies between
+//! two steps leaves nothing to clean up: the next one compares the same two lists. Leadership moves to the preferred leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use tracing::{debug, info};
 
 use crate::control::feed::ControlFeed;
 
-/// How often the leader looks, while something is to be done and otherwise.
+/// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
 const ROUND_QUIET: Duration = Duration::from_secs(1);
-/// How many entries a node may be behind to become a voter, or the leader: it has them at once.
+/// How many entries a node may lag and still become a voter or the leader: it catches up on that many at once.
 const LAG_MAX: u64 = 64;
-/// How long ago a node may have answered to count as there.
+/// How recently a node must have answered to count as reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// How long a leader leads before it gives way to a preferred one: who comes back shall not take all groups in its first moment,
-/// and where leaders are lost again and again, none shall be given up.
+/// How long a leader leads before it yields to a preferred one. A returning node must not take over all groups at once, and
+/// where leaders fail repeatedly, a working one must not be given up.
 const LEAD_MIN: Duration = Duration::from_secs(10);
 
 /// What a group's leader does next.
@@ -34,17 +34,17 @@ const LEAD_MIN: Duration = Duration::from_secs(10);
 enum MembershipStep {
     /// Send the log to a node that does not vote.
     AddLearner(NodeId),
-    /// Send the log to a node no more.
+    /// Stop sending the log to a node.
     RemoveLearner(NodeId),
     /// Make these the voters.
     ChangeVoters(BTreeSet<NodeId>),
-    /// Tell the control group who votes, under the placement of this epoch.
+    /// Report the voters to the control group, under the placement of this epoch.
     Report(u64),
     /// Let another voter lead.
     GiveWay(NodeId),
     /// Nodes have to catch up first.
     Wait,
-    /// All is as it shall be.
+    /// The members match the placement.
     Rest,
 }
 
@@ -95,7 +95,7 @@ impl GroupMembership {
 
     fn next(&self, state: &ControlState, members: &GroupMembers, may_give_way: bool) -> MembershipStep {
         let status = self.group.status();
-        // Who never answered lacks few entries where there are few, and would still bring a change of voters to a stop.
+        // In a short log, a node that never answered lags by few entries, but would still stall a change of voters.
         let is_there = |node: NodeId| {
             let follower = status.followers.get(&node);
             follower.is_some_and(|told| {
@@ -133,7 +133,7 @@ impl GroupMembership {
             MembershipStep::GiveWay(node) => {
                 info!(group = %self.name, to = %node, "giving way to another leader");
                 self.group.transfer_leader(node).await?;
-                // Until it has happened, or has not, there is nothing to decide.
+                // There is nothing to decide until the transfer has succeeded or failed.
                 tokio::time::sleep(ROUND_QUIET).await;
             }
             MembershipStep::Wait | MembershipStep::Rest => {}
@@ -142,7 +142,7 @@ impl GroupMembership {
     }
 }
 
-/// What a step is decided from.
+/// The inputs for choosing a step.
 struct GroupView<'a> {
     name: GroupName,
     node: NodeId,
@@ -150,7 +150,7 @@ struct GroupView<'a> {
     members: &'a GroupMembers,
     /// How many entries a member lacks; `None` when it does not answer.
     lag: &'a dyn Fn(NodeId) -> Option<u64>,
-    /// Whether this node takes nothing new for want of space.
+    /// Whether this node refuses writes because its disk is full.
     disk_is_full: bool,
 }
 
@@ -162,11 +162,11 @@ impl GroupView<'_> {
             return MembershipStep::Rest;
         };
         let GroupMembers { voters, learners, is_joint, .. } = self.members;
-        // Who was removed leads for a moment more, until the others have another leader.
+        // A removed node still leads briefly, until the others have a new leader.
         if !self.members.contains(self.node) {
             return MembershipStep::Wait;
         }
-        // Nothing else can be done by who can write nothing.
+        // A leader that cannot write can do nothing else.
         if self.disk_is_full {
             let other = voters.iter().find(|node| **node != self.node && self.has_caught_up(**node));
             return other.map_or(MembershipStep::Wait, |node| MembershipStep::GiveWay(*node));
@@ -178,7 +178,7 @@ impl GroupView<'_> {
             return MembershipStep::AddLearner(*node);
         }
         if *voters != wanted || *is_joint {
-            // Who leaves does not lead the change, if another can.
+            // A leaving node does not lead the change, if another node can.
             let remains =
                 |node: &&NodeId| voters.contains(node) && self.is_live(**node) && self.has_caught_up(**node);
             if let Some(next) =
@@ -186,14 +186,14 @@ impl GroupView<'_> {
             {
                 return MembershipStep::GiveWay(*next);
             }
-            // Begun without a majority of the new voters, a change could not end, and nobody could be elected.
+            // Begun without a majority of the new voters, a change could not end, and no leader could be elected.
             let there = wanted.iter().filter(|node| self.has_caught_up(**node)).count();
             if there * 2 > wanted.len()
                 && wanted.iter().all(|node| voters.contains(node) || self.has_caught_up(*node))
             {
                 return MembershipStep::ChangeVoters(wanted);
             }
-            // The planner must know who it can count on while others are waited for.
+            // While some nodes catch up, the planner must know which voters it can count on.
             let known: BTreeSet<NodeId> = placement.known_voters().iter().copied().collect();
             return if known == *voters || *is_joint {
                 MembershipStep::Wait
@@ -221,7 +221,7 @@ impl GroupView<'_> {
         }
     }
 
-    /// Returns who receives the log without a vote: of the control state, all ingesters.
+    /// Returns the nodes that receive the log without voting: in the control group, all other ingesters.
     fn learners(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let is_learner = |member: &&ClusterMember| {
             self.name == GroupName::Control

@@ -1,4 +1,4 @@
-//! What an ingester counts. Names of Prometheus where dashboards know one.
+//! The ingester's metrics. They have Prometheus's names where dashboards expect them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(crate) struct CutterMetrics {
     pub(crate) failures: Counter,
 }
 
-/// Everything an ingester counts.
+/// All metrics of an ingester.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IngesterMetrics {
     pub(crate) cutter: CutterMetrics,
@@ -106,7 +106,7 @@ service::metrics! {
 }
 
 impl ExemplarMetrics {
-    /// Brings everything up to what the heads count; a head that was replaced by a snapshot counts anew.
+    /// Updates the metrics from the heads' counts; a head that a snapshot replaced restarts from zero.
     fn set(&self, stats: &[ExemplarStats]) {
         let sum = |of: fn(&ExemplarStats) -> u64| stats.iter().map(of).sum::<u64>();
         for (counter, counted) in

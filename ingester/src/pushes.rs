@@ -1,8 +1,8 @@
-//! What others push to an ingester, whichever way it comes: any ingester takes it, and the writer brings it to its shards.
+//! Samples pushed to an ingester, by any protocol: any ingester accepts them, and the writer routes them to their shards.
 //!
-//! - `metrics` counts it; `otlp_service` is OpenTelemetry's gRPC.
-//! - `ha_pairs` elects whom to listen to of Prometheus servers that send the same.
-//! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it again and again, as if it were scraped.
+//! - `metrics` counts them; `otlp_service` is OpenTelemetry's gRPC.
+//! - `ha_pairs` elects one replica among Prometheus servers that send the same series.
+//! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 
 mod groups;
 mod ha_pairs;
@@ -48,7 +48,7 @@ impl Default for PushConfig {
     }
 }
 
-/// The ways in.
+/// The receivers of all push protocols.
 pub(crate) struct PushReceivers {
     intake: Arc<Intake>,
     otlp: OtlpReceiver,
@@ -106,7 +106,7 @@ impl PushReceivers {
     }
 }
 
-/// Returns the time, ms: by the middle one of the voters' clocks where the control group is led, else by the own one.
+/// Returns the time, ms: the median of the voters' clocks if this node leads the control group, else the local clock.
 async fn now_ms(control: &RaftGroup) -> Result<TimestampMs, StorageError> {
     control.now_ms().await.map_err(unavailable)
 }

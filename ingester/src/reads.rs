@@ -1,8 +1,8 @@
-//! Whether a replica here may answer for its shard, and what its answer says of how it was read.
+//! Decides whether a replica here may answer for its shard, and reports how the head was read.
 //!
 //! 1. The leader answers under its lease.
-//! 2. A follower asks the leader how far the log is, and answers once it has applied that much.
-//! 3. Who cannot make sure answers from what it has, when the reader takes a state that old.
+//! 2. A follower asks the leader for the commit index, and answers once it has applied up to it.
+//! 3. A replica that cannot confirm this answers from its own state, if the reader accepts a state that old.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::shard::HostedShards;
 use crate::shard::replica::ShardReplica;
 use peers::PeerAddresses;
 
-/// How long a replica may take to make sure that it may answer: a querier then tries another one, and soon by itself.
+/// How long a replica may take to confirm that it may answer: a querier then tries another one, and soon does so anyway.
 const BARRIER_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Admits reads to the heads on this node.
@@ -42,7 +42,7 @@ pub(crate) struct HeadRead {
 }
 
 impl HeadRead {
-    /// Returns whose head it is.
+    /// Returns the shard of this head.
     pub(crate) fn shard(&self) -> ShardId {
         self.replica.shard
     }
@@ -52,7 +52,7 @@ impl HeadRead {
         self.replica.changes().since(self.replica.shard, since)
     }
 
-    /// Says how the head was read. To be asked when the reading is over: entries are applied meanwhile.
+    /// Reports how the head was read. Call it after reading: entries are applied meanwhile.
     pub(crate) fn served(&self) -> Served {
         Served {
             shard: self.replica.shard.0,
@@ -66,7 +66,7 @@ impl HeadRead {
 }
 
 impl ReadAdmission {
-    /// Returns the head of a shard once it is sure that it may answer.
+    /// Returns the head of a shard once the replica is confirmed to be allowed to answer.
     ///
     /// # Errors
     /// Kind `NotLeader`, with the leader's address where that is known, or `Unavailable`: another replica is to be asked.
@@ -103,7 +103,7 @@ impl ReadAdmission {
     }
 }
 
-/// Returns how old a replica's state is at most, when a reader takes one that old and has not seen a newer one.
+/// Returns the maximum age of a replica's state, if the reader accepts that age and has not seen a newer state.
 fn recent_enough(replica: &ShardReplica, scope: &ShardScope) -> Option<Duration> {
     let age = replica.group.staleness()?;
     let is_taken =

@@ -1,4 +1,4 @@
-//! Puts the ingester together. What it does before it stops stands in [`stop`].
+//! Assembles the ingester role. Its preparations for stopping are in [`stop`].
 
 mod stop;
 
@@ -54,7 +54,7 @@ use peers::{GrpcTransport, PeerAddresses, RaftService};
 
 /// The control group's number; shards count from 1.
 const CONTROL_GROUP: GroupId = GroupId(0);
-/// How often the log is asked whether it still works.
+/// How often the log's health is checked.
 const HEALTH_ROUND: Duration = Duration::from_millis(500);
 
 /// The ingester role of one process.
@@ -72,7 +72,7 @@ pub struct IngesterRole {
     level: Arc<LevelKeeper>,
     addresses: Arc<PeerAddresses>,
     shards: Arc<HostedShards>,
-    /// As the configuration says now.
+    /// The series limits from the current configuration.
     limits: Arc<ArcSwap<SeriesLimits>>,
     series_use: Arc<SeriesUse>,
     metrics: IngesterMetrics,
@@ -82,7 +82,7 @@ pub struct IngesterRole {
 }
 
 impl IngesterRole {
-    /// Opens the log of a node, which [`crate::admit`] found out, and starts the control group's replica. The session need not
+    /// Opens the log of the node that [`crate::admit`] identified, and starts the control group's replica. The session need not
     /// have joined yet: it joins through what is built here.
     ///
     /// # Errors
@@ -205,7 +205,7 @@ impl IngesterRole {
             .add_service(StoreServer::new(store).max_encoding_message_size(limit))
     }
 
-    /// Takes up changed limits of series; they hold once this node leads the control group.
+    /// Reloads the series limits; they apply once this node leads the control group.
     pub fn set_limits(&self, limits: SeriesLimits) {
         self.limits.store(Arc::new(limits));
     }
@@ -316,7 +316,7 @@ impl IngesterRole {
     }
 
     /// Returns once the log can no longer be written, or a group has stopped by itself, with the reason: the process must then
-    /// end, because what it promised may not be there, and start anew from its disk. Cancel-safe.
+    /// end, because what it promised may not be there, and restart from its disk. Cancel-safe.
     pub async fn log_failed(&self) -> String {
         loop {
             if let WalHealth::Failed(reason) = self.host.health() {
@@ -326,7 +326,7 @@ impl IngesterRole {
             let groups = replicas.iter().map(|replica| &replica.group).chain([&self.control]);
             for group in groups {
                 if let GroupState::Stopped(reason) = group.status().state {
-                    // One that is given up on purpose is taken from the list first.
+                    // A group that is stopped on purpose is removed from the list first.
                     let is_kept =
                         group.id() == CONTROL_GROUP || self.shards.get(ShardId(group.id().0)).is_some();
                     if is_kept {
@@ -344,7 +344,7 @@ impl IngesterRole {
     }
 }
 
-/// Returns who founds the control group, if this node is one of them.
+/// Returns the founders of the control group, if this node is one of them.
 fn founders(config: &IngesterConfig, node: NodeId) -> BTreeSet<NodeId> {
     let first = config.first_ingesters.iter().map(|first| first.node);
     let founders: BTreeSet<NodeId> =
@@ -352,7 +352,7 @@ fn founders(config: &IngesterConfig, node: NodeId) -> BTreeSet<NodeId> {
     if founders.contains(&node) { founders } else { BTreeSet::new() }
 }
 
-/// Has the disk remember that the cluster is founded, and its level, as soon as that is known.
+/// Records on disk that the cluster is founded, and its level, as soon as they are known.
 async fn keep_notes(
     feed: Arc<ControlFeed>,
     data: Arc<Mutex<DataDir>>,

@@ -1,8 +1,10 @@
 //! One replica of one shard, and the host of all of them on this node.
 //!
-//! Order: [`command`] is what the log holds, [`machine`] applies it to the head, [`deletes`] and [`handover`] among it, [`replica`] is the handle others use, [`proposer`]
-//! gathers appends into entries, [`cutter`] turns windows into blocks, [`snapshotter`] lets the log be shortened, [`splitter`] gives slots to a new shard,
-//! [`digests`] tell whether replicas are equal, [`changes`] which results of queries still hold, [`host`] starts what the control state places here, [`catch_up`] says when all of it is up to date.
+//! Order: [`command`] is what the log holds, [`machine`] applies it to the head, [`deletes`] and [`handover`] among them,
+//! [`replica`] is the handle others use, [`proposer`] gathers appends into entries, [`cutter`] turns windows into blocks,
+//! [`snapshotter`] lets the log be shortened, [`splitter`] gives slots to a new shard, [`digests`] show whether replicas are
+//! equal, [`changes`] which results of queries still hold, [`host`] starts what the control state places here, [`catch_up`]
+//! reports when all of it is up to date.
 
 pub(crate) mod catch_up;
 pub(crate) mod changes;

@@ -31,15 +31,15 @@ use crate::reads::{HeadRead, ReadAdmission};
 const FRAME_BYTES: usize = 1 << 20;
 /// How many frames may wait for a slow reader.
 const FRAMES_MAX: usize = 4;
-/// The most series one select returns when the caller names no limit.
+/// The maximum number of series per select when the caller sets no limit.
 const SERIES_MAX: usize = 5_000_000;
 
-/// The most entries of each list of a head's cardinality.
+/// The maximum length of each list in a head's cardinality statistics.
 const CARDINALITY_ENTRIES_MAX: usize = 10_000;
 
-/// The most bytes of exemplars in one answer.
+/// The maximum bytes of exemplars per answer.
 const EXEMPLARS_BYTES_MAX: usize = 32 << 20;
-/// What an exemplar takes on the wire beside its labels, at most.
+/// The maximum size of an exemplar on the wire, without its labels.
 const EXEMPLAR_OVERHEAD_BYTES: usize = 32;
 
 /// gRPC service by which queriers read heads.
@@ -78,8 +78,8 @@ fn head_status(error: HeadError) -> Status {
     status(error.kind(), error.to_string())
 }
 
-/// Runs CPU-bound work on a head as [`on`] does. Fails when the head no longer holds all from `from_ms` on: a window that was
-/// dropped meanwhile is in blocks that the caller's view does not know.
+/// Runs CPU-bound work on a head as [`on`] does. Fails when the head no longer holds all samples from `from_ms` on: a window
+/// that was dropped meanwhile is in blocks that the caller's view does not know.
 pub(crate) async fn on_head<T: Send + 'static>(
     head: &Arc<Head>,
     from_ms: TimestampMs,
@@ -98,7 +98,7 @@ pub(crate) async fn on_head<T: Send + 'static>(
     on(head, size, checked).await
 }
 
-/// Runs CPU-bound work on a head; large work away from the async threads.
+/// Runs CPU-bound work on a head; large work runs off the async threads.
 async fn on<T: Send + 'static>(
     head: &Arc<Head>,
     size: WorkSize,
@@ -141,7 +141,7 @@ impl Store for StoreService {
         tokio::spawn(async move {
             let sent = send_frames(&read.head, size, begin, limit, &frames).await;
             let last = sent.map(|()| SelectFrame { served: vec![read.served()], ..SelectFrame::default() });
-            // The reader may be gone; then nobody is interested.
+            // The reader may be gone.
             drop(frames.send(last).await);
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
@@ -159,7 +159,7 @@ impl Store for StoreService {
             series_max: limit_of(series_limit).unwrap_or(SERIES_MAX),
         };
         let engine = self.engine.clone();
-        // Whoever asks learns at once that somebody answers; that it takes long is then no reason to ask others.
+        // The caller sees at once that this replica answers, so a long evaluation does not make it ask other replicas.
         let frames = async move {
             let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
             let frames = evaluated.map_err(|error| status(error.kind(), error.to_string()))?;
@@ -243,7 +243,7 @@ impl Store for StoreService {
         let request = request.into_inner();
         let read = self.head(request.scope).await?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
-        // It is about what the head holds now, whatever blocks hold.
+        // Cardinality describes what the head holds now, regardless of blocks.
         let cardinality = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
             Ok(head.cardinality(entries_max))
         })
@@ -284,7 +284,7 @@ impl Store for StoreService {
         let selectors = selectors?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let read = self.head(request.scope).await?;
-        // Exemplars stay while there is room, whatever blocks hold.
+        // Exemplars stay while there is room, regardless of blocks.
         let found = on_head(&read.head, TimestampMs::MAX, WorkSize::Large, move |head| {
             Ok(head.exemplars(&selectors, range))
         })
@@ -330,7 +330,7 @@ async fn send_frames(
     }
 }
 
-/// Returns the next frame of a selection of which this many series were sent; `None` at its end.
+/// Returns the next frame of a selection, after the series already sent; `None` at its end.
 fn next_frame(
     head: &Head,
     selection: &mut HeadSelection,

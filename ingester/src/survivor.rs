@@ -1,4 +1,4 @@
-//! What a stopped ingester's disk still knows, for a person who has to decide whether a group goes on from there.
+//! Inspects a stopped ingester's disk, for an operator who must decide whether to recover a group from it.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use model::{NodeId, TimestampMs};
 use crate::shard::command::ShardCommand;
 use crate::{DataDir, IngesterError};
 
-/// A group as it lies on the disk.
+/// A group as it is stored on the disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurvivingGroup {
     /// 0 for the control group, else the shard's number.
     pub group: u32,
-    /// The last entry: term and index. Of several survivors, the one with the highest pair knows most.
+    /// The last entry: term and index. Of several survivors, the one with the highest pair is the most up to date.
     pub last: Option<(u64, u64)>,
-    /// Who votes, as far as this disk knows.
+    /// The voters, as recorded on this disk.
     pub voters: Vec<NodeId>,
     /// When samples last came, by the leader's clock then (ms): later ones are not on this disk. `None` when none came since the last
     /// snapshot, and for the control group.
@@ -44,7 +44,7 @@ pub async fn describe(data: &DataDir) -> Result<Vec<SurvivingGroup>, IngesterErr
     Ok(groups.into_iter().map(survivor).collect())
 }
 
-/// Makes this node the only voter of a group, which then goes on from what this disk holds, and grows again by itself.
+/// Makes this node the only voter of a group, which then continues from what this disk holds, and grows again by itself.
 ///
 /// The other voters must be lost for good.
 ///

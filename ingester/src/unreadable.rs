@@ -1,7 +1,7 @@
-//! Replicas that stopped at something that a newer release wrote.
+//! Replicas that stopped at data that a newer release wrote.
 //!
-//! The process is not ready while it has one, which ends a rolling update and tells a person why. It stays healthy: a new start would
-//! stop its other replicas, and help none.
+//! The process is not ready while it has one, which halts a rolling update and shows the operator why. It stays healthy: a
+//! restart would stop its other replicas and fix nothing.
 
 use consensus::{NewerFormat, RaftGroup};
 use prometheus_client::metrics::gauge::Gauge;
@@ -11,7 +11,7 @@ use tracing::error;
 
 use crate::IngesterError;
 
-/// Reports them, in the log, the readiness and a metric.
+/// Reports unreadable replicas in the log, the readiness status and a metric.
 #[derive(Clone)]
 pub(crate) struct UnreadableReplicas {
     pub(crate) context: ServiceContext,
@@ -19,7 +19,7 @@ pub(crate) struct UnreadableReplicas {
 }
 
 impl UnreadableReplicas {
-    /// Reports a group if it stops so, until the replica is `over`.
+    /// Reports a group if it stops at unreadable data, until the replica is `over`.
     pub(crate) fn watch(&self, replica: String, group: RaftGroup, over: CancellationToken) {
         let itself = self.clone();
         self.context.spawn(format!("readability of {replica}"), async move {

@@ -42,11 +42,12 @@ impl ChannelError {
     }
 }
 
-/// The most connections that a listener takes at a time; more wait. Each takes a file, and a process without files cannot write.
+/// The maximum number of open connections per listener; more wait. Each uses a file descriptor, and a process that runs out of
+/// them cannot write.
 const CONNECTIONS_MAX: usize = 1024;
-/// How long a new connection may say nothing.
+/// How long a new connection may stay silent.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The most calls at a time on one connection; more wait at the caller.
+/// The maximum number of concurrent calls per connection; more wait at the caller.
 const STREAMS_MAX: u32 = 4096;
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 512;
@@ -177,7 +178,7 @@ pub async fn serve(
     router.serve_with_incoming_shutdown(incoming, shutdown).await
 }
 
-/// Serves the calls of everybody, with TLS where it is given, until `shutdown` completes.
+/// Serves all callers, with TLS if it is configured, until `shutdown` completes.
 ///
 /// # Errors
 /// When the listener fails for good.
@@ -190,7 +191,7 @@ pub async fn serve_everybody(
     server().add_routes(routes).serve_with_incoming_shutdown(incoming(listener, tls), shutdown).await
 }
 
-/// Takes connections that say something, as long as there are permits.
+/// Accepts connections while there are permits, and yields those that send data.
 fn incoming<T: AsRef<Acceptor> + Send + Sync + 'static>(
     listener: TcpListener,
     tls: Option<Arc<FollowedValue<T>>>,

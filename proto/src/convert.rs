@@ -128,7 +128,7 @@ pub fn exemplars_to_wire(series: &[SeriesExemplars]) -> store::ExemplarsResponse
 /// Reads exemplars from the wire.
 ///
 /// # Errors
-/// When a label set is none.
+/// When a label set is malformed.
 pub fn exemplars_from_wire(wire: store::ExemplarsResponse) -> Result<Vec<SeriesExemplars>, LabelError> {
     let exemplar = |exemplar: store::Exemplar| {
         let labels = LabelSet::from_bytes(&exemplar.labels)?;
@@ -150,7 +150,7 @@ pub fn target_matchers_to_wire(matchers: &[Matcher]) -> Vec<scrape::TargetMatche
     matchers.iter().map(convert).collect()
 }
 
-/// Reads matchers of targets from the wire; their operators have the numbers of those of series.
+/// Reads target matchers from the wire; their operators have the same numbers as those of series matchers.
 ///
 /// # Errors
 /// `InvalidArgument` when a pattern does not compile.

@@ -75,7 +75,7 @@ fn first_of(code: Code) -> Option<&'static ErrorRow> {
     ERROR_TABLE.iter().find(|row| row.code == code)
 }
 
-/// Metadata key for the name of the kind, where the code does not tell.
+/// Metadata key for the name of the kind, where the code is ambiguous.
 const KIND_KEY: &str = "norn-error-kind";
 /// Metadata key for the address of the leader.
 const LEADER_KEY: &str = "norn-leader";

@@ -1,5 +1,5 @@
-//! Channels to servers that are no members of this cluster: queriers of others, and stores of Thanos. An error says why there is
-//! no connection, and what helps.
+//! Channels to servers outside this cluster: remote queriers and Thanos stores. Errors explain why a connection failed, and how
+//! to fix it.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -13,19 +13,19 @@ use crate::connect::{Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOU
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
 
-/// The first byte of a TLS record that refuses something; no frame of HTTP/2 that comes first begins so.
+/// The first byte of a TLS alert record; no initial HTTP/2 frame begins with it.
 const ALERT_RECORD: u8 = 0x15;
 
-/// Whether a connection without calls is asked for signs of life.
+/// Whether keepalive pings are sent on an idle connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pings {
-    /// As within the cluster.
+    /// Pings are sent, as within the cluster.
     Sent,
-    /// Never: some servers hang up on whoever asks often.
+    /// No pings: some servers disconnect clients that ping often.
     Left,
 }
 
-/// Why the last connection came to nothing; `None` once the server has said something.
+/// Why the last connection failed; `None` once the server has responded.
 #[derive(Clone, Default)]
 struct Fault(Arc<Mutex<Option<String>>>);
 

@@ -1,8 +1,8 @@
 //! Frames of selected series: columns over many series in one message, so that a series costs neither a message of its own
 //! nor an allocation.
 //!
-//! The bytes of all series lie one after the other: for each its labels, then its chunks. Sizes, counts and times are
-//! columns beside them. Received bytes are never copied: labels and chunks are slices of the frame.
+//! The bytes of all series are concatenated: for each its labels, then its chunks. Sizes, counts and times are columns beside
+//! them. Received bytes are never copied: labels and chunks are slices of the frame.
 
 use bytes::Bytes;
 use model::TimestampMs;

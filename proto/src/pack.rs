@@ -22,7 +22,7 @@ pub enum UnpackError {
         /// Declared size in bytes.
         size: u64,
     },
-    /// They cannot be decompressed.
+    /// The bytes cannot be decompressed.
     #[error("a message cannot be decompressed: {0}")]
     Compression(#[from] std::io::Error),
     /// The content is another message.

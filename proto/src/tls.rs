@@ -1,8 +1,8 @@
-//! TLS with certificates that are followed: new connections take new certificates, and those that stand are not touched.
+//! TLS with certificates that are reloaded: new connections use the new certificates, and open connections are not affected.
 //!
-//! [`Dialer`] connects and [`Acceptor`] takes connections. The processes of a cluster do both with one certificate
-//! ([`ClusterTls`]). That of the cluster `a` has two names: `a.norn`, which both ends look for, since processes are called by
-//! addresses that come and go, and `ROLE.a.norn`, which says what its holder may call (`rights`).
+//! [`Dialer`] opens connections and [`Acceptor`] accepts them. The processes of a cluster do both with one certificate
+//! ([`ClusterTls`]). A certificate of the cluster `a` has two names: `a.norn`, which both ends verify, since the addresses of
+//! processes change, and `ROLE.a.norn`, which determines what its holder may call (`rights`).
 
 mod acceptor;
 mod dialer;
@@ -42,7 +42,7 @@ pub struct TlsFiles {
     pub is_optional: bool,
 }
 
-/// What connections within a cluster are made and taken with.
+/// The TLS settings for opening and accepting connections within a cluster.
 pub struct ClusterTls {
     acceptor: Acceptor,
     dialer: Dialer,
@@ -60,7 +60,7 @@ impl AsRef<Dialer> for ClusterTls {
     }
 }
 
-/// Reads files that are followed; each error names its file.
+/// Reads PEM files that are watched for changes; each error names its file.
 struct PemReader<'a>(&'a mut FollowedFiles);
 
 impl PemReader<'_> {

@@ -13,9 +13,9 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::{Service, ServiceExt as _};
 
-/// How many requests are read and answered at a time: of the largest ones these take 1 GiB.
+/// How many requests are read and answered concurrently: at the maximum size they use 1 GiB together.
 const PLACES: usize = 16;
-/// How long one may take, its body included.
+/// The timeout of one request, including its body.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service whose calls wait for a permit. Clones share the permits.

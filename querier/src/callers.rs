@@ -1,4 +1,4 @@
-//! How the servers of other clusters and of Thanos are called, as their entries in the configuration say.
+//! Connectors for other clusters and for Thanos stores, built from their entries in the configuration.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
-/// What there is to know of an entry before it is called.
+/// The settings needed to connect to an entry.
 pub(crate) struct CalledEntry<'a> {
-    /// Where it stands in the configuration, such as `norn.global.clusters: eu`.
+    /// The entry's location in the configuration, such as `norn.global.clusters: eu`.
     pub(crate) place: String,
     pub(crate) addresses: &'a [ClusterAddress],
     pub(crate) tls: Option<&'a ServerTls>,
@@ -19,10 +19,10 @@ pub(crate) struct CalledEntry<'a> {
 }
 
 impl CalledEntry<'_> {
-    /// Returns what calls the entry's servers. Changed certificates are taken up until `over` is cancelled.
+    /// Returns a connector for the entry's servers. It reloads changed certificates until `over` is cancelled.
     ///
     /// # Errors
-    /// A sentence with the place and the file that is invalid.
+    /// A message that names the configuration key and the invalid file.
     pub(crate) fn connector(
         self,
         context: &ServiceContext,
@@ -45,7 +45,7 @@ impl CalledEntry<'_> {
         Ok(Connector::dialing(move |address| channel(address, dialer.clone(), pings)))
     }
 
-    /// Returns the name of which the addresses are looked up: certificates have that, not what was found.
+    /// Returns the DNS name that is resolved: certificates carry that name, not the resolved addresses.
     fn looked_up_name(&self) -> Option<String> {
         self.addresses.iter().find_map(|address| match address {
             ClusterAddress::Hosts(address) => Some(address.rsplit_once(':')?.0.to_owned()),

@@ -1,12 +1,12 @@
-//! What has changed since an earlier query, so that its finished steps can be used again.
+//! Tracks what has changed since an earlier query, so that its finished steps can be reused.
 //!
 //! Samples change in two ways:
-//! 1. by entries of the shards' logs: whoever leads a shard knows the oldest time that entries since a mark have touched;
+//! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
 //! 2. by deletes that reach blocks, by imports, retention, splits and disasters: they begin a new era, in which no earlier result
 //!    holds.
 //!
 //! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
-//! what is read, so their changes are not told at all.
+//! what is read, so their changes are not reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,10 +26,10 @@ use crate::reads::HeadReads;
 use crate::select::in_time;
 use crate::view::ClusterView;
 
-/// How long the leaders have to answer: without them a query is evaluated whole.
+/// How long the leaders have to answer: without their answers a query is evaluated in full.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Returns what has changed since a mark; `None` when somebody does not know, or the query may read downsampled blocks.
+/// Returns what has changed since a mark; `None` when a leader does not know, or the query may read downsampled blocks.
 pub(crate) async fn since(
     view: &ClusterView,
     mark: &DataMark,
@@ -66,7 +66,7 @@ async fn ask(
         let request = ChangesRequest { scope: Some(scope), since: since.clone() };
         async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
     };
-    // No state counts that may lack something.
+    // Stale reads are not accepted.
     let reads = HeadReads::new(Duration::ZERO);
     let terms = ViewTerms { reads: &reads, ..view.terms() };
     let mut by_leader: BTreeMap<Option<String>, Vec<HeadScope>> = BTreeMap::new();
@@ -89,7 +89,7 @@ async fn ask(
     Ok(answers?.concat())
 }
 
-/// Returns a number that is another one after each command that changes samples of any time.
+/// Returns a number that changes after each command that changes samples of any time.
 fn era(state: &ControlState) -> u64 {
     let catalogue = &state.catalogue;
     let uuid = state.settings.as_ref().map(|settings| settings.uuid.as_str());
@@ -98,7 +98,7 @@ fn era(state: &ControlState) -> u64 {
         (shard, begun_ms, catalogue.deleted_until_index(shard), catalogue.retired_until_ms(shard))
     };
     let shards: Vec<_> = state.shard_ids().map(of_shard).collect();
-    // Of blocks before that time, some may be left, and go later.
+    // Some blocks from before that time may remain, and are deleted later.
     let is_left = |meta: &&BlockMeta| {
         meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard)
     };

@@ -1,15 +1,16 @@
-//! Queries over many clusters: this querier's own one, if it has one, and those of the configuration.
+//! Queries over many clusters: the local cluster, if there is one, and the configured remote clusters.
 //!
-//! 1. `watch` follows each entry of the configuration, which is a cluster or a querier over several ones. What they announce
-//!    (`known`) says which clusters there are, by which way each is reached, and what cannot lie there. `same_labels` decides
-//!    among those that hold the same.
-//! 2. A query's view (`view`) asks those that may have something, each once (`remote`) or, when it is silent, twice
-//!    (`hedge`), and merges what they say.
-//! 3. `serve` answers the queriers of others in the same way; `own` is what it announces of the local cluster.
-//! 4. `pages` are the rules and targets of all clusters.
-//! 5. `files` follows the files with further entries.
+//! 1. `watch` follows each entry of the configuration, which is a cluster or a querier over several clusters. Their
+//!    announcements (`known`) say which clusters exist, the route to each, and which data each cannot hold. `same_labels`
+//!    chooses among clusters that hold the same data.
+//! 2. A query's view (`view`) asks the entries that may have matching data and merges their answers. Each entry is asked once
+//!    (`remote`), or twice when it is slow to respond (`hedge`).
+//! 3. `serve` answers the queriers of other clusters in the same way; `own` is what it announces of the local cluster.
+//! 4. `pages` serves the rules and targets of all clusters.
+//! 5. `files` watches the files that list additional entries.
 //!
-//! Invariants: an entry is never forgotten, it answers or is named. No cluster is read by two ways, so nothing counts twice.
+//! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
+//! so nothing is counted twice.
 
 mod files;
 mod hedge;
@@ -55,25 +56,25 @@ use crate::view::external_of;
 /// How queries over many clusters are answered.
 #[derive(Clone, Debug, Default)]
 pub struct GlobalQueries {
-    /// Which clusters there are beside the own one, and where others ask.
+    /// The remote clusters, and the address on which other clusters query this one.
     pub config: GlobalConfig,
     /// Whether this querier has a cluster of its own.
     pub standing: ClusterStanding,
-    /// How long a query that may lack something waits for a cluster.
+    /// How long a query that allows partial results waits for a cluster.
     pub patience: Duration,
 }
 
 /// Whether a querier has a cluster of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterStanding {
-    /// It is a member of one.
+    /// The querier is a member of a cluster.
     #[default]
     Member,
-    /// It only reads others.
+    /// The querier only reads other clusters.
     Tier,
 }
 
-/// Where all queries read from.
+/// The clusters that queries read from.
 pub(crate) struct ClusterSet {
     /// `None` for a querier without a cluster of its own.
     pub(crate) own: Option<Arc<OwnCluster>>,
@@ -82,7 +83,7 @@ pub(crate) struct ClusterSet {
     entries: RwLock<Arc<Vec<Arc<FollowedEntry>>>>,
     patience: Duration,
     engine: Engine,
-    /// What a querier without a cluster is called in paths.
+    /// The name that a querier without a cluster has in paths.
     name: String,
 }
 
@@ -105,7 +106,7 @@ impl ClusterSet {
         }
     }
 
-    /// Reads these clusters from now on, beside the own one; those that stay are not disturbed.
+    /// Replaces the set of remote clusters. Clusters that remain in the set are not disturbed.
     ///
     /// # Errors
     /// A message that names the cluster and the certificate that is invalid. Then nothing changes.
@@ -134,18 +135,18 @@ impl ClusterSet {
         self.thanos.looked_at().await;
     }
 
-    /// Returns how this querier is called in paths, and its own cluster.
+    /// Returns this querier's name in paths, and its own cluster.
     fn identity(&self) -> (String, Option<KnownCluster>) {
         let own = self.own.as_ref().and_then(|own| own.known());
         (own.as_ref().map_or_else(|| self.name.clone(), |own| own.uuid.clone()), own)
     }
 
-    /// Returns the entries with what each is asked for.
+    /// Returns the entries, each with the clusters that are read through it.
     fn remotes(&self, completeness: Completeness) -> Vec<RemoteQuerier> {
         self.parties(completeness).1
     }
 
-    /// Returns what is known of the local cluster, and the entries with what each is asked for.
+    /// Returns the local cluster's description, and the entries, each with the clusters that are read through it.
     fn parties(&self, completeness: Completeness) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
         let (name, mut own) = self.identity();
         let entries = self.entries();
@@ -166,8 +167,8 @@ impl ClusterSet {
         (own, remotes)
     }
 
-    /// Returns what is known of the clusters that a Thanos Querier reads here: the own one alone, so that two systems may read each
-    /// other; all, where there is no own one.
+    /// Returns the clusters that a Thanos Querier reads here: only the local cluster, so that two systems may read each other,
+    /// or all clusters if there is no local one.
     pub(crate) fn served(&self) -> Vec<KnownCluster> {
         match &self.own {
             Some(own) => own.known().into_iter().collect(),
@@ -177,7 +178,7 @@ impl ClusterSet {
         }
     }
 
-    /// Returns the clusters that Norn holds, whatever stores of Thanos have of them.
+    /// Returns the clusters that Norn holds, whether or not Thanos stores also have their data.
     fn held(&self) -> Vec<HeldCluster> {
         let (own, remotes) = self.parties(Completeness::Partial);
         let own = own.map(|known| (known.external, self.thanos.own_since_ms));
@@ -193,7 +194,7 @@ impl ClusterSet {
         held.into_iter().map(|(external, since_ms)| HeldCluster { external, since_ms }).collect()
     }
 
-    /// Returns a view of all clusters, or of the own one where there is no other.
+    /// Returns a view of all clusters, or of the local cluster if there is no other.
     fn all(&self, reach: &Reach) -> Arc<dyn Queryable> {
         let Reach { completeness, clusters, .. } = reach;
         match &self.own {
@@ -204,8 +205,8 @@ impl ClusterSet {
         }
     }
 
-    /// Returns a view of the clusters of these names, or of all when there are none. A name is what the configuration calls an
-    /// entry, or a cluster calls itself.
+    /// Returns a view of the named clusters, or of all if `names` is empty. A name is that of a configuration entry, or the one
+    /// that a cluster announces.
     fn chosen(&self, completeness: Completeness, names: &[String]) -> GlobalView {
         let mut view = self.global_of(completeness, |_| true);
         if names.is_empty() {
@@ -222,12 +223,12 @@ impl ClusterSet {
         view
     }
 
-    /// Returns the other clusters for whoever looks at them.
+    /// Returns the remote clusters, for display.
     pub(crate) fn others(&self) -> Vec<OtherCluster> {
         self.remotes(Completeness::Strict).iter().map(RemoteQuerier::shown).collect()
     }
 
-    /// Returns a view of the clusters of these ids, or which of them is not behind this querier.
+    /// Returns a view of the clusters with these ids, or an error that names one that this querier does not serve.
     fn of(&self, uuids: &[String], completeness: Completeness) -> Result<GlobalView, String> {
         let is_asked = |known: &KnownCluster| uuids.contains(&known.uuid);
         let view = self.global_of(completeness, is_asked);

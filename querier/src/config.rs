@@ -1,4 +1,4 @@
-//! What a querier is told.
+//! The configuration of a querier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,46 +10,46 @@ use remote_read::RemoteReads;
 
 use crate::clusters::GlobalQueries;
 
-/// What a querier is told.
+/// The configuration of a querier.
 #[derive(Clone, Debug)]
 pub struct QuerierConfig {
     /// Evaluates all queries.
     pub engine: Engine,
     /// How many queries run at once, and how long others wait.
     pub queries: QueryLimits,
-    /// The most series of one select.
+    /// The maximum number of series per select.
     pub series_max: usize,
-    /// How long a shard may be without a leader that answers before a query gives it up.
+    /// How long a query waits for a shard that has no responding leader.
     pub leader_patience: Duration,
-    /// How old the state of a replica may be that answers while its shard has no leader; zero for not at all. Rules and what
-    /// cannot carry a warning are never answered so.
+    /// The maximum age of a replica's state for reads while its shard has no leader; zero disables such reads. Rules, and
+    /// requests that cannot carry a warning, never use them.
     pub staleness_max: Duration,
-    /// How many gateways serve the blocks of a shard, where there are as many; queries take turns among them.
+    /// How many gateways serve the blocks of a shard, if there are enough; queries take turns among them.
     pub gateway_replicas: usize,
     /// Whether series may be deleted over HTTP.
     pub admin_api: AdminApi,
-    /// What the process says of itself over HTTP.
+    /// The process status that is served over HTTP.
     pub status: ProcessStatus,
     /// Other servers whose samples are read as well.
     pub remote_reads: Arc<RemoteReads>,
-    /// Other clusters that are read together with the own one.
+    /// Other clusters that are read together with the local one.
     pub global: GlobalQueries,
-    /// How ingesters are asked to take what is pushed here; over HTTPS if it says anything of TLS.
+    /// The client that forwards pushes to ingesters; it uses HTTPS if it has any TLS setting.
     pub push_client: HttpClient,
 }
 
-/// Whether what changes stored data is served.
+/// Whether the endpoints that change stored data are enabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AdminApi {
-    /// It is refused, as in Prometheus by default.
+    /// Disabled, as in Prometheus by default.
     #[default]
     Off,
-    /// It is served.
+    /// The endpoints are enabled.
     On,
 }
 
 impl Default for QuerierConfig {
-    /// The defaults of its parts, 1,000,000 series, and patience for an election and a half.
+    /// Uses the defaults of its parts, 1,000,000 series, and a wait of one and a half elections for a leader.
     fn default() -> Self {
         Self {
             engine: Engine::new(EngineConfig::default()),

@@ -1,11 +1,12 @@
 //! Deletes of series: through every shard's log, into the catalogue, and to every querier.
 //!
-//! 1. The leader of each shard takes the order into its log and masks what its head holds; its answer tells the entry's index.
-//! 2. The catalogue takes the order with these indexes, and so knows which blocks were cut before.
+//! 1. The leader of each shard appends the order to its log and masks the samples in its head; its answer contains the entry's
+//!    index.
+//! 2. The catalogue records the order with these indexes, and so knows which blocks were cut before.
 //! 3. Every live querier has reached that version of the catalogue; gateways wait for the version of a query by themselves.
 //!
-//! Only then is it acknowledged: no query that begins from then on sees the samples, wherever it is asked. All steps may be
-//! done again under the same id. A request that fails on the way may have been done in part; sent again, it is done whole.
+//! Only then is the delete acknowledged: no later query sees the samples, on any querier. All steps may be repeated under the
+//! same id. A request that fails midway may be partly applied; sending it again completes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use crate::select::in_time;
 
 /// How long the other queriers have to reach the catalogue's new version: longer than the lease of one that is gone.
 const REACH_PATIENCE: Duration = Duration::from_secs(30);
-/// How long one attempt at one querier takes at most.
+/// The timeout for one attempt at one querier.
 const REACH_ATTEMPT: Duration = Duration::from_secs(2);
 /// The pause before a querier that did not answer is asked again.
 const REACH_PAUSE: Duration = Duration::from_millis(200);
@@ -55,7 +56,7 @@ impl SeriesDeletes {
         membership.ok_or_else(|| unavailable("this querier is not a member of the cluster at the moment"))
     }
 
-    /// Creates an order, unless it would surely be refused later. Epochs of memberships are given once, so the name is new.
+    /// Creates an order, unless it would surely be refused later. Membership epochs are never reused, so the id is unique.
     fn order(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Result<DeleteOrder, StorageError> {
         let count = self.orders.fetch_add(1, Ordering::Relaxed);
         let id = DeleteId(u128::from(self.membership()?.epoch.0) << 64 | u128::from(count));
@@ -72,7 +73,7 @@ impl SeriesDeletes {
         Ok(order)
     }
 
-    /// Has one shard take the order.
+    /// Submits the order to one shard.
     async fn take(&self, shard: ShardId, order: &DeleteOrder) -> Result<ShardDelete, StorageError> {
         let request = DeleteRequest { shard: shard.0, order: order.encode().into() };
         let call = |channel| {
@@ -88,7 +89,7 @@ impl SeriesDeletes {
         Ok(ShardDelete { shard, index, frozen_until_ms: frozen_until_ms.map(TimestampMs) })
     }
 
-    /// Waits until this process knows a state; returns its version.
+    /// Waits until this process's control state satisfies `is_known`; returns its version.
     async fn known(&self, is_known: impl FnMut(&Arc<ControlState>) -> bool) -> Result<u64, StorageError> {
         let mut states = self.fleet.session.watch();
         let known = tokio::time::timeout(REACH_PATIENCE, states.wait_for(is_known)).await;
@@ -98,7 +99,7 @@ impl SeriesDeletes {
         }
     }
 
-    /// Waits until every other live querier has reached a version, or is live no more.
+    /// Waits until every other live querier has reached a version, or is no longer live.
     async fn reached_by_all(&self, version: u64) -> Result<(), StorageError> {
         let own = self.membership()?.node;
         let mut reached = BTreeSet::from([own]);

@@ -1,9 +1,9 @@
-//! What can go wrong while a querier is built.
+//! Errors from building a querier.
 
-/// Why there is no querier.
+/// Why a querier could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum QuerierError {
-    /// A limit that lets nothing through.
+    /// A limit is zero, so no query could run.
     #[error("--{name} is 0, so no query could run: expected at least 1")]
     ZeroLimit {
         /// The flag that sets it.

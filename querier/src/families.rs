@@ -1,13 +1,13 @@
-//! Which shards have to be looked at together: those between which series changed hands at a time of which there are samples.
+//! Shards that must be read together, because series moved between them within the time for which there are samples.
 //!
-//! Elsewhere the samples of a series lie with one shard alone.
+//! Outside such a family, all samples of a series are in one shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ControlState;
 use model::{ShardId, TimestampMs};
 
-/// Shards that were one, and the times at which slots went from one of them to another, ms.
+/// Shards that were split from one shard, and the times at which slots moved between them, ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShardFamily {
     pub(crate) shards: BTreeSet<ShardId>,
@@ -19,7 +19,7 @@ pub(crate) fn families(state: &ControlState) -> Vec<ShardFamily> {
     let map = &state.shard_map;
     let mut heads: BTreeMap<ShardId, ShardId> = BTreeMap::new();
     let mut families: BTreeMap<ShardId, ShardFamily> = BTreeMap::new();
-    // Parents have smaller ids than their children, so theirs are known.
+    // Parents have smaller ids than their children, so their families are already known.
     for (shard, origin) in &map.origins {
         let Some(from_ms) =
             map.begun_ms(*shard).filter(|from_ms| holds_before(state, origin.parent, *from_ms))

@@ -1,5 +1,5 @@
-//! Asking shards and gateways at once, and naming who did not answer. Which replica of a shard is asked stands in
-//! `replicas`; here is how one falls back from one gateway to the next.
+//! Sends requests to shards and gateways concurrently, and reports those that did not answer. `replicas` chooses the replica of
+//! a shard; this module falls back from one gateway to the next.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -28,18 +28,18 @@ use crate::silence::gone;
 
 /// The pause before the next attempt when no gateway was left.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often every gateway is tried for a block.
+/// How many times each gateway is tried for a block.
 const GATEWAY_ROUNDS: usize = 2;
-/// How many gateways must find a block damaged before it counts as that: what one cannot read, another may.
+/// How many gateways must find a block damaged before it counts as damaged: another gateway may be able to read it.
 const DAMAGE_FINDS_MAX: usize = 2;
 /// How long a peer may be silent within one answer.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// How long a view waits for a newer catalogue version before it says that it is too old.
+/// How long a view waits for a newer catalogue version before it reports itself as too old.
 const NEWER_STATE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Why one attempt has no answer.
+/// Why one attempt failed.
 pub(crate) enum CallError {
-    /// The peer said so, or did not answer.
+    /// The peer returned an error, or did not answer.
     Status(Status),
     /// This side gave up: trying elsewhere does not help.
     Local(StorageError),
@@ -51,7 +51,7 @@ impl From<Status> for CallError {
     }
 }
 
-/// Everyone who holds data.
+/// The ingesters and gateways that hold data.
 pub(crate) struct DataFleet {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) metrics: QuerierMetrics,
@@ -61,7 +61,7 @@ pub(crate) struct DataFleet {
     pub(crate) leader_patience: Duration,
 }
 
-/// What all questions of one view have in common.
+/// Parameters common to all requests of one view.
 #[derive(Clone, Copy)]
 pub(crate) struct ViewTerms<'a> {
     /// Version of the catalogue.
@@ -69,21 +69,21 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) turn: QueryTurn,
     /// Whether parts that do not answer become warnings.
     pub(crate) partial: bool,
-    /// What is told of how heads were read, and how old they may be.
+    /// Records how heads were read, and limits how stale they may be.
     pub(crate) reads: &'a HeadReads,
 }
 
 /// What one peer answered, and how it read the heads that it was asked for.
 pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
 
-/// The answers to one question, and what is missing when that is allowed.
+/// The answers to one request, and the missing parts if a partial response is allowed.
 pub(crate) struct PartAnswers<T> {
     /// Blocks first, then heads in the order of shards.
     pub(crate) parts: Vec<T>,
     pub(crate) warnings: Vec<String>,
 }
 
-/// What becomes of a part that does not answer.
+/// The outcome for one part: its answers, a warning that it is missing, or an error.
 type PartResult<T> = Result<Result<Vec<T>, String>, StorageError>;
 
 impl DataFleet {
@@ -96,10 +96,10 @@ impl DataFleet {
         Self { session, metrics, owners, replicas: KnownReplicas::default(), leader_patience }
     }
 
-    /// Asks everyone of a plan at once.
+    /// Asks all peers of a plan concurrently.
     ///
     /// # Errors
-    /// The first part's that failed, unless it may be missing.
+    /// The error of the first part that failed, unless a partial response is allowed.
     pub(crate) async fn ask<T, F, Fut>(
         &self,
         terms: ViewTerms<'_>,
@@ -136,7 +136,7 @@ impl DataFleet {
         self.metrics.conflicts.inc();
         let mut states = self.session.watch();
         let newer = states.wait_for(|state| state.version > version);
-        // Whether it came in time or not, the next view tells.
+        // The next view shows whether it arrived in time.
         drop(tokio::time::timeout(NEWER_STATE_PATIENCE, newer).await);
     }
 
@@ -199,7 +199,7 @@ impl DataFleet {
         Err(StorageError::new(ErrorKind::Unavailable, text))
     }
 
-    /// Asks one gateway. The inner error is worth another gateway.
+    /// Asks one gateway. After the inner error, another gateway should be tried.
     pub(crate) async fn ask_gateway<T, F, Fut>(
         &self,
         version: u64,
@@ -236,11 +236,11 @@ impl DataFleet {
                         self.owners.failed(node);
                         Ok(Err(StorageError::new(ErrorKind::Unavailable, text)))
                     }
-                    // Bytes may have rotted in that machine alone.
+                    // The data may be corrupt on that machine only.
                     ErrorKind::Corrupt => {
                         Ok(Err(StorageError::with_source(ErrorKind::Corrupt, text, status)))
                     }
-                    // A gateway answers at this catalogue version or a later one: the block is gone for good since.
+                    // A gateway answers at this catalogue version or a later one: the block has since been deleted.
                     ErrorKind::NotFound => Err(StorageError::with_source(ErrorKind::Conflict, text, status)),
                     kind => Err(StorageError::with_source(kind, text, status)),
                 }
@@ -273,12 +273,12 @@ fn allow_missing<T>(answer: Result<Vec<T>, StorageError>, partial: bool) -> Part
     }
 }
 
-/// Returns the kind of a status; one that the transport made has a source, and means that the peer is away.
+/// Returns the kind of a status; a status from the transport has a source, and means that the peer is unreachable.
 pub(crate) fn kind_of(status: &Status) -> ErrorKind {
     if is_away(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
 }
 
-/// Returns whether the transport made a status: the peer did not answer.
+/// Returns whether a status comes from the transport: the peer did not answer.
 pub(crate) fn is_away(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }

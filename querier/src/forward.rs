@@ -1,10 +1,10 @@
-//! Hands on what others serve, so that one address serves everything: pushed samples to ingesters, and Alertmanager's API to those
-//! who notify.
+//! Forwards requests that other roles serve, so that one address serves everything: pushed samples to ingesters, and
+//! Alertmanager's API to notifiers.
 //!
-//! A request is read whole and sent to one of them, in this querier's zone if there is one. When that does not answer in time, or
-//! says that it cannot take it now, another one is asked as well, and the first good answer counts: sending the same samples,
-//! alerts or silence twice changes nothing. The sender's credentials go with it, unless the querier has its own. Not here: what a
-//! request says, and what becomes of it.
+//! A request is read in full and sent to one member, in this querier's zone if there is one. If that member does not answer in
+//! time, or is unavailable, another is asked as well, and the first good answer wins: sending the same samples, alerts or
+//! silence twice changes nothing. The sender's credentials are forwarded, unless the querier has its own. Not here: parsing and
+//! handling the requests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -34,30 +34,30 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The largest body, as ingesters have it.
+/// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// How many bytes of bodies are held at once; further requests wait with theirs unread.
 const BODIES_BYTES_MAX: usize = 256 << 20;
-/// The largest answer; those of ingesters are a line or a list of pushed groups.
+/// The maximum answer size; an ingester answers with a line or a list of pushed groups.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long one may take before another one is asked, too.
+/// How long one member may take before another is asked too.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long all of them may take together: longer than an ingester waits for its shards.
+/// The timeout for all attempts together: longer than an ingester waits for its shards.
 const TIMEOUT: Duration = Duration::from_secs(40);
-/// How long one that did not answer is asked last.
+/// How long a member that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
-/// How many connections to one of them are kept for later.
+/// The maximum number of idle connections per member.
 const IDLE_MAX: usize = 16;
 
-/// What servers with TLS say to plain HTTP, Norn's as Go's.
+/// The reply of a TLS server to plain HTTP, the same in Norn and in Go.
 const TLS_WANTED: &[u8] = b"Client sent an HTTP request to an HTTPS server.\n";
 
-/// What concerns one connection only, and is made anew for the next.
+/// Headers that apply to one connection only, and are not forwarded.
 static OF_CONNECTION: [HeaderName; 7] =
     [CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE];
-/// Names a new silence, so that sending it again makes no second one.
+/// Identifies a new silence, so that sending it again creates no duplicate.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// What senders are told beside status and text.
+/// The response headers that are passed back to the sender.
 static TOLD: [HeaderName; 6] = [
     CACHE_CONTROL,
     CONTENT_TYPE,
@@ -67,7 +67,7 @@ static TOLD: [HeaderName; 6] = [
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
-/// Returns the routes by which ingesters take pushes.
+/// Returns the routes that forward pushes to ingesters.
 pub(crate) fn routes(session: Arc<ClusterSession>, client: &HttpClient) -> Router {
     let change = put(push).post(push).delete(push);
     Router::new()
@@ -78,7 +78,7 @@ pub(crate) fn routes(session: Arc<ClusterSession>, client: &HttpClient) -> Route
         .with_state(Arc::new(PushForwarder::new(session, MemberRole::Ingester, client)))
 }
 
-/// Returns the routes of Alertmanager's API, which those who notify answer.
+/// Returns the routes of Alertmanager's API, which notifiers answer.
 pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, client: &HttpClient) -> Router {
     Router::new()
         .route("/api/v2/", any(ask_alertmanager))
@@ -90,17 +90,17 @@ struct PushForwarder {
     session: Arc<ClusterSession>,
     /// Role whose members answer.
     role: MemberRole,
-    /// Whether there was one of them since this process runs.
+    /// Whether a member with that role has been seen since this process started.
     was_seen: AtomicBool,
     client: Arc<HttpClientSettings>,
     scheme: UrlScheme,
-    /// Counts requests, so that they take turns.
+    /// Counts requests, for round-robin.
     next: AtomicUsize,
-    /// Bytes of bodies.
+    /// One permit per byte of request bodies.
     room: Semaphore,
-    /// Connections that are free, by address.
+    /// Idle connections, by address.
     idle: Mutex<HashMap<String, Vec<Connection>>>,
-    /// When one did not answer last. Entries go when they are old.
+    /// When each member last failed to answer. Old entries are removed.
     silent: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -113,7 +113,7 @@ struct ForwardedRequest {
 }
 
 async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Response {
-    // Who does not say how much comes may send as much as is taken.
+    // A body of unknown length is counted at the maximum size.
     let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX).clamp(1, BODY_BYTES_MAX as u64) as u32;
     let _room = forward.room.acquire_many(bytes).await.expect("the semaphore is never closed");
     let (mut parts, body) = request.into_parts();
@@ -159,7 +159,7 @@ impl PushForwarder {
         }
     }
 
-    /// Asks one after the other, the next one when one fails or is late.
+    /// Tries members in order, starting the next when one fails or is late.
     async fn send(&self, addresses: &[String], push: &ForwardedRequest) -> Response {
         let mut others = addresses.iter();
         let mut last = later(&format!("no {} is live", self.role));
@@ -169,7 +169,7 @@ impl PushForwarder {
             let is_last = others.as_slice().is_empty();
             tokio::select! {
                 answer = running.next() => match answer {
-                    // What one cannot take now, another may.
+                    // Another member may be available.
                     Some(Ok(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => last = answer,
                     Some(Ok(answer)) => return answer,
                     Some(Err(reason)) => last = later(&reason),
@@ -180,8 +180,8 @@ impl PushForwarder {
         }
     }
 
-    /// Returns where they are, in the order in which they are asked. Ingesters take turns; of those who notify, the one that does it now
-    /// answers, so that whoever makes a silence sees it at once.
+    /// Returns the members' addresses in the order in which to try them. Ingesters take turns. Among notifiers the active one
+    /// answers, so that a client sees its new silence at once.
     fn order(&self, state: &ControlState) -> Vec<String> {
         let zone = &self.session.config().zone;
         let notifies = state.leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
@@ -199,7 +199,7 @@ impl PushForwarder {
         members.into_iter().map(|member| member.http_address.clone()).collect()
     }
 
-    /// Sends a request to one of them.
+    /// Sends a request to one member.
     async fn ask(&self, address: &str, push: &ForwardedRequest) -> Result<Response, String> {
         let late = LatenessGuard { forward: self, address, since: Instant::now() };
         let mut connection = self.connection(address);
@@ -259,7 +259,7 @@ impl PushForwarder {
     }
 }
 
-/// Notes, when an attempt ends in whichever way, whether it was late: whoever was overtaken by another one is dropped.
+/// Records whether an attempt was late, however it ends: an attempt that another one overtakes is dropped.
 struct LatenessGuard<'a> {
     forward: &'a PushForwarder,
     address: &'a str,
@@ -274,7 +274,7 @@ impl Drop for LatenessGuard<'_> {
     }
 }
 
-/// Tells the sender to come back.
+/// Asks the sender to retry later.
 fn later(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], format!("{reason}\n")).into_response()
 }
@@ -308,7 +308,7 @@ mod tests {
         )
     }
 
-    /// Starts an ingester that answers every push with this status and what it got.
+    /// Starts an ingester that answers every push with this status and the request that it received.
     async fn ingester(status: StatusCode) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -324,7 +324,7 @@ mod tests {
         address
     }
 
-    /// Takes connections and never says a word.
+    /// Accepts connections and never responds.
     async fn mute() -> (TcpListener, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();

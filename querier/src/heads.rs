@@ -1,5 +1,5 @@
-//! What heads are asked alone: how their series are spread over names and values, exemplars, and what metric families say of
-//! themselves, which a head keeps when it forgets their samples.
+//! Requests that only heads answer: cardinality by name and value, exemplars, and metric metadata, which a head keeps after it
+//! drops the samples.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,8 @@ use crate::plan::ReadPlan;
 use crate::select::in_time;
 use crate::view::ClusterView;
 
-/// How many times as many entries each shard is asked for as are wanted, and how many at least: what is large over all
-/// shards is then hardly ever missing in the answer of one, since series are spread over shards by a hash.
+/// Each shard is asked for this multiple of the wanted entries, and for a minimum number. Series are spread over shards by
+/// hash, so an entry that is large overall is then rarely missing from a shard's answer.
 const ENTRIES_FACTOR: usize = 4;
 const ENTRIES_MIN: usize = 1000;
 
@@ -58,7 +58,7 @@ pub(crate) async fn exemplars(
     Ok(found)
 }
 
-/// Adds up the spreads of all shards.
+/// Adds up the cardinality statistics of all shards.
 pub(crate) async fn cardinality(
     view: &ClusterView,
     entries_max: usize,

@@ -1,5 +1,5 @@
-//! The gRPC service by which roles without data, such as the ruler, evaluate instant queries. They take turns with those
-//! that come over HTTP.
+//! The gRPC service by which roles without data, such as the ruler, evaluate instant queries. They share a queue with HTTP
+//! queries.
 
 use std::sync::Arc;
 
@@ -16,9 +16,9 @@ use selection::ExternalLabels;
 
 use crate::view::external_of;
 
-/// Answers instant queries, exactly or not at all: a rule must not record a part of the truth.
+/// Answers instant queries completely or not at all: a rule must not record a partial result.
 ///
-/// External labels are taken off again: what is recorded goes back into this cluster, where they are kept once.
+/// External labels are removed again: recorded series go back into this cluster, which stores those labels only once.
 pub(crate) struct InstantService {
     pub(crate) queries: Arc<Queries>,
     pub(crate) session: Arc<ClusterSession>,
@@ -43,7 +43,7 @@ impl Query for InstantService {
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
         let version = request.into_inner().version;
         let mut states = self.session.watch();
-        // Whoever asks goes away after a while, and this future with it.
+        // The caller times out eventually, which drops this future.
         let reached = states.wait_for(|state| state.version >= version).await;
         reached.map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))?;
         Ok(Response::new(ReachResponse {}))

@@ -1,26 +1,26 @@
 //! The querier: PromQL over all shards' heads and all blocks of a cluster, and Prometheus's HTTP API over it.
 //!
-//! Stateless. A query pins the control state it began with (`view`); from that, the plan says whom to ask for what
-//! (`plan`): for each shard a replica, for what lies after the newest published block, and for each block a gateway. The
-//! fleet asks (`fleet`), falling back to other replicas (`replicas`) and gateways (`owners`); the answers are merged into the
-//! series that the engine reads. What replicas and gateways can evaluate themselves is asked of them (`push`), shard by shard.
+//! Stateless. A query pins the control state it began with (`view`). From that state, `plan` decides which peers to read: a
+//! replica of each shard for samples after the newest published block, and a gateway for each block. `fleet` sends the
+//! requests, falling back to other replicas (`replicas`) and gateways (`owners`); the answers are merged into the series that
+//! the engine reads. Whatever replicas and gateways can evaluate themselves is pushed down to them (`push`), shard by shard.
 //! Since head and blocks of a shard meet at an agreed time, no sample is seen twice.
 //!
 //! Invariants:
 //! 1. All reads of one query belong to one catalogue version. When a shard has moved on, the query starts again.
 //! 2. A result is complete, or it is an error that names what is missing; with `partial_response=true` a warning.
-//! 3. External labels are attached to what is read, never stored; who evaluates for a querier is told them.
-//! 4. No read of a shard sees less than one before it in the same query, whichever replica answers; what may be missing at the
-//!    end, when a shard has no leader, is told (`reads`).
+//! 3. External labels are attached on read, never stored; a peer that evaluates for a querier receives them with the request.
+//! 4. No read of a shard sees less than an earlier read in the same query, whichever replica answers. When a shard has no
+//!    leader, the result warns that the latest samples may be missing (`reads`).
 //! 5. All blocks of a shard belong to one gateway, so that it can evaluate over them alone.
 //!
-//! Finished steps of range queries are used again while no sample behind them has changed (`changes`).
+//! Finished steps of range queries are reused while no sample behind them has changed (`changes`).
 //!
-//! Stores of Thanos are read beside Norn's clusters (`thanos_stores`), and Thanos reads Norn (`thanos`).
+//! Thanos stores are read alongside Norn's clusters (`thanos_stores`), and Thanos reads Norn (`thanos`).
 //!
-//! Other clusters are read together with the own one (`clusters`); a querier may also have none of its own.
+//! Other clusters are read together with the local one (`clusters`); a querier may also have none of its own.
 //!
-//! Beside that it hands on what others serve (`forward`): pushes to ingesters, Alertmanager's API to those who notify.
+//! The querier also forwards requests (`forward`): pushes to ingesters, Alertmanager's API to notifiers.
 //!
 //! Not here: parsing and evaluating PromQL (`promql`), HTTP and JSON (`api`).
 

@@ -1,4 +1,4 @@
-//! Limits of series: how close the values of the limited label are to theirs, added up over all shards.
+//! Series limits: how close each value of the limited label is to its limit, summed over all shards.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,9 +12,9 @@ use crate::heads::all_heads;
 use crate::select::in_time;
 use crate::view::ClusterView;
 
-/// How many times as many values each shard is asked for as are wanted: what is large over all shards is then in each answer.
+/// Each shard is asked for this multiple of the wanted values, so that a value that is large overall is in every answer.
 const VALUES_FACTOR: usize = 4;
-/// How many metrics and labels of a value are told.
+/// How many metrics and labels are reported per value.
 const NAMES_MAX: usize = 5;
 
 /// Asks all shards, unless nothing is limited.
@@ -30,7 +30,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
         full_ingesters: full.map(|member| member.name.clone()).collect(),
         ..SeriesLimits::default()
     };
-    // Below the level at which there are limits, ingesters do not know the question.
+    // Below the cluster level that introduces limits, ingesters do not support the request.
     if limits.label.is_empty() && limits.total == 0 {
         return Ok(found);
     }
@@ -52,7 +52,7 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
     Ok(found)
 }
 
-/// What all shards told of one value.
+/// The merged reports of all shards for one value.
 #[derive(Default)]
 struct MergedValue {
     total: LimitedValue,

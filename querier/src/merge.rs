@@ -1,9 +1,9 @@
-//! Lists of many answers into one. Pure.
+//! Merges the lists of many answers into one. Pure.
 
 /// Merges lists into one that is sorted, each value once.
 pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
     let mut parts: Vec<Vec<T>> = parts.into_iter().collect();
-    // A head and the blocks before it often list the same.
+    // A head and the blocks before it often list the same values.
     parts.dedup();
     let mut all: Vec<T> = parts.into_iter().flatten().collect();
     all.sort();
@@ -11,7 +11,7 @@ pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> V
     all
 }
 
-/// Cuts a list to its first `limit` values; returns whether any was lost.
+/// Truncates a list to its first `limit` values; returns whether any was dropped.
 pub(crate) fn truncate<T>(values: &mut Vec<T>, limit: Option<usize>) -> bool {
     let Some(limit) = limit.filter(|limit| *limit < values.len()) else { return false };
     values.truncate(limit);

@@ -1,4 +1,4 @@
-//! What a querier counts: queries with Prometheus's names, and what it asked of others.
+//! The querier's metrics: queries, under Prometheus's names, and requests to peers.
 
 use std::fmt;
 use std::sync::Arc;

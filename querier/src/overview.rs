@@ -1,5 +1,5 @@
-//! The cluster as a person looks at it: the control state that this process follows, and what each ingester says of its
-//! replicas when asked. Nothing is kept between two requests.
+//! The cluster overview for operators: the control state that this process follows, and the replica status that each ingester
+//! reports on request. Nothing is cached between requests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,19 +23,19 @@ use crate::clusters::ClusterSet;
 use crate::limits;
 use crate::view::ClusterViews;
 
-/// How long an ingester may take to tell of its replicas; a page that is refreshed each two seconds must not wait longer.
+/// How long an ingester may take to report its replicas; a page that is refreshed every two seconds must not wait longer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The group number of the control group; others are shards.
 const CONTROL_GROUP: u32 = 0;
 
-/// Tells of the cluster that the session follows.
+/// Reports the status of the cluster that the session follows.
 pub(crate) struct ClusterOverview {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) views: ClusterViews,
 }
 
-/// Returns how a cluster stands: what its control state says, and what its ingesters say when they are asked now.
+/// Returns the status of a cluster, from its control state and a fresh report of each ingester.
 pub async fn cluster_status(state: &ControlState, connector: &Connector) -> ClusterStatus {
     let IngesterReports { mut replicas, software, next_level, warnings } = ask_all(state, connector).await;
     let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester);
@@ -58,14 +58,14 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
 /// Replicas by group and node.
 type ReplicaStatuses = HashMap<(u32, NodeId), RaftStatus>;
 
-/// What the ingesters said.
+/// The reports of all ingesters.
 #[derive(Default)]
 struct IngesterReports {
     replicas: ReplicaStatuses,
     /// The release of each member, and the highest level that it reads.
     software: HashMap<NodeId, (String, u32)>,
     next_level: String,
-    /// Who told nothing.
+    /// One warning per ingester that did not answer.
     warnings: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
-//! Which gateway is asked for the blocks of a shard: one of its owners, in turns, and then the others.
+//! Which gateway is asked for the blocks of a shard: one of its owners, round-robin, and then the others.
 //!
-//! All blocks of a shard are asked of one gateway, so that it can evaluate over them alone. A query takes one turn and keeps
-//! to it. A gateway that did not answer is asked last for a while: until its membership ends, the control state still
-//! calls it live, and every query would find out anew.
+//! All blocks of a shard are asked of one gateway, so that it can evaluate over them alone. A query takes one turn and keeps to
+//! it. A gateway that did not answer is asked last for a while: until its membership ends, the control state still calls it
+//! live, and every query would have to discover the failure again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// How long a gateway that failed is asked after all others.
 const FAILED_FOR: Duration = Duration::from_secs(5);
 
-/// A query's place in the order of queries.
+/// A query's sequence number, for round-robin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueryTurn(usize);
 
@@ -24,12 +24,12 @@ pub(crate) struct QueryTurn(usize);
 pub(crate) struct BlockOwners {
     replicas: usize,
     next: AtomicUsize,
-    /// When a gateway failed last. Bounded by the gateways that there ever were.
+    /// When each gateway last failed. Bounded by the number of gateways that ever existed.
     failed: Mutex<HashMap<NodeId, Instant>>,
 }
 
 impl BlockOwners {
-    /// Each shard has `replicas` owners where there are as many gateways.
+    /// Each shard has `replicas` owners if there are enough gateways.
     pub(crate) fn new(replicas: usize) -> Self {
         Self { replicas: replicas.max(1), next: AtomicUsize::new(0), failed: Mutex::default() }
     }

@@ -1,7 +1,7 @@
-//! Whom to ask for what: a pure function of the control state and the time range.
+//! Decides which heads and blocks to read: a pure function of the control state and the time range.
 //!
-//! A shard's blocks hold everything before the end of its newest published window, its head the rest; the split comes from
-//! the catalogue, never from a clock. Imported blocks may lie beyond: then both are asked, and equal samples merged.
+//! A shard's blocks hold everything before the end of its newest published window, its head the rest; the split comes from the
+//! catalogue, never from a clock. Imported blocks may extend past that time: then both are asked, and equal samples merged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(crate) struct HeadScope {
     pub(crate) shard: ShardId,
     /// First ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
-    /// Up to where of the shard's log every answer reaches: no sample shows whose delete was acknowledged.
+    /// The minimum log index that every answer must reflect, so that no sample shows whose delete was acknowledged.
     pub(crate) index_min: u64,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Leaves only some shards.
+    /// Keeps only the given shards.
     pub(crate) fn retain(&mut self, shards: &BTreeSet<ShardId>) {
         self.heads.retain(|head| shards.contains(&head.shard));
         self.blocks.retain(|block| shards.contains(&block.shard));
@@ -56,7 +56,7 @@ pub(crate) fn plan(state: &ControlState, range: TimeRange) -> Result<ReadPlan, S
     }
     let head = |shard| HeadScope {
         shard,
-        // Nothing of a shard is older than itself.
+        // A shard has no samples from before it was created.
         from_ms: state
             .catalogue
             .published_until_ms(shard)
@@ -70,7 +70,7 @@ pub(crate) fn plan(state: &ControlState, range: TimeRange) -> Result<ReadPlan, S
     Ok(ReadPlan { heads: heads.collect(), blocks: blocks.collect() })
 }
 
-/// Gives each block to the gateway that is asked for its shard's; empty when there is no gateway.
+/// Assigns each block to the gateway chosen for its shard; empty when there is no gateway.
 pub(crate) fn assign(
     blocks: &[ShardBlock],
     gateway_of: impl Fn(ShardId) -> Option<NodeId>,

@@ -1,8 +1,8 @@
-//! Who evaluates parts of a query: for the samples of a shard's head a replica, for those in its blocks one gateway.
+//! Pushdown: a replica evaluates query fragments over a shard's head, and one gateway over its blocks.
 //!
-//! Shards whose blocks end at the same time, and which the same ingester and the same gateway are asked for, are asked for
-//! together: states of one group are then merged over there. Whoever does not answer is not waited for long: the engine
-//! evaluates from samples instead, and what is wrong is found there.
+//! Shards share one request if their blocks end at the same time and they use the same ingester and gateway; the peer then
+//! merges the states of each group. If a peer does not answer soon, the engine evaluates from samples instead, and that path
+//! reports any error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::view::ClusterView;
 /// How many gateways are asked before the engine reads samples instead.
 const GATEWAYS_ASKED_MAX: usize = 2;
 
-/// Divides a view; empty before its shards are placed.
+/// Partitions the series of a view; empty before its shards are placed.
 pub(crate) fn divisions(view: &ClusterView) -> Vec<SeriesPartition> {
     let Ok(ReadPlan { mut heads, .. }) = view.plan(TimeRange::ALL) else { return Vec::new() };
     let mut divisions = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn divisions(view: &ClusterView) -> Vec<SeriesPartition> {
 /// Which heads kept the end of the window that was published last.
 struct KeptSamples {
     kept_ms: i64,
-    /// Shards of which a block has imported samples of that time: heads do not have them.
+    /// Shards with imported samples for that time in a block: heads do not have those samples.
     imported: BTreeSet<ShardId>,
 }
 
@@ -79,7 +79,7 @@ impl KeptSamples {
         Self { kept_ms, imported }
     }
 
-    /// Returns from what time a head has all samples.
+    /// Returns the time from which a head has all samples.
     fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> TimestampMs {
         let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
         let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
@@ -89,8 +89,8 @@ impl KeptSamples {
     }
 }
 
-/// Makes one division of shards between which series changed hands. Where samples lie changes at each border, and where blocks
-/// end; between two of these times each series lies with one shard, in its head or in its blocks.
+/// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks
+/// end; between two such times each series is in one shard, in its head or in its blocks.
 fn of_family(
     view: &ClusterView,
     borders_ms: BTreeSet<TimestampMs>,
@@ -113,21 +113,21 @@ fn of_family(
     }
 }
 
-/// Shards that are asked for together; never none.
+/// Shards that share one request; never empty.
 #[derive(Clone)]
 struct ShardGroup {
-    /// Of these shards alone.
+    /// A view of only these shards.
     view: ClusterView,
     heads: Vec<HeadScope>,
     /// Where the shards' blocks end, ms, if their heads are asked for kept samples from before that.
     kept_until_ms: Option<TimestampMs>,
-    /// Who is thought to lead all of them.
+    /// The presumed leader of all these shards.
     leader: Option<String>,
     /// Gateways for the blocks, the best one first.
     gateways: Vec<NodeId>,
 }
 
-/// Groups shards that the same peers are asked for, where they are alike.
+/// Groups the shards that use the same peers and satisfy `alike`.
 fn grouped(
     view: &ClusterView,
     heads: Vec<HeadScope>,
@@ -166,14 +166,14 @@ impl ShardGroup {
     }
 }
 
-/// What one peer evaluated; `None` when it does not know how.
+/// One peer's result; `None` if the peer does not support the fragment.
 type PeerFrames = Option<(Vec<Bytes>, MemoryReservation)>;
 
-/// Who has the samples of some shards for a time.
+/// The peer that holds the samples of some shards for a time span.
 enum SpanOwner {
     /// A replica, in the shards' heads.
     Heads(Arc<ShardGroup>),
-    /// The gateway that all blocks of the shards are asked of.
+    /// The gateway that serves all blocks of the shards.
     Blocks(Arc<ShardGroup>),
 }
 
@@ -212,7 +212,7 @@ impl SpanOwner {
     }
 }
 
-/// Those who together have all samples of a span, each its own series.
+/// The peers that together hold all samples of a span, each for different series.
 struct SpanOwners(Vec<SpanOwner>);
 
 #[async_trait]
@@ -233,7 +233,7 @@ impl FragmentEvaluator for SpanOwners {
                 asked.push(owner.answer(fragment.clone(), needed, memory));
             }
         }
-        // Nothing to read is evaluated at once anywhere: then there is no answer either.
+        // With nothing to read there is no answer either: the engine evaluates that at once by itself.
         let answers = futures::future::try_join_all(asked).await?;
         let joined = joined(answers);
         Ok(joined.map(|(frames, memory)| FragmentResult {
@@ -269,7 +269,7 @@ async fn from_heads(
     let answers = futures::future::try_join_all(asked).await;
     if group.kept_until_ms.is_some() && answers.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict)
     {
-        // They kept less than was thought; the view need not be too old.
+        // The heads kept less than expected; the view is not necessarily too old.
         heads.iter().for_each(|head| view.fleet.replicas.forget_held(head.shard));
         return Ok(None);
     }
@@ -299,7 +299,7 @@ async fn from_blocks(
     Err(last)
 }
 
-/// Puts answers one behind the other; `None` when one is missing, or there is none.
+/// Concatenates answers; `None` if one is missing, or there are none.
 fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
     let mut all: PeerFrames = None;
     for answer in answers {
@@ -315,7 +315,7 @@ fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
     all
 }
 
-/// Has a fragment evaluated by one peer. The engine's deadline bounds how long that may take; between frames, silence counts.
+/// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
 async fn evaluate(
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
@@ -325,7 +325,7 @@ async fn evaluate(
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut held = memory.empty();
-    // The first frame comes when all is evaluated.
+    // The first frame arrives only after the whole evaluation has finished.
     let mut next = stream.message().await.map_err(own_fault)?;
     while let Some(mut message) = next {
         let refused = |error: MemoryError| CallError::Local(error.into());
@@ -337,7 +337,7 @@ async fn evaluate(
     Ok(((!frames.is_empty()).then_some((frames, held)), served))
 }
 
-/// A query's own fault or limit is said in the words of whoever found it.
+/// Passes on the peer's own message for an invalid query or an exceeded limit.
 fn own_fault(status: Status) -> CallError {
     match kind_of_status(&status) {
         kind @ (ErrorKind::LimitExceeded | ErrorKind::TooManySeries | ErrorKind::Evaluation) => {

@@ -22,7 +22,7 @@ use crate::metrics::QuerierMetrics;
 /// How many lines wait for a slow disk; those of further queries are left out.
 const LINES_MAX: usize = 10_000;
 
-/// Writes queries down.
+/// Writes the query log.
 #[derive(Default)]
 pub struct QueryLog {
     state: Mutex<LogState>,
@@ -34,12 +34,12 @@ struct LogState {
     file: Option<PathBuf>,
     lines: Vec<String>,
     left_out: u64,
-    /// Whether the file could not be written the last time, so that it is said once.
+    /// Whether the last write failed, so that the failure is logged only once.
     is_broken: bool,
 }
 
 impl QueryLog {
-    /// Writes the queries that end from now on to a file; `None` for none.
+    /// Sets the file for queries that end from now on; `None` disables the log.
     pub fn write_to(&self, file: Option<PathBuf>) {
         self.state.lock().file = file;
     }
@@ -57,7 +57,7 @@ impl QueryLog {
         self.wake.notify_one();
     }
 
-    /// Writes until shutdown, and then what still waits.
+    /// Writes until shutdown, then flushes the queued lines.
     pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         loop {
             let is_over = tokio::select! {
@@ -89,14 +89,14 @@ impl QueryLog {
     }
 }
 
-/// Opens the file each time, so that whoever rotates it needs to tell nobody.
+/// Opens the file each time, so that log rotation needs no signal.
 async fn append(path: &Path, lines: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).create(true).open(path).await?;
     file.write_all(lines.as_bytes()).await?;
     file.flush().await
 }
 
-/// Writes a query down; `ids` are those of its trace and its span.
+/// Formats the log line of a query; `ids` are its trace id and span id.
 fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -> String {
     let queued = report.queued.as_secs_f64();
     let evaluated = report.evaluated.as_secs_f64();
@@ -139,12 +139,12 @@ fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -
 }
 
 fn date(time_ms: TimestampMs) -> String {
-    // Times that no calendar has are written as the nearest that it has.
+    // Times outside the calendar's range are clamped to it.
     let time = Timestamp::from(time_ms);
     time.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
 }
 
-/// Counts queries, and writes them down.
+/// Counts queries and logs them.
 pub(crate) struct NotedQueries {
     pub(crate) metrics: QuerierMetrics,
     pub(crate) log: Arc<QueryLog>,

@@ -1,4 +1,4 @@
-//! How the heads were read within one view: what is told with the result, and what no later read may fall behind.
+//! Tracks how the heads were read within one view: the warnings for the result, and the log index that later reads must reach.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use proto::store::Served;
 use proto::store::served::How;
 use storage::{ReadBy, ShardRead};
 
-/// What the reads of one view have told.
+/// The head reads of one view.
 #[derive(Debug, Default)]
 pub(crate) struct HeadReads {
-    /// How old the state of a replica may be that cannot reach a leader; zero for not at all.
+    /// The maximum age of the state of a replica that cannot reach a leader; zero disables such reads.
     pub(crate) age_max: Duration,
     shards: Mutex<BTreeMap<ShardId, (u64, ShardRead)>>,
 }
@@ -23,7 +23,7 @@ impl HeadReads {
         Self { age_max, shards: Mutex::default() }
     }
 
-    /// Returns up to where of a shard's log something may have been seen.
+    /// Returns the highest index of a shard's log that a read may have seen.
     pub(crate) fn seen_index(&self, shard: ShardId) -> u64 {
         self.shards.lock().get(&shard).map_or(0, |(index, _)| *index)
     }
@@ -52,7 +52,7 @@ impl HeadReads {
         self.shards.lock().values().map(|(_, read)| read.clone()).collect()
     }
 
-    /// Returns what of it a user must know.
+    /// Returns the warnings for the user.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.report().into_iter().filter_map(|read| read.warning())
     }

@@ -1,12 +1,13 @@
 //! Which replica of a shard is asked.
 //!
-//! 1. The leader, which answers under its lease. Whoever does not lead names it.
-//! 2. When it does not answer, or nobody knows one, the other replicas: one that reaches the leader makes sure that it has
-//!    everything.
-//! 3. When that has been in vain for a while, one that cannot make sure may answer as well, if the query allows that and the
+//! 1. The leader, which answers under its lease. Other replicas redirect to it.
+//! 2. If the leader is unknown or does not answer, the other replicas: one that reaches the leader confirms that it is up to
+//!    date.
+//! 3. If that keeps failing for a while, a replica may answer without confirmation, provided that the query allows it and the
 //!    replica's state is recent enough.
 //!
-//! A replica that is silent is not waited for alone. For a while it is asked last, so that not every query finds out anew.
+//! While a replica is silent, another is asked too. The silent one is then asked last for a while, so that not every query has
+//! to discover the failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,18 +39,18 @@ use crate::reads::HeadReads;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a shard's leader may take to begin its answer before another replica is asked, too.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a query waits for a leader before it takes a state that may lack something: most elections are over by then.
+/// How long a query waits for a leader before it accepts a stale read: most elections are over by then.
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// How long a replica that did not answer is asked last.
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
-/// What is remembered of replicas, by their addresses.
+/// The known state of replicas, by address.
 #[derive(Default)]
 pub(crate) struct KnownReplicas {
     leaders: GroupLeaders<ShardId>,
-    /// From what time a shard's heads had all samples when one was last asked, ms.
+    /// The time from which a shard's heads had all samples, as last reported, ms.
     held_from_ms: Mutex<HashMap<ShardId, TimestampMs>>,
-    /// When one did not answer last. Entries go when they are old.
+    /// When each replica last failed to answer. Old entries are removed.
     silent: Mutex<HashMap<String, Instant>>,
 }
 
@@ -61,7 +62,8 @@ impl KnownReplicas {
         self.silent.lock().get(address).is_some_and(|at| at.elapsed() < SILENT_FOR)
     }
 
-    /// Returns from what time a shard's heads have all samples, those included that blocks hold; `None` where nobody said.
+    /// Returns the time from which a shard's heads have all samples, including those also in blocks; `None` if no replica has
+    /// reported it.
     pub(crate) fn held_from_ms(&self, shard: ShardId) -> Option<TimestampMs> {
         self.held_from_ms.lock().get(&shard).copied()
     }
@@ -101,7 +103,7 @@ impl DataFleet {
     /// Asks a shard's head, wherever it can be read.
     ///
     /// # Errors
-    /// Kind `Unavailable` naming the shard when no replica answers within the patience, else the first other error.
+    /// Kind `Unavailable` naming the shard when no replica answers in time, else the first other error.
     pub(crate) async fn ask_head<T, F, Fut>(
         &self,
         terms: ViewTerms<'_>,
@@ -141,10 +143,10 @@ impl DataFleet {
     }
 
     /// Asks the presumed leader of several shards for all of them at once. `None` when it does not answer for them: then each
-    /// is to be asked by itself.
+    /// must be asked separately.
     ///
     /// # Errors
-    /// Those that no other replica would mend.
+    /// Errors that retrying on another replica would not fix.
     pub(crate) async fn ask_together<T, F, Fut>(
         &self,
         terms: ViewTerms<'_>,
@@ -192,7 +194,7 @@ impl DataFleet {
         }
     }
 
-    /// Asks a shard's leader, wherever it is, anything that may be asked twice.
+    /// Sends an idempotent request to a shard's leader, wherever it is.
     pub(crate) async fn ask_leader<T, F, Fut>(&self, shard: ShardId, call: F) -> Result<T, StorageError>
     where
         F: Fn(Channel) -> Fut,
@@ -208,7 +210,7 @@ impl DataFleet {
     }
 
     /// Asks the leader, and then one replica after the other: the next one when one refuses, or does not begin to answer in
-    /// time. The first that answers counts.
+    /// time. The first answer wins.
     async fn ask_replicas<T, F, Fut>(&self, shard: ShardId, ask: &F) -> Result<T, NoAnswer>
     where
         T: Send,
@@ -219,7 +221,7 @@ impl DataFleet {
         let Some(first) = replicas.first() else {
             return Err(NoAnswer::NoLeader("no replica is known".to_owned()));
         };
-        // Who does not lead may know everything nevertheless, so the first one has its turn again.
+        // A replica that is not the leader may still be up to date, so the first one is tried again.
         let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
         others.sort_by_key(|address| self.replicas.is_silent(address));
         let mut others = others.into_iter();

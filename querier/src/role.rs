@@ -1,4 +1,4 @@
-//! Puts the querier together.
+//! Assembles the querier role.
 //!
 //! 1. [`QuerierRole::build`] checks the limits and registers metrics; nothing runs yet.
 //! 2. The process merges [`QuerierRole::http_routes`] and [`QuerierRole::grpc_routes`] into its servers.
@@ -109,7 +109,7 @@ impl QuerierRole {
         Ok(Self { queries, context, config, session, deletes, views, log, clusters })
     }
 
-    /// Returns where this querier writes down its queries.
+    /// Returns this querier's query log.
     pub fn query_log(&self) -> Arc<QueryLog> {
         Arc::clone(&self.log)
     }
@@ -134,12 +134,12 @@ impl QuerierRole {
         .merge(ui::routes())
     }
 
-    /// Returns the routes by which ingesters take pushes: this process hands on what it gets. Not for one that has an ingester.
+    /// Returns the routes that forward pushes to ingesters. Not for a process that runs an ingester.
     pub fn push_routes(&self) -> Router {
         forward::routes(Arc::clone(&self.session), &self.config.push_client)
     }
 
-    /// Returns Alertmanager's API: this process hands on what it gets to those who notify. Not for one that notifies itself.
+    /// Returns the routes that forward Alertmanager's API to notifiers. Not for a process that runs a notifier.
     pub fn alertmanager_routes(&self) -> Router {
         forward::alertmanager_routes(Arc::clone(&self.session), &self.config.push_client)
     }
@@ -151,7 +151,7 @@ impl QuerierRole {
         Some(Routes::new(QueryServer::new(service)))
     }
 
-    /// Returns the services by which the queriers of other clusters ask, Norn's and those of Thanos.
+    /// Returns the services that remote queriers call, both Norn's and Thanos's.
     pub fn cluster_routes(&self) -> Routes {
         let (targets, rules): (Arc<dyn TargetsSource>, Arc<dyn RulesSource>) = if self.is_member() {
             (Arc::new(self.scrapers()), Arc::new(self.rulers()))

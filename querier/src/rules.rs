@@ -1,4 +1,4 @@
-//! The rules of the whole cluster: every ruler knows all groups, and the one that evaluates a group knows how it fares.
+//! The rules of the whole cluster: every ruler knows all groups, and the one that evaluates a group knows its state.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl RulersPort {
 }
 
 impl RulersPort {
-    /// Returns all groups as they are sent, sorted, and who did not answer.
+    /// Returns all groups in wire format, sorted, and a warning per ruler that did not answer.
     pub(crate) async fn told(&self, alerts: AlertList) -> (Vec<wire::Group>, Vec<String>) {
         let state = self.session.state();
         let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
@@ -54,7 +54,7 @@ impl RulersPort {
                 Err(reason) => warnings.push(missing(ruler, &reason)),
             }
         }
-        // Who evaluates a group knows how it fares. The order is Prometheus's.
+        // The ruler that evaluates a group knows its state. The order is Prometheus's.
         let mut places: HashMap<(String, String), usize> = HashMap::new();
         let mut found: Vec<wire::Group> = Vec::new();
         for group in groups {
@@ -124,7 +124,7 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
             for_seconds: rule.for_seconds,
             keep_firing_for_seconds: rule.keep_firing_for_seconds,
             annotations: rule.annotations.into_iter().collect(),
-            // A ruler of the first release does not say.
+            // A ruler of the first release sends no state.
             state: if rule.state.is_empty() { "unknown".to_owned() } else { rule.state },
             alerts: (alerts == AlertList::Listed).then(active),
         }

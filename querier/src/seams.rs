@@ -1,4 +1,4 @@
-//! One series whose samples come from several places.
+//! One series whose samples come from several sources.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use model::{Samples, TimeRange};
 use selection::chain;
 use storage::{MemoryReservation, SampleSource, StorageError};
 
-/// Samples from one place, and the time for which they count.
+/// Samples from one source, and the time range in which they are used.
 pub(crate) type SamplePart = (TimeRange, Arc<dyn SampleSource>);
 
-/// Returns the samples of all parts; of two at one time the first part's counts.
+/// Returns the samples of all parts; on equal timestamps the first part wins.
 pub(crate) fn seamed(mut parts: Vec<SamplePart>) -> Arc<dyn SampleSource> {
     match parts.as_slice() {
         [(TimeRange::ALL, _)] => parts.remove(0).1,
@@ -42,13 +42,13 @@ impl SampleSource for SeamedSamples {
     }
 }
 
-/// What a decoded sample takes.
+/// The size of a decoded sample.
 pub(crate) const SAMPLE_BYTES: u64 = 16;
 
 /// Samples that are decoded already.
 pub(crate) struct DecodedSamples {
     pub(crate) samples: Samples,
-    /// What they take, unless somebody else holds it.
+    /// Their memory reservation, unless it is held elsewhere.
     pub(crate) _memory: Option<Arc<MemoryReservation>>,
 }
 

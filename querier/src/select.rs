@@ -1,4 +1,5 @@
-//! One select request at one peer: the stream of frames into series, within the query's memory and the time for silence.
+//! One select request to one peer: converts the stream of frames into series, within the query's memory limit and the silence
+//! timeout.
 
 use bytes::Bytes;
 use chunk::EncodedChunk;
@@ -27,7 +28,7 @@ pub(crate) async fn select(
     memory: QueryMemory,
 ) -> Result<ServedAnswer<SelectedSeries>, CallError> {
     let mut frames = in_time(client.select(request)).await?.into_inner();
-    // An attempt that fails gives back what it took.
+    // A failed attempt releases its memory.
     let mut memory = memory.empty();
     let mut series = Vec::new();
     let mut served = Vec::new();
@@ -41,7 +42,7 @@ pub(crate) async fn select(
     Ok((SelectedSeries { series, memory }, served))
 }
 
-/// Waits for an answer; a peer that is silent for too long counts as away.
+/// Waits for an answer; a peer that is silent for too long counts as unreachable.
 pub(crate) async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let silent = |_| status(ErrorKind::Timeout, format!("silent for {} seconds", SILENCE_MAX.as_secs()));
     tokio::time::timeout(SILENCE_MAX, call).await.map_err(silent)?
@@ -55,7 +56,7 @@ pub(crate) fn labels_from_wire(bytes: &[u8]) -> Result<LabelSet, StorageError> {
     })
 }
 
-/// Returns what a frame's series take until the query ends: the frame's bytes, which chunks share, and labels of their own.
+/// Returns the memory that a frame's series use until the query ends: the frame's bytes, which chunks share, and their labels.
 pub(crate) fn size_bytes(frame: &SelectFrame) -> u64 {
     let labels: u64 = frame.labels_sizes.iter().map(|size| u64::from(*size)).sum();
     let series = frame.labels_sizes.len() * PartSeries::OVERHEAD_BYTES;

@@ -1,7 +1,7 @@
-//! Whether a peer that says nothing is slow, or gone.
+//! Detects whether a silent peer is slow or unreachable.
 //!
-//! Its connection is found out to be dead after ten seconds, and its membership ends as late; a query cannot wait for that.
-//! Where a machine lost its power or its network, nobody takes a new connection either, and that shows at once.
+//! A dead connection is detected only after ten seconds, and the peer's membership ends just as late; a query cannot wait that
+//! long. A machine that lost power or network accepts no new connection either, and that shows at once.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-/// How long a peer may take to begin its answer before its machine is looked at, and between two looks.
+/// How long a peer may take to begin its answer before its machine is probed, and the time between probes.
 const PATIENCE: Duration = Duration::from_millis(750);
 /// How long a connection may take. A lost packet is sent again only after a second, so one is not proof of death.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 /// How many connections in a row must fail.
 const ATTEMPTS: usize = 2;
 
-/// Returns once a peer that did not begin to answer takes no connections any more; never when it began, or is not reached by IP
-/// and port, as within one process.
+/// Returns once a peer that has not begun to answer stops accepting connections. Never returns if the answer has begun, or if
+/// the peer is not reached by IP and port, as within one process.
 pub(crate) async fn gone(address: &str, begun: &Notify) {
     let Ok(address) = address.parse::<SocketAddr>() else { return std::future::pending().await };
     while tokio::time::timeout(PATIENCE, begun.notified()).await.is_err() {

@@ -23,7 +23,7 @@ use storage::StorageError;
 use tokio::time::error::Elapsed;
 use tonic::{Code, Response, Status};
 
-/// How long a scraper or ruler may take to tell what it does.
+/// How long a scraper or ruler may take to report its targets or rules.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the scrapers.
@@ -43,7 +43,7 @@ impl ScrapersPort {
     }
 }
 
-/// Returns what a scraper or ruler told, or why it did not.
+/// Returns the answer of a scraper or ruler, or why there is none.
 pub(crate) fn told<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
     let answer = answer.map_err(|_| format!("no answer within {} seconds", ANSWER_TIMEOUT.as_secs()))?;
     answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
@@ -56,7 +56,7 @@ pub(crate) fn missing(member: &ClusterMember, reason: &str) -> String {
 }
 
 impl ScrapersPort {
-    /// Returns all targets as they are sent, and who did not answer.
+    /// Returns all targets in wire format, and a warning per scraper that did not answer.
     pub(crate) async fn told(&self) -> (TargetsResponse, Vec<String>) {
         let state = self.session.state();
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
@@ -95,7 +95,7 @@ impl TargetsSource for ScrapersPort {
         let active = told.active.into_iter().map(active).collect();
         let dropped = told.dropped.into_iter().map(dropped).collect();
         let mut targets = Targets { active, dropped, warnings };
-        // Every scraper discovers everything, so each tells of the same dropped targets.
+        // Every scraper discovers everything, so each reports the same dropped targets.
         let key = |target: &DroppedTarget| (target.scrape_pool.clone(), target.discovered_labels.clone());
         targets.dropped.sort_by_cached_key(key);
         targets.dropped.dedup();

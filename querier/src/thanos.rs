@@ -1,10 +1,10 @@
 //! Thanos's gRPC services over this cluster, so that an unmodified Thanos Querier reads Norn as one of its stores.
 //!
-//! [`info`] says what there is, [`series`] and [`labels`] are the StoreAPI, [`pages`] what its web pages show, [`query`] takes
-//! whole queries of a Querier in distributed mode. A querier with a cluster of its own serves that alone, since a Querier that it
-//! reads may read it as well.
+//! [`info`] announces the store's contents, [`series`] and [`labels`] are the StoreAPI, [`pages`] serves the Querier's web
+//! pages, and [`query`] evaluates whole queries for a Querier in distributed mode. A querier with a cluster of its own serves
+//! only that cluster, since a Querier that it reads may read it as well.
 //!
-//! What Thanos expects of a store beyond its `.proto` files stands where it is done; seen with Thanos 0.42.
+//! Thanos's expectations of a store beyond its `.proto` files are documented where they are met; observed with Thanos 0.42.
 
 mod info;
 mod labels;
@@ -63,7 +63,7 @@ impl ThanosServices {
         Routes::from(routes.into_axum_router().layer(axum::middleware::from_fn(snappy::decompress)))
     }
 
-    /// Returns the external labels of the local cluster; none where there is no own one.
+    /// Returns the external labels of the local cluster; empty if there is no local cluster.
     fn external(&self) -> ExternalLabels {
         let own = self.clusters.own.as_ref().and_then(|own| own.known());
         own.map(|known| ExternalLabels::new(&known.external)).unwrap_or_default()

@@ -1,10 +1,10 @@
-//! Stores of Thanos that queries read beside Norn's clusters: sidecars, receivers, store gateways, and Queriers over them.
+//! Thanos stores that queries read alongside Norn's clusters: sidecars, receivers, store gateways, and Queriers over them.
 //!
 //! 1. [`FollowedSource`] follows an entry of `norn.global.thanos`: where its stores are, and what each has (`endpoint`).
-//! 2. A selector is sent to those that may have something (`select`). Replicas become one series by Thanos's own rule, so that a
-//!    query says the same here and there (`samples`, `selection::merge_replicas`).
-//! 3. [`ViewWithStores`] puts that beside what Norn has. A cluster that Norn holds is left out of what stores say, or cut at the time from
-//!    which on Norn holds it ([`HeldCluster`]), so that nothing counts twice.
+//! 2. A selector is sent to the stores that may have matching data (`select`). Replicas become one series by Thanos's own rule,
+//!    so that a query gives the same result in Norn and Thanos (`samples`, `selection::merge_replicas`).
+//! 3. [`ViewWithStores`] merges the result with Norn's data. A cluster that Norn holds is dropped from the stores' answers, or
+//!    cut off at the time from which Norn holds it ([`HeldCluster`]), so that nothing is counted twice.
 //!
 //! Stores only send samples, so everything is evaluated here while there is a source.
 
@@ -40,16 +40,16 @@ use crate::seams::{SamplePart, seamed};
 /// Thanos endpoints whose series are read.
 pub(crate) struct ThanosStores {
     sources: Arc<Vec<Arc<FollowedSource>>>,
-    /// From what time the local cluster's samples count, where stores have older ones, ms.
+    /// The time from which the local cluster's samples are used, if stores have older ones, ms.
     pub(crate) own_since_ms: Option<TimestampMs>,
 }
 
 /// A cluster that Norn holds.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldCluster {
-    /// What its series carry.
+    /// The external labels of its series.
     pub(crate) external: BTreeMap<String, String>,
-    /// From what time Norn's samples of it count, and before which those of the stores do, ms; `None` for always.
+    /// Norn's samples are used from this time, and the stores' before it, ms; `None` to always use Norn's.
     pub(crate) since_ms: Option<TimestampMs>,
 }
 
@@ -87,7 +87,7 @@ impl ThanosStores {
         self.sources.is_empty()
     }
 
-    /// Returns a view of what Norn has together with what the stores have.
+    /// Returns a view that merges Norn's data with that of the stores.
     pub(crate) fn beside(
         &self,
         own: Arc<dyn Queryable>,
@@ -110,13 +110,13 @@ const BEFORE_ALL_MS: TimestampMs = TimestampMs::MIN;
 const AFTER_ALL_MS: TimestampMs = TimestampMs::MAX;
 
 impl ViewWithStores {
-    /// Returns when the samples of a series in Norn count.
+    /// Returns the time range in which Norn's samples of a series are used.
     fn own_times(&self, labels: &LabelSet) -> TimeRange {
         let since_ms = self.held_of(labels).and_then(|held| held.since_ms);
         TimeRange::new(since_ms.unwrap_or(BEFORE_ALL_MS), AFTER_ALL_MS)
     }
 
-    /// Returns when the samples of a series in stores count; `None` for never.
+    /// Returns the time range in which the stores' samples of a series are used; `None` for never.
     fn store_times(&self, labels: &LabelSet) -> Option<TimeRange> {
         match self.held_of(labels) {
             None => Some(TimeRange::ALL),
@@ -128,7 +128,7 @@ impl ViewWithStores {
         self.held.iter().find(|held| held.is_of(|name| Some(labels.get(name).to_owned())))
     }
 
-    /// Returns whether a store may have samples that count.
+    /// Returns whether a store may have samples that would be used.
     fn may_have(&self, endpoint: &StoreEndpoint, matchers: &[Matcher], range: TimeRange) -> bool {
         let counts = |set: &wire::LabelSet| {
             let value = |name: &str| {
@@ -141,7 +141,7 @@ impl ViewWithStores {
         endpoint.may_have(matchers, range, counts)
     }
 
-    /// Puts series of Norn and of stores together by their labels.
+    /// Joins the series of Norn and of stores by their labels.
     fn join(&self, own: Vec<QuerySeries>, others: Vec<QuerySeries>) -> Vec<QuerySeries> {
         let mut all: BTreeMap<LabelSet, Vec<SamplePart>> = BTreeMap::new();
         for series in own {
@@ -178,7 +178,7 @@ impl ViewWithStores {
                     }
                 };
                 let may_have = |endpoint: &StoreEndpoint| self.may_have(endpoint, matchers, request.range);
-                // Lists lack what does not answer, and say so.
+                // Lists omit stores that do not answer, with a warning.
                 let (found, missing) = source.ask_all(Completeness::Partial, may_have, ask_one).await?;
                 warnings.extend(missing);
                 for (values, told) in found {

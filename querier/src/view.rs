@@ -34,7 +34,7 @@ use crate::{changes, heads, push};
 pub(crate) struct ClusterViews {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) series_max: usize,
-    /// How old the state of a replica may be that cannot reach a leader.
+    /// The maximum age of the state of a replica that cannot reach a leader.
     pub(crate) staleness_max: Duration,
 }
 
@@ -81,14 +81,14 @@ pub(crate) struct ClusterView {
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) partial: bool,
     pub(crate) reads: Arc<HeadReads>,
-    /// Only these, when not all.
+    /// Restricts the view to these shards; `None` for all.
     pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
     pub(crate) turn: QueryTurn,
 }
 
-/// What shards and blocks have of a selector.
+/// The series that heads and blocks returned for a selector.
 struct FoundParts {
-    /// One an answer, without external labels.
+    /// One list per answer, without external labels.
     lists: Vec<Vec<PartSeries>>,
     warnings: Vec<String>,
     memory: MemoryReservation,
@@ -111,7 +111,7 @@ enum ListKind<'a> {
 }
 
 impl ClusterView {
-    /// Asks everyone; when the view turns out to be too old, a newer state is there by the time that is answered.
+    /// Returns the answer. If the view turned out to be too old, first waits for a newer control state.
     pub(crate) async fn settle<T>(&self, answer: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &answer
             && error.kind == ErrorKind::Conflict
@@ -121,26 +121,26 @@ impl ClusterView {
         answer.map_err(|error| self.name_limit(error))
     }
 
-    /// Returns what all questions of the view have in common.
+    /// Returns the parameters common to all requests of the view.
     pub(crate) fn terms(&self) -> ViewTerms<'_> {
         ViewTerms { version: self.state.version, turn: self.turn, partial: self.partial, reads: &self.reads }
     }
 
-    /// Returns the view of some shards alone.
+    /// Returns a view of only the given shards.
     pub(crate) fn only(&self, shards: impl Iterator<Item = ShardId>) -> Self {
         Self { shards: Some(Arc::new(shards.collect())), ..self.clone() }
     }
 
-    /// Returns whom to ask.
+    /// Returns the heads and blocks to read.
     pub(crate) fn plan(&self, range: TimeRange) -> Result<ReadPlan, StorageError> {
         let mut plan = plan(&self.state, range)?;
         self.shards.iter().for_each(|shards| plan.retain(shards));
         Ok(plan)
     }
 
-    /// Leaves only the blocks that a select reads; returns what of them is coarse. Gateways choose alike.
+    /// Keeps only the blocks that a select reads; returns their downsampled span. Gateways choose in the same way.
     fn choose(&self, plan: &mut ReadPlan, request: &SelectRequest) -> Option<DownsampledSpan> {
-        // Blocks beside the range count as well: where they have samples, no slots are needed.
+        // Blocks next to the range matter too: where they have samples, no slots are needed.
         let is_asked =
             |meta: &&BlockMeta| self.shards.as_ref().is_none_or(|shards| shards.contains(&meta.shard));
         let metas = self.state.catalogue.active().filter(is_asked);
@@ -156,7 +156,7 @@ impl ClusterView {
         has_slots && self.plan(request.range).is_ok_and(|mut plan| self.choose(&mut plan, request).is_some())
     }
 
-    /// Names the flag that a peer's refusal follows from.
+    /// Adds to a peer's limit error the flag that sets the limit.
     fn name_limit(&self, error: StorageError) -> StorageError {
         match error.kind {
             ErrorKind::TooManySeries => StorageError::too_many_series(self.series_max),
@@ -173,7 +173,7 @@ impl ClusterView {
             selectors: request.selectors.iter().map(selector).collect(),
             start_ms: request.range.start.0,
             end_ms: request.range.end.0,
-            // One more than wanted tells whether there is more.
+            // One extra result shows whether there are more.
             limit: request.limit.map_or(0, |limit| limit as u64 + 1),
             name: String::new(),
         }
@@ -235,7 +235,7 @@ impl ClusterView {
         if selectors.is_empty() {
             selectors.push(Vec::new());
         }
-        // Past the external labels' rewriting: `absent` is meant of what is stored.
+        // Bypasses the rewriting of external labels: `absent` refers to the stored labels.
         let named =
             Matcher::new(MatchOp::NotEqual, model::labels::METRIC_NAME, "").expect("no pattern to compile");
         selectors.iter_mut().for_each(|matchers| matchers.extend([named.clone()]));
@@ -255,7 +255,7 @@ impl ClusterView {
         Ok(self.settle(answer).await?.parts.contains(&true))
     }
 
-    /// Makes the answer to a question about labels, with everything that its reader must know.
+    /// Builds the response to a label request, with its warnings.
     fn labelled<T>(
         &self,
         mut values: Vec<T>,
@@ -274,7 +274,7 @@ impl ClusterView {
         request.series_limit.unwrap_or(usize::MAX).min(self.series_max)
     }
 
-    /// Asks for what a selector selects.
+    /// Fetches the series that match a selector.
     async fn find(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<FoundParts, StorageError> {
         let base = wire::SelectRequest {
             scope: None,
@@ -303,7 +303,7 @@ impl ClusterView {
         Ok(FoundParts { lists, warnings, memory: held, coarse })
     }
 
-    /// Counts what was selected, and refuses what is too much.
+    /// Counts the selected series, and fails if they exceed the limit.
     fn count(
         &self,
         request: &SelectRequest,
@@ -316,7 +316,7 @@ impl ClusterView {
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }
 
-    /// Selects for whoever hands the series on as they are encoded.
+    /// Selects series without decoding them, for a caller that forwards them.
     pub(crate) async fn select_parts(
         &self,
         request: &SelectRequest,

@@ -1,7 +1,7 @@
-//! The alert book and the state of those who notify, as applied by this replica: changed by the state machine, read by services.
+//! The alert book and the notifiers' state, as applied by this replica: changed by the state machine, read by services.
 //!
-//! They are no part of the control state: that would send every alert to every member. Who notifies follows them here: first both
-//! states, then each command as it is applied. A follower that lags too far begins anew, so the commands that wait are bounded.
+//! They are not part of the control state: that would send every alert to every member. Notifiers follow them here: first both
+//! states, then each command as it is applied. A follower that lags too far starts over, so the queue of commands is bounded.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -19,9 +19,9 @@ const WAITING_MAX: usize = 256;
 /// Update sent to followers of the feed.
 #[derive(Clone, Debug)]
 pub(crate) enum FeedUpdate {
-    /// A command was applied at this place in the log.
+    /// A command was applied at this log index.
     Applied(u64, Bytes),
-    /// The states were replaced, so that nothing follows from what was known.
+    /// The states were replaced, so followers must start over.
     Replaced,
 }
 
@@ -37,12 +37,12 @@ impl AlertFeed {
         Arc::new(Self { known: Mutex::default(), news })
     }
 
-    /// Returns both states with their place in the log; 0 when that is not known since they came from a snapshot.
+    /// Returns both states with their log index; 0 when that is not known since they came from a snapshot.
     pub(crate) fn known(&self) -> KnownAlerts {
         self.known.lock().clone()
     }
 
-    /// Returns what the alert book has of a rule group.
+    /// Returns a rule group's part of the alert book.
     pub(crate) fn group(&self, name: &str) -> Option<Arc<GroupBook>> {
         self.known.lock().states.book.group(name)
     }
@@ -53,7 +53,7 @@ impl AlertFeed {
         (known.clone(), self.news.subscribe())
     }
 
-    /// Applies a command; followers hear of it unless it is refused.
+    /// Applies a command, and sends it to followers unless it is refused.
     pub(super) fn change<T, E>(
         &self,
         index: u64,
@@ -63,29 +63,29 @@ impl AlertFeed {
         let mut known = self.known.lock();
         known.index = index;
         let done = change(&mut known.states)?;
-        // Told under the lock: who begins to follow now misses nothing, and hears nothing twice.
+        // Sent under the lock, so that a new follower misses nothing and receives nothing twice.
         if self.news.receiver_count() > 0 {
-            // The last one may have left.
+            // The last follower may have left.
             let _ = self.news.send(FeedUpdate::Applied(index, Bytes::copy_from_slice(command)));
         }
         Ok(done)
     }
 
-    /// Notes that the log went on by a command of another state.
+    /// Advances the log index past a command for another state.
     pub(super) fn pass(&self, index: u64) {
         self.known.lock().index = index;
     }
 
-    /// Takes states over from a snapshot.
+    /// Replaces both states with those of a snapshot.
     pub(super) fn replace(&self, states: AlertStates) {
         let mut known = self.known.lock();
         *known = KnownAlerts { index: 0, states };
-        // Nobody may be there.
+        // There may be no followers.
         let _ = self.news.send(FeedUpdate::Replaced);
     }
 }
 
-/// Both states on their way into a snapshot: commands, each with its length before it.
+/// Both states, frozen for a snapshot. They are written as length-prefixed commands.
 pub(crate) struct FrozenAlerts {
     commands: Box<dyn Iterator<Item = Vec<u8>> + Send>,
     out: Box<dyn Write + Send>,

@@ -1,4 +1,4 @@
-//! Answers rulers, who remember their alerts in the alert book.
+//! The service through which rulers store their alerts in the alert book.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use super::alert_feed::AlertFeed;
 use super::feed::ControlFeed;
 use super::service::consensus_status;
 
-/// How many bytes of commands are under way at most. A lease waits until all of them are on the disks of a majority, so a storm of
-/// alerts may not have more of them there than one command can take.
+/// The maximum bytes of commands in flight. A lease command waits until all of them are on the disks of a majority, so an alert
+/// storm may not queue more than the size of one command.
 const UNDER_WAY_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =
     assert!(alertmanager::COMMAND_BYTES_MAX <= UNDER_WAY_BYTES_MAX, "a longer one would wait for ever");
 
-/// Says in the words of the control state why a command was refused.
+/// Converts an alert book error into a control state error.
 pub(crate) fn refusal(error: &BookError) -> StateError {
     match error {
         BookError::Fenced { .. } => StateError::Fenced(error.to_string()),
@@ -48,7 +48,7 @@ impl AlertProposer {
         Arc::new(Self { group, feed, addresses, under_way: Semaphore::new(UNDER_WAY_BYTES_MAX) })
     }
 
-    /// Proposes a command that was checked to be one. All members must read it.
+    /// Proposes a command that has been validated. All members must be able to read it.
     pub(super) async fn propose(&self, command: Bytes) -> Result<AppliedCommand, Status> {
         let level = self.feed.state().level;
         let needed = ClusterLevel::ALERT_BOOK;
@@ -83,7 +83,7 @@ impl AlertBook for AlertBookService {
     type ReadStream = BoxStream<'static, Result<ReadResponse, Status>>;
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        // Whoever took the group over must see all that was written before.
+        // A ruler that took over the group must see all earlier writes.
         let AlertProposer { group, addresses, .. } = &*self.proposer;
         let barrier = group.read_barrier().await;
         barrier.map_err(|error| consensus_status(&error, |node| addresses.get(node)))?;
@@ -93,7 +93,7 @@ impl AlertBook for AlertBookService {
     }
 }
 
-/// Returns the commands that make an equal group, made one by one as they are sent.
+/// Returns the commands that rebuild a group, generated one by one as they are sent.
 fn commands(name: String, group: Option<Arc<GroupBook>>) -> impl Stream<Item = Result<ReadResponse, Status>> {
     futures::stream::unfold(None, move |last: Option<BookCommand>| {
         let next = group.as_ref().and_then(|group| group.command_after(&name, last.as_ref()));

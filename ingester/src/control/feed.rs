@@ -1,4 +1,4 @@
-//! The applied control state, and the recent commands that led to it, for everybody who watches.
+//! The applied control state, and the recent commands that led to it, for watchers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use proto::control::WatchEvent;
 use proto::control::watch_event::Event;
 use tokio::sync::watch;
 
-/// How many commands are kept for watchers that lag; who lags further gets a snapshot.
+/// How many commands are kept for watchers that lag; a watcher that lags further gets a snapshot.
 const RECENT_MAX: usize = 1024;
 /// How many events one read returns at most.
 const EVENTS_MAX: usize = 256;

@@ -1,17 +1,17 @@
-//! What a bucket says before a cluster is founded on it.
+//! Checks the bucket before a cluster is founded on it.
 //!
-//! A bucket belongs to a cluster once that has left its mark there, before its first manifest. Where every disk is empty, that cluster is lost, or somebody chose the wrong
-//! bucket: only a person knows, and says so with `norn recover bucket`, which leaves a note beside the manifests. The note
-//! names the version that it is about, so it approves nothing later.
+//! A bucket belongs to a cluster once the cluster has written its mark there, before its first manifest. If every disk is
+//! empty, either that cluster is lost or the wrong bucket is configured. Only an operator knows which, and confirms a loss with
+//! `norn recover bucket`, which writes a note next to the manifests. The note names one version, so it approves no later one.
 
 use cluster::ControlState;
 use futures::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 
-/// Where manifests lie; the name of each is the version of its control state.
+/// The prefix of manifests; each is named after the version of its control state.
 pub(crate) const MANIFESTS: &str = "manifest";
-/// The name of the mark: so that nobody has to list an empty bucket.
+/// The name of the mark, which saves listing an empty bucket.
 const MARK: &str = "cluster/founded";
 /// The name of the note.
 const APPROVAL: &str = "recovery/approved";
@@ -25,7 +25,7 @@ pub enum BucketState {
     Lost {
         /// Control state from the manifest.
         state: Box<ControlState>,
-        /// Whether a person approved that a new cluster takes it over.
+        /// Whether an operator approved that a new cluster takes it over.
         approved: bool,
     },
 }
@@ -35,10 +35,10 @@ pub(crate) fn manifest_path(version: u64) -> Path {
     Path::from(format!("{MANIFESTS}/{version:020}.json"))
 }
 
-/// Leaves the mark; again, it changes nothing.
+/// Writes the mark. Idempotent.
 ///
 /// # Errors
-/// What the store answers.
+/// Any error from the object store.
 pub(crate) async fn mark(objects: &dyn ObjectStore, cluster: &str) -> object_store::Result<()> {
     objects.put(&Path::from(MARK), PutPayload::from(cluster.as_bytes().to_vec())).await.map(drop)
 }
@@ -46,7 +46,7 @@ pub(crate) async fn mark(objects: &dyn ObjectStore, cluster: &str) -> object_sto
 /// Reads the newest manifest of a bucket.
 ///
 /// # Errors
-/// What the store answers; [`object_store::Error::Generic`] when the newest manifest is damaged.
+/// Any error from the object store; [`object_store::Error::Generic`] when the newest manifest is damaged.
 pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState> {
     match objects.head(&Path::from(MARK)).await {
         Err(object_store::Error::NotFound { .. }) => return Ok(BucketState::Nothing),
@@ -69,10 +69,10 @@ pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState
     Ok(BucketState::Lost { state: Box::new(state), approved })
 }
 
-/// Approves that a cluster with empty disks takes over what the manifest of a version says.
+/// Approves that a cluster with empty disks is restored from the manifest of a version.
 ///
 /// # Errors
-/// What the store answers.
+/// Any error from the object store.
 pub async fn approve(objects: &dyn ObjectStore, version: u64) -> object_store::Result<()> {
     objects.put(&Path::from(APPROVAL), PutPayload::from(version.to_string().into_bytes())).await.map(drop)
 }

@@ -1,7 +1,8 @@
 //! Decides when members refuse calls without the cluster key. Used by the leader of the control group.
 //!
-//! Processes get the key one by one, as they are started again, so calls without it are answered until all members have sent it for
-//! as long as the cluster's level waits, too: until then each of them can go back to a configuration without a key.
+//! Processes get the key one by one, as they restart. Calls without it are therefore accepted until all members have been
+//! sending it for the delay that also applies to raising the cluster level: until then each can roll back to a configuration
+//! without a key.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ pub(crate) struct KeyRule {
     memory: Mutex<KeyRuleMemory>,
 }
 
-/// What one leader remembers.
+/// State kept for one leader's term.
 #[derive(Default)]
 struct KeyRuleMemory {
     /// Since when all members have sent the key.
@@ -34,7 +35,7 @@ impl KeyRule {
         Self { has_key, wait, memory: Mutex::default() }
     }
 
-    /// Forgets what another leader may have seen otherwise since.
+    /// Resets the state: another leader may have seen changes in the meantime.
     pub(crate) fn begin_term(&self) {
         *self.memory.lock() = KeyRuleMemory::default();
     }
@@ -44,7 +45,7 @@ impl KeyRule {
         self.memory.lock().is_new = true;
     }
 
-    /// Returns the command that has calls without a key refused, if it is time.
+    /// Returns the command that makes the key mandatory, if it is due.
     pub(crate) fn next(
         &self,
         state: &ControlState,
@@ -54,7 +55,7 @@ impl KeyRule {
         if !self.has_key || state.requires_key || state.level < ClusterLevel::CLUSTER_KEY {
             return None;
         }
-        // An ingester that is away may come back without a key.
+        // An ingester that is down may come back without a key.
         let counts = |member: &&ClusterMember| member.live || member.role == MemberRole::Ingester;
         let sends_key = |member: &ClusterMember| member.live && leases.has_key(member);
         let mut memory = self.memory.lock();

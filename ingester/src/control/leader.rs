@@ -1,6 +1,6 @@
-//! What the leader of the control group does beside answering: founds, places, expires, forgets, and follows the planner of
-//! placements. A reconciler: each round looks at the state and proposes what is missing; a proposal of a deposed leader fails,
-//! and one that comes twice changes nothing.
+//! The background duties of the control group's leader: it founds the cluster, places shards, expires and forgets members, and
+//! follows the placement planner. A reconciler: each round looks at the state and proposes what is missing; a proposal of a
+//! deposed leader fails, and a repeated one changes nothing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,13 +24,13 @@ use super::leases::LeaseTable;
 use super::level::LevelKeeper;
 use crate::IngesterError;
 
-/// How often the leader looks.
+/// The interval between rounds.
 const ROUND: Duration = Duration::from_millis(250);
-/// The same while there are no shards yet, for which everybody waits.
+/// The interval while there are no shards yet, since all members wait for them.
 const ROUND_OF_FOUNDING: Duration = Duration::from_millis(50);
-/// The pause before the bucket is looked at again.
+/// The pause before the bucket is checked again.
 const LOOK_PAUSE: Duration = Duration::from_secs(3);
-/// How long a member stays known that is gone and holds nothing.
+/// How long a member that is gone and holds nothing is remembered.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
 /// The reconciler; runs on every ingester and acts on the leader.
@@ -41,11 +41,11 @@ pub(crate) struct ControlLeader {
     pub(crate) level: Arc<LevelKeeper>,
     pub(crate) key_rule: KeyRule,
     pub(crate) lease: Duration,
-    /// How long an ingester may be away before others take its place.
+    /// How long an ingester may be unreachable before others replace it.
     pub(crate) replace_after: Duration,
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) settings: ClusterSettings,
-    /// As this node's configuration says.
+    /// The series limits from this node's configuration.
     pub(crate) limits: Arc<ArcSwap<SeriesLimits>>,
     pub(crate) first_ingesters: Vec<FirstIngester>,
     /// Says why the cluster is not founded.
@@ -89,7 +89,7 @@ impl ControlLeader {
                     continue;
                 }
                 self.gate.open();
-                // One that is founded again on its blocks has shards.
+                // A cluster restored from its blocks already has shards.
                 let is_new = self.feed.state().shard_map.shards.is_empty();
                 // Before the shards are placed: should this leader fail, the next one still sees that the cluster is new.
                 if self.raise_rules(is_new).await && is_new {
@@ -102,7 +102,7 @@ impl ControlLeader {
         }
     }
 
-    /// Raises the cluster's level and requires its key when it is time; returns whether it was.
+    /// Raises the cluster's level and requires its key when due; returns whether anything was due.
     async fn raise_rules(&self, is_new: bool) -> bool {
         if is_new {
             self.level.note_new_cluster();
@@ -117,7 +117,7 @@ impl ControlLeader {
         is_time
     }
 
-    /// Founds the cluster, or says why it cannot be: in the log once, and in what this node answers about its readiness.
+    /// Founds the cluster, or reports why it cannot: once in the log, and in this node's readiness status.
     async fn try_found(&self, before: Option<(String, Instant)>) -> Option<(String, Instant)> {
         let error = self.found().await.err()?;
         let reason = service::chain(&error);
@@ -128,7 +128,7 @@ impl ControlLeader {
         Some((reason, Instant::now()))
     }
 
-    /// Founds the cluster: anew, or on the blocks of a lost one where a person said so.
+    /// Founds the cluster: from scratch, or on the blocks of a lost cluster if an operator approved that.
     async fn found(&self) -> Result<(), IngesterError> {
         let ingesters = self.first_ingesters.clone();
         match founding::look(&*self.objects).await.map_err(IngesterError::Bucket)? {
@@ -147,7 +147,7 @@ impl ControlLeader {
         Ok(())
     }
 
-    /// Returns what is missing. Pure but for the lease table.
+    /// Returns the commands to propose. Pure except for the lease table.
     fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
         let Some(settings) = &state.settings else { return Vec::new() };
         let mut commands = Vec::new();
@@ -199,7 +199,7 @@ impl ControlLeader {
             );
             return None;
         }
-        // Those of a restored cluster are there, and nobody holds them.
+        // A restored cluster already has shards, but no node holds them.
         let known = state.shard_map.shards.len();
         let count = if known == 0 { settings.shards as usize } else { known };
         let replicas = planner::place(count, settings.replicas as usize, &live);

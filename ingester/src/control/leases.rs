@@ -1,4 +1,5 @@
-//! When each member was last heard of, and what it said it reads from. Lives in the leader's memory only; a new leader gives everybody a fresh lease.
+//! Each member's last heartbeat, and the oldest version that it reported reading from. Kept only in the leader's memory; a new
+//! leader gives every member a fresh lease.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ pub(crate) struct LeaseTable {
     gone: Mutex<HashMap<NodeId, (Epoch, Instant)>>,
 }
 
-/// The last sign of life of one member.
+/// The last heartbeat of one member.
 struct LastSign {
     epoch: Epoch,
     at: Instant,
@@ -24,23 +25,23 @@ struct LastSign {
     software: Option<MemberRelease>,
     /// Whether it has sent the cluster key.
     has_key: bool,
-    /// Whether the membership is about to end: it was silent for too long, and the log is asked to say so.
+    /// Whether the membership is about to end: it was silent for too long, and its expiry is being proposed.
     is_over: bool,
 }
 
 /// The oldest version of the control state that a member may still read blocks from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OldestRead {
-    /// Not heard of yet.
+    /// No heartbeat has arrived yet.
     Unknown,
-    /// It is of a release that does not say.
+    /// The member's release does not report it.
     Unsaid,
-    /// It reads blocks of this version and later ones.
+    /// The member reads blocks of this version and later ones.
     From(u64),
 }
 
 impl LeaseTable {
-    /// Notes a sign of life; `false` when it comes too late: another member may soon have what this one held.
+    /// Records a heartbeat; `false` when it comes too late: another member may soon have what this one held.
     pub(crate) fn renew(
         &self,
         node: NodeId,
@@ -81,8 +82,8 @@ impl LeaseTable {
         heard.get(&member.node).filter(|heard| heard.epoch == member.epoch)?.software.clone()
     }
 
-    /// Returns the oldest version that any live member with queries may still read from; `None` while one of them was not
-    /// heard of. The present version when there are no such members.
+    /// Returns the oldest version that any live member with queries may still read from; `None` while one of them has sent no
+    /// heartbeat. The present version when there are no such members.
     pub(crate) fn oldest_version(&self, state: &ControlState) -> Option<u64> {
         let heard = self.heard.lock();
         let readers = [MemberRole::Querier, MemberRole::Ruler].into_iter().flat_map(|role| state.live(role));
@@ -98,7 +99,7 @@ impl LeaseTable {
         Some(oldest)
     }
 
-    /// Forgets everything: who just became leader knows of no heartbeat.
+    /// Forgets everything: a new leader knows of no heartbeat.
     pub(crate) fn clear(&self) {
         self.heard.lock().clear();
         self.gone.lock().clear();
@@ -114,8 +115,8 @@ impl LeaseTable {
         gone.iter().map(|(node, (_, since))| (*node, now.duration_since(*since))).collect()
     }
 
-    /// Returns the memberships that were silent for longer than `lease`: they cannot be renewed any more. Members not heard of
-    /// yet begin their lease now.
+    /// Returns the memberships that were silent for longer than `lease`: they cannot be renewed any more. Members without a
+    /// heartbeat so far begin their lease now.
     pub(crate) fn lapsed(&self, state: &ControlState, lease: Duration, now: Instant) -> Vec<(NodeId, Epoch)> {
         let mut heard = self.heard.lock();
         let live = state.members.values().filter(|member| member.live);

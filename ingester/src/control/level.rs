@@ -1,12 +1,12 @@
 //! Decides when the cluster's level is raised; see [`cluster::level`]. Used by the leader of the control group.
 //!
-//! 1. Members say with each heartbeat which level they read; [`LeaseTable`] remembers it.
-//! 2. Once all of them read a higher one, the leader waits: until then each of them can go back to the release before.
-//! 3. It makes sure that nobody holds the level. That is a note in the object store, because it must outlive every leader, and
+//! 1. Members report with each heartbeat which level they read; [`LeaseTable`] remembers it.
+//! 2. Once all of them read a higher one, the leader waits: until then each of them can roll back to the previous release.
+//! 3. It checks that the level is not on hold. A hold is a note in the object store, because it must outlive every leader, and
 //!    because members of the first release could not read a command for it.
 //! 4. It proposes the new level.
 //!
-//! Every ingester has a copy of the control log, so one that is away is waited for until it is back or forgotten.
+//! Every ingester has a copy of the control log, so the leader waits for one that is down until it is back or forgotten.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const ASK_PAUSE: Duration = Duration::from_secs(10);
 /// How many members a status names.
 const NAMES_MAX: usize = 5;
 
-/// Knows why the level is what it is.
+/// Decides when to raise the level, and explains why it is not higher.
 pub(crate) struct LevelKeeper {
     objects: Arc<dyn ObjectStore>,
     /// How long all members must read a level before it becomes the cluster's.
@@ -35,12 +35,12 @@ pub(crate) struct LevelKeeper {
     memory: Mutex<LevelMemory>,
 }
 
-/// What one leader remembers.
+/// State kept for one leader's term.
 #[derive(Default)]
 struct LevelMemory {
     /// Since when all members have read a higher level.
     readable_since: Option<Instant>,
-    /// Whether the level is raised without waiting: there is no release to go back to, or a person said so.
+    /// Whether the level is raised without waiting: there is no release to go back to, or an operator asked for it.
     is_urgent: bool,
     is_held: bool,
     /// When the object store was last asked whether the level is held.
@@ -52,7 +52,7 @@ struct LevelMemory {
 enum LevelObstacle {
     /// No member reads a higher one.
     Nothing,
-    /// These members do not read a higher one, or have not said so.
+    /// These members do not read a higher one, or have not reported their level.
     Members(Vec<String>),
 }
 
@@ -66,15 +66,15 @@ impl LevelKeeper {
         *self.memory.lock() = LevelMemory::default();
     }
 
-    /// Notes that the cluster has no shards yet: no release before wrote anything that one could go back to.
+    /// Notes that the cluster has no shards yet: no earlier release wrote anything that one could go back to.
     pub(crate) fn note_new_cluster(&self) {
         self.memory.lock().is_urgent = true;
     }
 
-    /// Keeps the level as it is, or has it raised as soon as all members read a higher one.
+    /// Holds the level, or has it raised as soon as all members read a higher one.
     ///
     /// # Errors
-    /// What the object store answers.
+    /// Any error from the object store.
     pub(crate) async fn hold(&self, hold: bool) -> object_store::Result<()> {
         let note = Path::from(HOLD);
         if hold {
@@ -92,7 +92,7 @@ impl LevelKeeper {
         Ok(())
     }
 
-    /// Returns the command that raises the level, if it is time.
+    /// Returns the command that raises the level, if it is due.
     pub(crate) async fn next(
         &self,
         state: &ControlState,
@@ -103,7 +103,7 @@ impl LevelKeeper {
             self.memory.lock().readable_since = None;
             return None;
         };
-        // Who joins from now on was not asked.
+        // Members that join from now on have not been checked.
         let newest_member = state.members.values().map(|member| member.epoch).max().unwrap_or(Epoch(0));
         if !self.waited(now) || !self.may_raise(now).await {
             return None;
@@ -113,14 +113,14 @@ impl LevelKeeper {
         Some(ControlCommand::RaiseLevel { level, release, newest_member })
     }
 
-    /// Returns whether the time for going back is over.
+    /// Returns whether the rollback period is over.
     fn waited(&self, now: Instant) -> bool {
         let mut memory = self.memory.lock();
         let since = *memory.readable_since.get_or_insert(now);
         memory.is_urgent || now.duration_since(since) >= self.raise_after
     }
 
-    /// Makes sure that nobody holds the level.
+    /// Checks that the level is not on hold.
     async fn may_raise(&self, now: Instant) -> bool {
         {
             let mut memory = self.memory.lock();
@@ -140,13 +140,13 @@ impl LevelKeeper {
         let mut memory = self.memory.lock();
         memory.is_held = held;
         if !held {
-            // The command fails if somebody joins at this moment; the next one must not wait.
+            // The command fails if a member joins at this moment; the next one must not wait.
             memory.asked_at = None;
         }
         !held
     }
 
-    /// Says why the level is not higher, for people; empty when no member reads a higher one.
+    /// Explains to operators why the level is not higher; empty when no member reads a higher one.
     pub(crate) fn status(&self, state: &ControlState, leases: &LeaseTable, now: Instant) -> String {
         let level = match readable(state, leases) {
             Err(LevelObstacle::Nothing) => return String::new(),
@@ -208,7 +208,7 @@ mod tests {
 
     const WAIT: Duration = Duration::from_secs(3600);
 
-    /// A cluster whose members are heard of by hand.
+    /// A cluster whose heartbeats the test sends itself.
     struct TestMembers {
         state: ControlState,
         leases: LeaseTable,

@@ -1,8 +1,8 @@
 //! The control group's state machine: commands in, state and answers out.
 //!
-//! It holds three states: the control state, whose commands and snapshot are JSON, the alert book, and what those who notify remember.
-//! The first byte of a command tells whose it is. A command of the book is checked against the leases of the control state at its own
-//! place in the log.
+//! It holds three states: the control state, whose commands and snapshot are JSON, the alert book, and the notifiers' state.
+//! The first byte of a command identifies its state. A command of the book is checked against the leases of the control state
+//! at its own log index.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct ControlMachine {
     state: ControlState,
     feed: Arc<ControlFeed>,
     alerts: Arc<AlertFeed>,
-    /// Up to which level this member reads.
+    /// The highest level that this member reads.
     level: ClusterLevel,
 }
 
@@ -69,7 +69,7 @@ impl StateMachine for ControlMachine {
                 self.apply_to_alertmanager(index, command)
             };
         }
-        // Left out, it would make this copy of the state differ from all others for good.
+        // Skipping the command would make this replica's state diverge permanently.
         let decoded = ControlCommand::decode_at(command, self.level).map_err(NewerFormat)?;
         let response = self.state.apply(decoded);
         self.feed.advance(Arc::new(self.state.clone()), Bytes::copy_from_slice(command));

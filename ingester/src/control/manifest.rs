@@ -1,8 +1,8 @@
 //! Writes the control state to the bucket at each change of blocks or shards, so that a bucket alone can rebuild a cluster.
 //!
-//! Each version is an object of its own, created only if absent: two leaders that overlap cannot overwrite one another, and
-//! the newest version is the truth. Old versions are deleted when newer ones are safe; one that cannot be deleted stays until a later
-//! try, and holds nothing up.
+//! Each version is an object of its own, created only if absent: two leaders that overlap cannot overwrite one another, and the
+//! newest version is authoritative. Old versions are deleted when newer ones are safe; one that cannot be deleted stays until a
+//! later try, and holds nothing up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Answers those who notify: takes what they remember, and lets them follow all alerts.
+//! The service for notifiers: stores their state, and lets them follow all alerts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,9 @@ use super::alerts::AlertProposer;
 
 /// How many events may wait for a slow follower.
 const QUEUE_MAX: usize = 4;
-/// One event has commands of about this size together: each event is a new state for whoever follows.
+/// The approximate size of the commands in one event: each event is a new state for the follower.
 const EVENT_BYTES: usize = 1 << 20;
-/// How often a quiet stream says that it lives.
+/// How often an idle stream sends a keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// gRPC service for notifiers.
@@ -72,7 +72,7 @@ async fn follow(alerts: &AlertFeed, events: &mpsc::Sender<FollowEvent>) -> Optio
             Ok(Ok(FeedUpdate::Replaced) | Err(_)) => return None,
             Err(_) => {
                 let index = alerts.known().index;
-                // What was applied up to there may wait to be told.
+                // Commands applied up to that index may still be queued.
                 let is_told = news.is_empty();
                 FollowEvent { index: if is_told { index } else { 0 }, commands: Vec::new() }
             }
@@ -81,7 +81,7 @@ async fn follow(alerts: &AlertFeed, events: &mpsc::Sender<FollowEvent>) -> Optio
     }
 }
 
-/// Returns an event with a command and those that wait behind it; `None` when they do not follow from one another.
+/// Returns an event with a command and those queued behind it; `None` when they are not consecutive.
 fn applied(news: &mut broadcast::Receiver<FeedUpdate>, mut index: u64, first: Bytes) -> Option<FollowEvent> {
     let mut first = Some(first);
     let mut is_whole = true;
@@ -95,14 +95,14 @@ fn applied(news: &mut broadcast::Receiver<FeedUpdate>, mut index: u64, first: By
                 is_whole = false;
                 None
             }
-            // A follower that lags hears of it at the next look.
+            // A lagging follower is detected at the next receive.
             Err(_) => None,
         })
     });
     is_whole.then_some(FollowEvent { index, commands })
 }
 
-/// Takes commands of about [`EVENT_BYTES`] together.
+/// Collects about [`EVENT_BYTES`] of commands.
 fn part(mut next: impl FnMut() -> Option<Bytes>) -> Vec<Bytes> {
     let mut bytes = 0;
     std::iter::from_fn(|| {

@@ -1,7 +1,7 @@
-//! Finds pods that nobody reaches, and has Kubernetes send no client there.
+//! Finds unreachable pods, and has Kubernetes stop sending clients to them.
 //!
-//! Every voter of the control group looks, so that whoever leads next knows already; the leader speaks. What is looked at is
-//! whether the pod's machine answers at all: a process that hangs is for the kubelet's probes.
+//! Every voter of the control group probes, so that the next leader already knows; only the leader reports. A probe checks
+//! whether the pod's machine answers at all: a hung process is left to the kubelet's probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -21,16 +21,16 @@ use tracing::warn;
 
 use super::feed::ControlFeed;
 
-/// The pause between two looks.
+/// The pause between two probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// How long a machine may take to answer: one lost packet is sent again after a second.
 const PATIENCE: Duration = Duration::from_millis(1250);
 /// How long the name of a pod may take to be resolved.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long Kubernetes is not told again. Where only this node does not reach a pod, its kubelet calls it ready again.
+/// The pause before a pod is reported to Kubernetes again. If only this node cannot reach it, its kubelet marks it ready again.
 const TOLD_FOR: Duration = Duration::from_secs(30);
 
-/// Looks at the pods behind Services: queriers and ingesters.
+/// Probes the pods behind Services: queriers and ingesters.
 pub(crate) struct PodWatch {
     pub(crate) node: NodeId,
     pub(crate) group: RaftGroup,
@@ -38,7 +38,7 @@ pub(crate) struct PodWatch {
     pub(crate) set: Arc<OwnSet>,
 }
 
-/// Where members are, as long as they keep their membership.
+/// The resolved address of each membership.
 type Places = BTreeMap<(NodeId, Epoch), SocketAddr>;
 
 impl PodWatch {
@@ -60,7 +60,7 @@ impl PodWatch {
             let silent = silent_pods(&state, &join_all(looks).await);
             told.retain(|_, at| at.elapsed() < TOLD_FOR);
             let news: Vec<&String> = silent.iter().filter(|pod| !told.contains_key(*pod)).collect();
-            // A leader that was cut off does not know who else is reached.
+            // A leader that is cut off cannot judge which pods are reachable.
             if news.is_empty() || !self.group.is_leader() || self.group.read_barrier().await.is_err() {
                 continue;
             }
@@ -90,7 +90,7 @@ async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
         if places.contains_key(&key) {
             continue;
         }
-        // Without an answer it is asked again in the next round: a name is no sign of death.
+        // A failed lookup is retried in the next round: it does not mean that the pod is down.
         let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(&member.http_address)).await;
         if let Ok(Ok(mut addresses)) = found
             && let Some(address) = addresses.next()
@@ -100,7 +100,7 @@ async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
     }
 }
 
-/// Returns whether a machine answers, be it with a refusal.
+/// Returns whether a machine answers, even with a refusal.
 async fn answers(place: SocketAddr) -> bool {
     match tokio::time::timeout(PATIENCE, TcpStream::connect(place)).await {
         Ok(Ok(_)) => true,
@@ -112,7 +112,7 @@ async fn answers(place: SocketAddr) -> bool {
     }
 }
 
-/// Returns the names of pods of which no process answers; none when most are silent, for then this node is the lonely one.
+/// Returns the names of pods in which no process answers. Empty if most are silent, because then this node is the isolated one.
 fn silent_pods(state: &ControlState, answers: &[(NodeId, bool)]) -> BTreeSet<String> {
     let pods = |answered: bool| -> BTreeSet<String> {
         let meant = answers.iter().filter(|(_, is_there)| *is_there == answered);

@@ -1,17 +1,17 @@
-//! Which commands a member may propose, where members show certificates: those of its role, and leases only for itself.
+//! Which commands a member may propose, when members present certificates: those of its role, and leases only for itself.
 
 use cluster::{ControlCommand, ControlState, LeaseFence, MemberRole};
 use model::NodeId;
 use proto::guard::GrpcCaller;
 use tonic::Status;
 
-/// Makes sure that a caller may join as, or speak for, a role.
+/// Checks that a caller may join as, or speak for, a role.
 ///
 /// # Errors
-/// When its certificate names another one.
+/// When its certificate names another role.
 pub(crate) fn check_role(caller: GrpcCaller, role: MemberRole) -> Result<(), Status> {
     match caller.role {
-        // Ingesters hold the data: people and importers use their certificate.
+        // Ingesters hold the data: operators and importers use their certificate.
         None | Some("ingester") => Ok(()),
         Some(own) if own == role.as_str() => Ok(()),
         Some(own) => {
@@ -20,10 +20,10 @@ pub(crate) fn check_role(caller: GrpcCaller, role: MemberRole) -> Result<(), Sta
     }
 }
 
-/// Makes sure that a caller may propose a command.
+/// Checks that a caller may propose a command.
 ///
 /// # Errors
-/// When it is not one of its role.
+/// When the command does not belong to the caller's role.
 pub(crate) fn check_command(
     caller: GrpcCaller,
     command: &ControlCommand,
@@ -59,7 +59,7 @@ pub(crate) fn check_command(
     }
 }
 
-/// Returns whose leases have such a name, which begins with the role.
+/// Returns the role that owns a lease; the lease's name begins with the role.
 fn role_of_lease(lease: &str) -> MemberRole {
     let role = lease.split('/').next().and_then(|role| role.parse().ok());
     role.unwrap_or(MemberRole::Ingester)

@@ -33,9 +33,9 @@ use peers::PeerAddresses;
 
 /// How many events may wait for a slow watcher before its stream waits.
 const WATCH_QUEUE_MAX: usize = 64;
-/// How often a quiet watch stream says that it lives.
+/// How often an idle watch stream sends a keepalive.
 const WATCH_KEEPALIVE: Duration = Duration::from_secs(5);
-/// How long who joins too early waits for the cluster to be founded, before it has to ask again.
+/// How long an early join waits for the cluster to be founded, before the member must retry.
 const FOUNDING_WAIT: Duration = Duration::from_secs(1);
 
 /// Answers members. The leader alone changes anything.
@@ -72,7 +72,7 @@ impl ControlService {
         tokio::time::timeout(FOUNDING_WAIT, founded).await.is_ok_and(|state| state.is_ok())
     }
 
-    /// Returns what the members run that this leader has heard of.
+    /// Returns the releases that members have reported to this leader.
     fn software(&self, state: &ControlState) -> Vec<MemberSoftware> {
         let told = |member: &cluster::ClusterMember| {
             let MemberRelease { release, level } = self.leases.software(member)?;
@@ -108,7 +108,7 @@ impl Control for ControlService {
         let role: MemberRole = request.role.parse().map_err(|e: String| status(ErrorKind::Invalid, e))?;
         check_role(caller, role)?;
         if !self.is_founded().await {
-            // The log need not remember who came too early.
+            // A join that comes too early need not go into the log.
             return Err(status(ErrorKind::Unavailable, StateError::NotFounded.to_string()));
         }
         let software = MemberRelease::from_wire(&request.release, request.level);
@@ -155,7 +155,7 @@ impl Control for ControlService {
             Answer::Refused(fault @ StateError::Forgotten(_)) => {
                 Err(status(ErrorKind::NotFound, fault.to_string()))
             }
-            // What the founded cluster refuses, it refuses again.
+            // Once the cluster is founded, a retry would be refused again.
             Answer::Refused(fault) => Err(status(ErrorKind::Invalid, fault.to_string())),
             other => Err(status(ErrorKind::Internal, format!("a join was answered with {other:?}"))),
         }

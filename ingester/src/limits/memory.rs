@@ -1,8 +1,8 @@
-//! Keeps the heads of this node within the memory they may take: an explosion of series ends in refused series, never in a killed
+//! Keeps the heads of this node within their memory limit: an explosion of series ends in refused series, never in a killed
 //! process.
 //!
-//! The control state says which nodes are full, and each shard with a replica there takes no new series (see `limiter`), on all
-//! of its replicas. Series that exist go on.
+//! The control state says which nodes are full, and each shard with a replica there accepts no new series (see `limiter`), on
+//! all of its replicas. Existing series still accept samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use super::metrics::LimitMetrics;
 use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
-/// How often the heads are measured: at a million new series a second they would grow by a gigabyte meanwhile.
+/// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.
 const ROUND: Duration = Duration::from_millis(500);
-/// Below which part of the memory, in percent, series are added again.
+/// The percentage of the memory limit below which new series are accepted again.
 const ROOM_PERCENT: u64 = 95;
 
 /// Measures the heads of this node.
 pub(crate) struct HeadsMemory {
-    /// How much they may take.
+    /// The memory limit of the heads.
     pub(crate) bytes_max: u64,
     pub(crate) shards: Arc<HostedShards>,
     pub(crate) feed: Arc<ControlFeed>,
@@ -46,7 +46,7 @@ impl HeadsMemory {
         }
     }
 
-    /// Tells the cluster whether the heads are full, where it thinks otherwise.
+    /// Reports whether the heads are full, if the control state says otherwise.
     async fn report(&self, bytes: u64) {
         let state = self.feed.state();
         let Some(membership) = self.session.membership() else { return };

@@ -1,5 +1,5 @@
-//! What an ingester tells of limits of series. Values of the limited label are labels here, so only those show that are above half of
-//! their limit.
+//! Metrics of series limits. Values of the limited label become metric labels, so only those above half of their limit are
+//! exported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

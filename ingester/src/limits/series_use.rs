@@ -1,5 +1,5 @@
-//! Which values of the limited label have how many series, how fast they grow, and what they are: for metrics, for the page, and for
-//! senders whose series are refused.
+//! Tracks the series per value of the limited label: how many, how fast they grow, and what they are. Used for metrics, the
+//! page, and senders whose series are refused.
 //!
 //! Counts come from the heads' own postings, which the limits go by as well, so what is shown is what is counted. Every replica
 //! remembers counts of the last hour; a new leader therefore knows how a team grew.
@@ -27,17 +27,17 @@ use super::metrics::{LimitMetrics, LimitedValue};
 use crate::shard::HostedShards;
 use crate::shard::replica::ShardReplica;
 
-/// How often the heads are looked at.
+/// How often the heads' series are counted.
 const ROUND: Duration = Duration::from_secs(10);
-/// The pause before they are looked at again because somebody wants to know.
+/// The pause before they are counted again on demand.
 const WAKE_PAUSE: Duration = Duration::from_secs(1);
-/// How far back growth is told.
+/// How far back growth is reported.
 const HISTORY: Duration = Duration::from_secs(3600);
 /// The time between two remembered counts.
 const HISTORY_STEP: Duration = Duration::from_secs(300);
 /// How many values are counted, those with the most series.
 const VALUES_MAX: usize = 1000;
-/// Of how many values it is known what their series are, those with the most.
+/// How many values get a breakdown of their series, those with the most series.
 const MAKEUPS_MAX: usize = 20;
 
 /// Follows the heads of this node.
@@ -45,18 +45,18 @@ pub(crate) struct SeriesUse {
     shards: Arc<HostedShards>,
     metrics: LimitMetrics,
     known: Mutex<BTreeMap<ShardId, ShardUse>>,
-    /// Somebody asked for what is not known yet.
+    /// Signals a request for data that is not known yet.
     wake: Notify,
 }
 
-/// What is known of one shard.
+/// The series counts of one shard.
 #[derive(Default)]
 struct ShardUse {
-    /// The label that all of it is about.
+    /// The limited label.
     label: String,
     /// Counts by value, the latest last.
     history: VecDeque<(Instant, HashMap<String, u64>)>,
-    /// Of values above half of their limit.
+    /// Breakdowns for the values above half of their limit.
     makeups: HashMap<String, SeriesBreakdown>,
 }
 
@@ -92,7 +92,7 @@ impl SeriesUse {
         let head = replica.head();
         let of_shard = Arc::clone(&limits);
         let looked = service::blocking(move || look_at(&head, &of_shard)).await;
-        // A panic is in the log; the others go on.
+        // A panic has been logged; the other shards continue.
         let Ok((total, counts, makeups)) = looked else { return };
         if replica.group.is_leader() {
             let label = &limits.limits.label;
@@ -167,7 +167,7 @@ impl SeriesUse {
         text
     }
 
-    /// Tells of the series in one head. CPU-bound.
+    /// Reports the series in one head. CPU-bound.
     pub(crate) fn answer(&self, shard: ShardId, head: &Head, values_max: usize) -> LimitUseResponse {
         let limits = self.shards.get(shard).map(|replica| replica.limits()).unwrap_or_default();
         let label = limits.limits.label.clone();
@@ -210,7 +210,7 @@ impl ShardUse {
         if self.history.back().is_some_and(|(at, _)| now.duration_since(*at) < HISTORY_STEP) {
             return;
         }
-        // The first one that is older than wanted stays until the next is.
+        // The newest count that is older than the history stays until the next one is that old too.
         while self.history.get(1).is_some_and(|(at, _)| now.duration_since(*at) >= HISTORY) {
             self.history.pop_front();
         }
@@ -240,7 +240,7 @@ fn is_above_half(series: u64, max: u64, limits: &ShardLimits) -> bool {
     max > 0 && series > limits.part(max) / 2
 }
 
-/// Returns the reason why a shard takes no new series of anybody, if that is so.
+/// Returns why a shard accepts no new series at all, if that is the case.
 fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
     let total = limits.limits.total;
     if limits.is_full {

@@ -29,7 +29,7 @@ impl PushedGroupsPort {
 #[async_trait::async_trait]
 impl api::PushedGroups for PushedGroupsPort {
     async fn groups(&self) -> Result<Vec<Arc<PushedGroup>>, StorageError> {
-        // Another ingester may have taken the push that its sender now looks for.
+        // Another ingester may have accepted the push that its sender now looks for.
         self.control.read_barrier().await.map_err(unavailable)?;
         Ok(self.feed.state().pushed.iter().cloned().collect())
     }

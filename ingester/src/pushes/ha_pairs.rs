@@ -1,4 +1,4 @@
-//! Whom to listen to of an HA pair: the control state says it, and is asked only when that may change.
+//! Which replica of an HA pair is accepted. The control state records it, and is consulted only when that may change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use super::now_ms;
 pub(super) struct HaPairsPort {
     control: RaftGroup,
     session: Arc<ClusterSession>,
-    /// Held by whoever asks, since a sender has many requests under way.
+    /// Held during an election request, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
-    /// What was answered last, which the own copy of the control state may not have yet. As bounded as the pairs are.
+    /// The latest election results, which the local control state may not have yet. Bounded by the number of pairs.
     answers: Mutex<BTreeMap<String, ElectedReplica>>,
 }
 
@@ -27,7 +27,7 @@ impl HaPairsPort {
         Self { control, session, asking: tokio::sync::Mutex::default(), answers: Mutex::default() }
     }
 
-    /// Returns what is known of a pair.
+    /// Returns the elected replica of a pair, if known.
     fn known(&self, pair: &str) -> Option<ElectedReplica> {
         let agreed = self.session.state().ha_pairs.get(pair).cloned();
         let answered = self.answers.lock().get(pair).cloned();
@@ -69,7 +69,7 @@ impl api::HaPairs for HaPairsPort {
             Err(SessionError::Refused(fault)) => {
                 Err(StorageError::new(ErrorKind::Invalid, fault.to_string()))
             }
-            // While nobody can be elected, the elected one is still listened to.
+            // While no election is possible, the elected replica is still accepted.
             Err(error) => match self.known(pair).filter(|elected| elected.replica == replica) {
                 Some(elected) => Ok(elected.replica),
                 None => Err(error.into()),

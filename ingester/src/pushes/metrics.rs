@@ -1,17 +1,17 @@
-//! What an ingester counts of pushes, by protocol.
+//! Metrics of pushes, by protocol.
 
 use api::{Protocol, PushObserver, PushVerdict, Pushed};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
-/// How the samples came.
+/// The protocol by which the samples came.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ProtocolLabel {
     protocol: &'static str,
 }
 
-/// How the samples came, and what the sender was told.
+/// The protocol, and the result returned to the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabel {
     protocol: &'static str,

@@ -15,7 +15,7 @@ impl MetricsService for OtlpService {
         request: Request<ExportMetricsServiceRequest>,
     ) -> Result<Response<ExportMetricsServiceResponse>, Status> {
         self.0.receive(request.into_inner()).await.map(Response::new).map_err(|pushed| match pushed.fate {
-            // Exporters send again on this one.
+            // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),
             PushVerdict::Stored
             | PushVerdict::PassedOver(_)

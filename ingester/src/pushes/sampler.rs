@@ -1,7 +1,7 @@
-//! Stores what batch jobs pushed, again and again: as Prometheus would that scrapes a Pushgateway with `honor_labels`.
+//! Periodically stores what batch jobs pushed, like a Prometheus that scrapes a Pushgateway with `honor_labels`.
 //!
-//! One ingester does it, the one that leads the control group. A series that is pushed no more gets a staleness marker from
-//! whoever stored it last; when the leader changes in between, it ends by itself after the time that queries look back.
+//! Only the leader of the control group does this. A series that is no longer pushed gets a staleness marker from the ingester
+//! that stored it last; if the leader changes in between, the series ends after the query lookback.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl PushedGroupSampler {
                 continue;
             }
             let groups: Vec<Arc<PushedGroup>> = state.pushed.iter().cloned().collect();
-            // Who does not lead any more has no say in what time it is.
+            // A former leader must not decide the timestamp.
             let Ok(time_ms) = self.control.now_ms().await else { continue };
             let read = tokio::task::spawn_blocking(move || sample(&groups, time_ms)).await;
             let Ok((mut request, current)) = read else { continue };

@@ -1,7 +1,7 @@
-//! What an ingester does before it stops, so that nobody misses it.
+//! Prepares the cluster for an ingester's stop, so that the stop causes no outage.
 //!
-//! 1. A pod that its StatefulSet starts again waits until the other replicas have a majority without it. Kubernetes updates
-//!    pods one by one and evicts them within a budget, but looks at readiness alone, and deletes what it is told to delete.
+//! 1. A pod that its StatefulSet restarts waits until the other replicas have a majority without it. Kubernetes updates pods
+//!    one by one and evicts them within a budget, but checks only readiness, and deletes what it is told to delete.
 //! 2. A pod that goes for good, since the set shrank, first has others take over its replicas; so does any node with
 //!    `drain_on_stop`.
 //! 3. Leadership goes to others: that costs writers a redirect instead of an election.
@@ -30,7 +30,7 @@ const ROUND: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for others to take over what it leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many entries a replica may be behind to count as there: it has them at once.
+/// How many entries a replica may lag and still count as available: it catches up on that many at once.
 const LAG_MAX: u64 = 64;
 
 impl IngesterRole {
@@ -68,7 +68,7 @@ impl IngesterRole {
         shards.iter().map(|replica| replica.group.clone()).chain([self.control.clone()]).collect()
     }
 
-    /// Has others take over all replicas; takes that back when there is not enough time.
+    /// Has other nodes take over all replicas; cancels the drain when time runs out.
     async fn drain(&self, timeout: Duration) {
         let order = |draining| ControlCommand::Drain { node: self.node, draining };
         if let Err(error) = self.session.propose(&order(true)).await {
@@ -80,7 +80,7 @@ impl IngesterRole {
         let gone = states.wait_for(|state| !state.holds_replicas(self.node));
         if tokio::time::timeout(timeout, gone).await.is_ok() {
             info!("others hold all replicas");
-            // Without it a pod that comes back would first start in vain, to be told that it left.
+            // Without this note, a pod that comes back would first start only to learn that it has left.
             if let Err(error) = self.data.lock().note_dismissed() {
                 warn!(%error, "the disk does not remember that this node left");
             }
@@ -120,7 +120,7 @@ impl IngesterRole {
         }
     }
 
-    /// Asks all other voters how their replicas are; who does not answer is left out.
+    /// Asks all other voters for the status of their replicas; omits voters that do not answer.
     async fn ask_peers(&self, groups: &[RaftGroup]) -> BTreeMap<NodeId, Vec<GroupStatus>> {
         let voters: BTreeSet<NodeId> = groups
             .iter()
@@ -151,7 +151,7 @@ impl IngesterRole {
     }
 }
 
-/// Returns whether a group goes on without a node. With two voters or one it never does, so there is nothing to wait for.
+/// Returns whether a group keeps a quorum without a node. With two voters or one it never does, so there is nothing to wait for.
 fn is_spared(
     node: NodeId,
     group: u32,

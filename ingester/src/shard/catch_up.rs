@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::HostedShards;
 use crate::control::feed::ControlFeed;
 
-/// The pause before what has not caught up is looked at again, if nothing changes before.
+/// The pause before lagging replicas are checked again, unless something changes sooner.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
 /// Opens its gate once, when all replicas here hold what was acknowledged before.
@@ -67,7 +67,7 @@ impl CatchUp {
 /// Why a node has not caught up.
 struct Obstacle {
     reason: String,
-    /// Of the group that has no leader yet, or another one than before.
+    /// Watches the group that has no leader yet, or whose leader has changed.
     leadership: Option<watch::Receiver<GroupLeader>>,
 }
 
@@ -82,7 +82,7 @@ async fn barrier(group: &RaftGroup, what: &str) -> Result<(), Obstacle> {
 async fn changed(leadership: Option<watch::Receiver<GroupLeader>>) {
     let Some(mut leadership) = leadership else { return std::future::pending().await };
     if leadership.changed().await.is_err() {
-        // The group has stopped, and others say why.
+        // The group has stopped; the reason is reported elsewhere.
         std::future::pending().await
     }
 }

@@ -1,7 +1,8 @@
-//! From which time on a shard's samples have changed since somebody asked last: so queriers know which results still hold.
+//! Tracks the earliest time at which a shard's samples have changed since a caller's last request, so that queriers know which
+//! cached results still hold.
 //!
-//! In memory only. A replica that started again, or got a snapshot, counts anew, and what others had counted means nothing to it.
-//! Cuts and drops change nothing that a query sees.
+//! In memory only. A replica that restarted or installed a snapshot starts a new count, and marks from other counts mean
+//! nothing to it. Cuts and drops change nothing that a query sees.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::RandomState;
@@ -13,16 +14,16 @@ use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::store::{ChangeMark, ShardChanges};
 
-/// How many changes are told apart before neighbours are joined. Enough for any number of changes at this precision.
+/// How many changes are kept separate before neighbours are joined. Enough for any number of changes at this precision.
 const CHANGES_MAX: usize = 4096;
-/// Joined changes span at most one in this many of those since.
+/// A joined entry spans at most one in this many of the changes made since.
 const PRECISION: u64 = 32;
 
 /// What the log of one shard has changed so far.
 pub(crate) struct ChangeLog(Mutex<CountedChanges>);
 
 struct CountedChanges {
-    /// Unlike that of any other memory.
+    /// A unique id of this count.
     memory: u64,
     /// How many changes there were.
     count: u64,
@@ -91,7 +92,7 @@ impl ChangeLog {
         }
     }
 
-    /// Begins anew, once the head was replaced.
+    /// Starts a new count after the head was replaced.
     pub(crate) fn replaced(&self) {
         *self.0.lock() = CountedChanges::new();
     }
@@ -151,7 +152,7 @@ mod tests {
     #[test]
     fn nothing_older_than_what_is_told_has_changed() {
         let log = ChangeLog::default();
-        // Mostly samples of now, some late ones.
+        // Mostly current samples, and some late ones.
         let late = |at: i64| {
             let random = at.wrapping_mul(0x5851_f42d_4c95_7f2d) >> 33 & 0xffff;
             if random % 10 == 0 { random % 3000 } else { random % 3 }

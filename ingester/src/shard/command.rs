@@ -13,11 +13,11 @@ const FORMAT_COMPRESSED: u8 = 2;
 const FORMAT_PACKED: u8 = 3;
 /// The cluster level that reads [`FORMAT_COMPRESSED`].
 const LEVEL_COMPRESSED: ClusterLevel = ClusterLevel(1);
-/// The most bytes that compressed batches may have had: more than wait for one shard.
+/// The maximum uncompressed size of an entry's batches: more than one shard's queue holds.
 const RAW_BYTES_MAX: usize = 64 << 20;
 /// Every entry crosses the network to each follower and is written to each disk; the leader compresses it once.
 const ZSTD_LEVEL: i32 = 1;
-/// The most batches one entry may hold.
+/// The maximum number of batches per entry.
 pub(crate) const BATCHES_MAX: usize = 4096;
 
 const KIND_APPEND: u8 = 1;
@@ -33,7 +33,7 @@ const DROP_BYTES: usize = 10;
 /// Version, kind and clock of an append; what follows may be compressed.
 const APPEND_HEAD_BYTES: usize = 10;
 
-/// What the outcome of a misplaced batch begins with; the outcomes of others begin with their version.
+/// The first byte of a misplaced batch's outcome; other outcomes begin with their version.
 const MISPLACED: u8 = 0xff;
 
 /// Command in the log of a shard.
@@ -56,21 +56,21 @@ pub(crate) enum ShardCommand {
         unpacked_bytes: u32,
         /// The newest shard that all their writers knew.
         newest: ShardId,
-        /// What [`batch::pack_entry`] made of them.
+        /// The output of [`batch::pack_entry`].
         packed: Bytes,
     },
     /// Freezes everything before `end_ms`, so that it can become a block.
     Cut {
         /// A window's end, exclusive.
         end_ms: TimestampMs,
-        /// The leader's clock, ms. A group that went on from one survivor may give an index twice; the block's name must differ.
+        /// The leader's clock, ms. A group that was recovered from one survivor may reuse an index; the block's name must differ.
         stamp_ms: TimestampMs,
     },
     /// Everything before `end_ms` is published: forgets what is older than `keep_from_ms`.
     Drop {
         /// The published range's end, exclusive.
         end_ms: TimestampMs,
-        /// From what time samples stay, though blocks hold them. `end_ms` where none do.
+        /// The time from which samples stay in the head although blocks hold them; `end_ms` if none stay.
         keep_from_ms: TimestampMs,
     },
     /// Deletes samples that the head holds.
@@ -188,7 +188,7 @@ impl ShardCommand {
         Some(TimestampMs(i64::from_le_bytes(*stamp)))
     }
 
-    /// Reads an entry as a member does that reads up to `level`.
+    /// Decodes an entry as a member that reads up to `level` would.
     ///
     /// # Errors
     /// One line when a newer release wrote it, or the bytes are damaged.
@@ -234,7 +234,7 @@ impl ShardCommand {
         match kind {
             KIND_APPEND => {
                 let batches = take_list(&mut input)?;
-                // Entries of before there were splits end here.
+                // Entries written before splits existed end here.
                 let newest = if input.is_empty() { Some(ShardId(0)) } else { take_shard(&input) };
                 Some(Self::Append { stamp_ms: time_ms, batches, newest: newest? })
             }

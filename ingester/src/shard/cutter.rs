@@ -3,11 +3,11 @@
 //! A reconciler over the frozen window that apply reports:
 //! 1. no window frozen: propose `Cut` when the oldest window in the head is over;
 //! 2. a window frozen, not in the catalogue: build its block, upload it, publish it;
-//! 3. in the catalogue: wait the grace, propose `Drop`. The end of the window stays in the head, where queries find all samples
-//!    that they need for their first steps after it.
+//! 3. in the catalogue: wait for the grace period, propose `Drop`. The end of the window stays in the head, where queries find
+//!    all samples that they need for their first steps after it.
 //!
 //! A leader that dies between two steps leaves nothing to clean: the next one finds the same frozen window, builds the same
-//! bytes under the same name, and goes on. A step that fails is logged and tried again after a pause.
+//! bytes under the same name, and continues. A step that fails is logged and tried again after a pause.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,9 +28,9 @@ use super::machine::SealedWindow;
 use super::replica::ShardReplica;
 use crate::metrics::CutterMetrics;
 
-/// How often the head is looked at, at most.
+/// The longest interval between checks of the head.
 const ROUND_MAX: Duration = Duration::from_secs(5);
-/// How often the head is looked at, at the least.
+/// The shortest interval between checks of the head.
 const ROUND_MIN: Duration = Duration::from_millis(200);
 /// The first pause after a failed step; it doubles up to the last.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -135,10 +135,10 @@ impl WindowCutter {
         Ok(())
     }
 
-    /// Returns from what time a published window stays in the head.
+    /// Returns the time from which a published window stays in the head.
     fn keep_from_ms(&self, end_ms: TimestampMs) -> TimestampMs {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
-        // Where nothing follows, or memory is short, nothing stays.
+        // Nothing stays if there are no later samples, or memory is short.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
         let is_full = self.replica.limits().is_full;
         if is_read && goes_on && !is_full {
@@ -187,8 +187,9 @@ impl WindowCutter {
     }
 }
 
-/// Returns where to cut when the oldest window is over: at its end, when that and the allowance have passed and later samples have
-/// come; else, when the clock is a window past that and nothing comes any more, behind the newest sample if that is earlier.
+/// Returns where to cut if the oldest window is over. Cuts at the window's end once that and the allowance have passed and
+/// later samples have arrived. Otherwise, once the clock is another window further and no more samples arrive, cuts after the
+/// newest sample if that is earlier.
 fn window_over(
     settings: &ClusterSettings,
     first_ms: TimestampMs,
@@ -202,7 +203,7 @@ fn window_over(
     // Samples of a sender whose clock is ahead must not close the window that all others write to.
     let passed = last_ms.min(now_ms) >= closed_ms;
     let abandoned = now_ms >= closed_ms.saturating_add(duration_ms) && quiet_ms >= duration_ms;
-    // What goes on after a pause goes on behind the newest sample.
+    // Samples that resume after a pause come after the newest sample.
     let abandoned_ms = end_ms.min(last_ms.saturating_add(1));
     if passed { Some(end_ms) } else { abandoned.then_some(abandoned_ms) }
 }

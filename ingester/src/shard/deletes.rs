@@ -1,7 +1,6 @@
 //! Deletes of a shard: from a log entry to the head, once for each id.
 //!
-//! An entry that comes again, however late, is answered as it was the first time and changes nothing: samples that were
-//! written since stay.
+//! A repeated entry, however late, gets the same answer as the first time and changes nothing: samples written since then stay.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -16,11 +15,11 @@ use selection::ExternalLabels;
 /// How many of the latest deletes are remembered.
 const REMEMBERED_MAX: usize = 1000;
 
-/// What the answers begin with.
+/// The first byte of an answer.
 const TAKEN: u8 = 0;
 const REFUSED: u8 = 1;
 
-/// Where a delete stands in the log.
+/// The position of a delete in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TakenDelete {
     /// Its entry's index.
@@ -29,7 +28,7 @@ pub(crate) struct TakenDelete {
     pub(crate) frozen_until_ms: Option<TimestampMs>,
 }
 
-/// The deletes of a shard that were taken last.
+/// The most recently applied deletes of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct ShardDeletes {
     external: Arc<ExternalLabels>,
@@ -66,7 +65,7 @@ impl ShardDeletes {
             let attached = external.attach(labels);
             selectors.iter().any(|matchers| ExternalLabels::accepts(matchers, &attached))
         };
-        // What is localized may match more than is meant, where it names external labels.
+        // The localized selectors may match more than intended if they name external labels.
         let concerns = selectors.iter().any(|matchers| external.concerns(matchers));
         let accepts: Option<&dyn Fn(&LabelSet) -> bool> = if concerns { Some(&accepts) } else { None };
         head.delete(&localized, accepts, order.range()).map_err(|error| error.to_string())?;
@@ -86,7 +85,7 @@ impl ShardDeletes {
         Ok(())
     }
 
-    /// Takes up what a snapshot holds.
+    /// Restores the deletes from a snapshot.
     pub(crate) fn restore(&mut self, input: &mut dyn Read) -> io::Result<()> {
         let mut count = [0; 4];
         input.read_exact(&mut count)?;
@@ -108,7 +107,7 @@ impl ShardDeletes {
     }
 }
 
-/// Length of an answer that a delete was taken.
+/// The length of the answer to an accepted delete.
 const TAKEN_BYTES: usize = 18;
 
 fn encode_taken(taken: TakenDelete) -> Bytes {
@@ -120,7 +119,7 @@ fn encode_taken(taken: TakenDelete) -> Bytes {
     out.freeze()
 }
 
-/// Reads the answer to a delete: where it was taken, or why not; `None` when the bytes are malformed.
+/// Reads the answer to a delete: its position in the log, or why it was refused; `None` when the bytes are malformed.
 pub(crate) fn decode_answer(bytes: &[u8]) -> Option<Result<TakenDelete, String>> {
     let (kind, mut rest) = bytes.split_first()?;
     match *kind {

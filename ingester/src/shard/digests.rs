@@ -1,10 +1,10 @@
 //! Digests of a shard's head at entries of its log, by which replicas are compared.
 //!
-//! 1. Apply freezes the head at a [`super::command::ShardCommand::Digest`] and goes on.
+//! 1. Apply freezes the head at a [`super::command::ShardCommand::Digest`] and continues.
 //! 2. [`HeadDigests::run`] writes the frozen head to a file without a name, as a snapshot is written, and reads it back.
 //! 3. The result is kept with the entry's index.
 //!
-//! Nothing is compared here: whoever proposed the entry asks each replica for the digest of its index.
+//! Nothing is compared here: the proposer of the entry asks each replica for the digest of its index.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -32,7 +32,7 @@ struct IndexDigest {
 pub(crate) struct HeadDigests {
     directory: PathBuf,
     jobs: mpsc::Sender<DigestJob>,
-    /// Taken by whoever runs them.
+    /// Taken by the task that computes the digests.
     waiting: Mutex<Option<mpsc::Receiver<DigestJob>>>,
     known: watch::Sender<VecDeque<IndexDigest>>,
 }
@@ -91,7 +91,7 @@ impl HeadDigests {
         });
     }
 
-    /// Returns the digest at an entry once it is known, or why there is none. `None` when later ones have taken its place.
+    /// Returns the digest at an entry once it is known, or why there is none. `None` when later ones have replaced it.
     pub(crate) async fn at(&self, index: u64) -> Option<Result<HeadDigest, String>> {
         let mut known = self.known.subscribe();
         let reached = known.wait_for(|known| known.iter().any(|known| known.index >= index)).await;
@@ -121,7 +121,7 @@ impl DigestJob {
         let files = self.frozen.files();
         let find = |hash| {
             let found = files.iter().find(|file| file.hash == hash).ok_or(io::ErrorKind::NotFound)?;
-            // So that bytes that changed on the disk are found.
+            // Reading it again detects corruption on the disk.
             Ok(found.read_again())
         };
         HeadDigest::of_snapshot(&mut BufReader::with_capacity(1 << 20, file), &find)

@@ -1,7 +1,7 @@
-//! Slots that a shard gave to others: from what time its log refuses their samples.
+//! Slots that a shard handed over to other shards, and the time from which its log refuses their samples.
 //!
-//! Which samples those are, their writers know, if they know the shard that got the slots. So a batch of one that does not, and
-//! that reaches behind the border, is refused as a whole; nothing is looked up for all others.
+//! A writer routes those samples correctly if it knows the shard that got the slots. So a batch is refused as a whole if its
+//! writer does not know that shard and the batch extends past the border; other batches need no lookup.
 
 use std::io::{self, Read, Write};
 
@@ -10,16 +10,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use head::Head;
 use model::{ShardId, TimestampMs};
 
-/// How often one shard can be halved, and some more.
+/// How many times one shard can be halved, plus a margin.
 const SPLITS_MAX: usize = 64;
 
-/// What was given away, the latest last.
+/// The handovers, the latest last.
 #[derive(Debug, Default)]
 pub(crate) struct HandedOver(Vec<(ShardId, TimestampMs)>);
 
 impl HandedOver {
-    /// Takes an order, unless the head has samples from its time on already. For a shard that got its slots before, the answer
-    /// is the first one.
+    /// Applies a handover, unless the head already has samples at or after its time. Repeating a handover to the same shard
+    /// returns the first answer.
     pub(crate) fn apply(&mut self, head: &Head, to: ShardId, from_ms: TimestampMs) -> Bytes {
         let known = self.0.iter().find(|(shard, _)| *shard == to).map(|(_, from_ms)| *from_ms);
         let is_free =
@@ -54,7 +54,7 @@ impl HandedOver {
         Ok(())
     }
 
-    /// Takes up what a snapshot holds.
+    /// Restores the handovers from a snapshot.
     pub(crate) fn restore(&mut self, input: &mut dyn Read) -> io::Result<()> {
         let mut count = [0; 4];
         input.read_exact(&mut count)?;
@@ -73,7 +73,7 @@ impl HandedOver {
     }
 }
 
-/// Reads the answer to an order: from what time it holds, `None` when it came too late.
+/// Decodes the answer to a handover: the time from which it applies, or `None` if it came too late.
 pub(crate) fn decode_taken(answer: &[u8]) -> Option<TimestampMs> {
     answer.try_into().ok().map(i64::from_le_bytes).map(TimestampMs)
 }

@@ -1,4 +1,4 @@
-//! Starts the replicas that the control state places on this node, and deletes those that it places here no more.
+//! Starts the replicas that the control state places on this node, and deletes those that it no longer places here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ use crate::metrics::IngesterMetrics;
 use crate::unreadable::UnreadableReplicas;
 use peers::PeerAddresses;
 
-/// The pause before a replica is looked at again that could not be deleted.
+/// The pause before a failed deletion of a replica is retried.
 const DELETE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The replicas on this node.
@@ -76,12 +76,13 @@ pub(crate) struct ShardHost {
     pub(crate) chunks_dir: PathBuf,
     pub(crate) metrics: IngesterMetrics,
     pub(crate) series_max: u64,
-    /// Above how many series a shard is split; 0 for never.
+    /// The number of series above which a shard is split; 0 for never.
     pub(crate) split_series: u64,
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
     pub(crate) unreadable: UnreadableReplicas,
-    /// Shards whose replica here did not start, since a newer release wrote it. The guards end what is reported of them.
+    /// Shards whose replica here did not start, since a newer release wrote it. Dropping a guard stops the reports about its
+    /// shard.
     pub(crate) unreadable_shards: BTreeMap<ShardId, DropGuard>,
 }
 
@@ -234,13 +235,13 @@ impl ShardHost {
     }
 }
 
-/// Returns who founds a group: a later replica waits until its leader makes it a member.
+/// Returns the founders of a group: a later replica waits until its leader makes it a member.
 fn founders(placement: &GroupPlacement) -> BTreeSet<NodeId> {
     let is_first = placement.epoch == 0 && placement.voters.is_empty();
     placement.replicas.iter().copied().filter(|_| is_first).collect()
 }
 
-/// Logs who leads a shard, at each change.
+/// Logs each change of a shard's leader.
 async fn log_leaders(
     replica: Arc<ShardReplica>,
     shutdown: CancellationToken,

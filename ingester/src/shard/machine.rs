@@ -55,7 +55,7 @@ pub(crate) struct SharedState {
     pub(crate) changes: ChangeLog,
 }
 
-/// A head on its way into a snapshot.
+/// A head, frozen for a snapshot.
 struct FrozenHead(HeadFreeze);
 
 impl FrozenState for FrozenHead {
@@ -76,9 +76,9 @@ impl FrozenState for FrozenHead {
 /// Applies a shard's log.
 pub(crate) struct ShardMachine {
     config: HeadConfig,
-    /// Up to which level this member reads.
+    /// The highest level that this member reads.
     level: ClusterLevel,
-    /// Where the head keeps sealed chunks; what a snapshot needs of them it links.
+    /// The directory of the head's sealed chunks; a snapshot links the files that it needs.
     chunks_dir: PathBuf,
     block_duration_ms: i64,
     shared: Arc<SharedState>,
@@ -150,7 +150,7 @@ impl ShardMachine {
             return;
         }
         if let Some(first_ms) = head.stats().min_ms.filter(|first| *first < end_ms) {
-            // A window that was cut before its end begins anew there.
+            // A window that was cut before its end resumes at the cut.
             let start = BlockRange::window_of(first_ms, self.block_duration_ms).start;
             let start = start.max(head.sealed_until_ms());
             let range = BlockRange { start, end: end_ms };
@@ -173,7 +173,7 @@ impl ShardMachine {
     }
 }
 
-/// Returns what limits mean for the head of a shard.
+/// Converts a shard's limits into those of its head.
 fn head_limits(of: &ShardLimits) -> HeadLimits {
     let overrides = of.limits.overrides.iter();
     HeadLimits {
@@ -307,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    /// Applies entries, one a call, and knows the log's index.
+    /// Applies entries, one per call, and knows the log's index.
     struct TestLog(ShardMachine, u64);
 
     impl TestLog {
@@ -391,7 +391,7 @@ mod tests {
         stream.0.lock().clone()
     }
 
-    /// Appends a sample of a series of a team, and tells whether it was accepted.
+    /// Appends a sample of a series of a team, and returns whether it was accepted.
     fn append_of_team(log: &mut TestLog, team: &str, name: &str) -> Option<batch::RefusalKind> {
         let mut builder = BatchBuilder::new();
         let labels = [("__name__", name), ("team", team)];

@@ -1,7 +1,7 @@
 //! Gathers waiting batches into log entries and proposes them.
 //!
-//! There is no artificial delay: while entries are under way, batches gather by themselves, and the log's fsync sets the
-//! pace. Entries are proposed in the order in which batches were taken.
+//! There is no artificial delay: while entries are in flight, batches gather by themselves, and the log's fsync sets the pace.
+//! Entries are proposed in the order in which batches were received.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use peers::PeerAddresses;
 
 /// How many bytes of batches one entry gathers at most (a single larger batch is an entry of its own).
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// How many entries of a shard are under way at once.
+/// The maximum number of entries in flight per shard.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 
-/// Runs until shutdown; what then waits is answered with a failure by dropping it.
+/// Runs until shutdown; batches still queued are then dropped, which fails them.
 pub(crate) async fn run(
     replica: Arc<ShardReplica>,
     addresses: Arc<PeerAddresses>,
@@ -41,7 +41,8 @@ pub(crate) async fn run(
             first = submissions.recv(), if under_way.len() < ENTRIES_IN_FLIGHT_MAX => {
                 let Some(first) = first else { return Ok(()) };
                 let gathered = gather(first, &mut submissions);
-                // Here and not beside the others, so that batches keep their order when a new leader has to ask for the time.
+                // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
+                // ask for the time.
                 let now_ms = tokio::select! {
                     () = shutdown.cancelled() => return Ok(()),
                     now_ms = replica.group.now_ms() => now_ms,
@@ -64,7 +65,7 @@ fn gather(first: BatchSubmission, submissions: &mut mpsc::Receiver<BatchSubmissi
     gathered
 }
 
-/// An entry on its way.
+/// An entry in flight.
 struct PendingProposal {
     replica: Arc<ShardReplica>,
     feed: Arc<ControlFeed>,
@@ -80,7 +81,7 @@ impl PendingProposal {
             Err(error) => {
                 let refusal = consensus_failure(&error, &addresses);
                 for submission in self.gathered {
-                    // Nobody waits for it any more when the client's stream broke.
+                    // The receiver is gone if the client's stream broke.
                     drop(submission.answer.send(Err(refusal.clone())));
                 }
             }
@@ -96,8 +97,8 @@ impl PendingProposal {
         self.replica.group.propose(entry).await
     }
 
-    /// Makes sure that a head takes nothing that belongs before the published blocks. One that began anew on the blocks of a
-    /// lost cluster does not know of them.
+    /// Ensures that a head accepts no samples from before the end of the published blocks. A head that was restored on the
+    /// blocks of a lost cluster does not know of them.
     async fn begin_behind_blocks(&self, stamp_ms: TimestampMs) -> Result<(), ConsensusError> {
         let end_ms = self.feed.state().catalogue.published_until_ms(self.replica.shard);
         if self.replica.head().sealed_until_ms() < end_ms {

@@ -17,18 +17,18 @@ use super::changes::ChangeLog;
 use super::digests::HeadDigests;
 use super::machine::{SealedWindow, SharedState};
 
-/// How many bytes of batches may wait for one shard's log; beyond, writers are told to come back.
+/// How many bytes of batches may wait for one shard's log; above it, writers must retry later.
 pub(crate) const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// How many batches may wait; the bytes are the real bound.
 pub(crate) const QUEUE_BATCHES_MAX: usize = 4096;
 
-/// One batch on its way into the log.
+/// One batch queued for the log.
 pub(crate) struct BatchSubmission {
     pub(crate) batch: Bytes,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
     pub(crate) answer: oneshot::Sender<Result<Bytes, Failure>>,
-    /// Gives the bytes back when the batch is answered.
+    /// Releases the batch's bytes from the queue limit when it is answered.
     pub(crate) _room: OwnedSemaphorePermit,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct ShardReplica {
     shared: Arc<SharedState>,
     queue: mpsc::Sender<BatchSubmission>,
     room: Arc<Semaphore>,
-    /// Cancelled when this node holds the shard no more, or stops.
+    /// Cancelled when this node no longer holds the shard, or stops.
     over: CancellationToken,
 }
 
@@ -67,9 +67,9 @@ impl ShardReplica {
         self.group.stop().await;
     }
 
-    /// Returns an index of the log of which nothing later shows in what was read from the head so far.
+    /// Returns an upper bound on the log index that reads of the head have seen so far.
     pub(crate) fn seen_index(&self) -> u64 {
-        // What a snapshot brought has begun nowhere, and what has begun may not be counted as applied yet.
+        // Entries from a snapshot never count as begun, and a begun entry may not count as applied yet.
         let applied = self.group.status().applied_index.unwrap_or(0);
         applied.max(self.shared.begun_index.load(Ordering::Acquire))
     }
@@ -99,7 +99,7 @@ impl ShardReplica {
         &self.shared.changes
     }
 
-    /// Queues a batch and returns where its outcome will arrive; waits only for a place in the queue.
+    /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.
     ///
     /// # Errors
     /// A [`Failure`] when the batch is malformed or its shard's queue is full.

@@ -1,5 +1,5 @@
 //! Takes a snapshot after each dropped window: the log before it is then no longer needed on this replica. Computes digests,
-//! which are snapshots that nobody keeps.
+//! which are snapshots that are not kept.
 
 use std::sync::Arc;
 

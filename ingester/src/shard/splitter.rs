@@ -1,11 +1,11 @@
 //! Gives half of a shard's slots to a new one when it has grown too large. Runs on every replica, acts on the leader.
 //!
 //! 1. The head holds too many series: the control group is asked for a new shard.
-//! 2. The new shard has a leader: the log is asked to hand slots over to it from the next border of a window that is far enough
-//!    ahead for everybody to hear of it.
-//! 3. The log took that: the control group is told.
+//! 2. The new shard has a leader: a handover is proposed to the log. It starts at the next window border that is far enough
+//!    ahead for all members to learn of it.
+//! 3. The log accepted the handover: it is reported to the control group.
 //!
-//! All may be done again, by the next leader too: log and control group answer as the first time.
+//! All steps may be repeated, also by the next leader: the log and the control group answer as they did the first time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use super::command::ShardCommand;
 use super::handover::decode_taken;
 use super::replica::ShardReplica;
 
-/// How often the head is looked at, and how long an attempt that failed rests.
+/// How often the head is checked, and the pause after a failed attempt.
 const ROUND: Duration = Duration::from_secs(1);
-/// How far the border lies ahead at least, as a part of a window.
+/// The minimum distance to the border, as a fraction of a window.
 const AHEAD_PART: i64 = 8;
 
 /// The splitter of one shard.
@@ -31,7 +31,7 @@ pub(crate) struct ShardSplitter {
     pub(crate) replica: Arc<ShardReplica>,
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) settings: Arc<ClusterSettings>,
-    /// Above how many series the shard is split; 0 for never.
+    /// The number of series above which the shard is split; 0 for never.
     pub(crate) series_max: u64,
 }
 
@@ -67,7 +67,7 @@ impl ShardSplitter {
         }
     }
 
-    /// Asks the log to hand slots over; returns from what time it does.
+    /// Proposes the handover to the log; returns the time from which it applies.
     async fn order(&self, child: ShardId) -> Result<Option<TimestampMs>, ConsensusError> {
         let group = &self.replica.group;
         let last_ms = self.replica.head().stats().max_ms.unwrap_or(TimestampMs::MIN);
@@ -82,7 +82,7 @@ impl ShardSplitter {
             Ok(taken) => taken,
             Err(error) => return warn!(%shard, %child, %error, "slots are not handed over yet"),
         };
-        // Samples of the future came in between: the next round looks further ahead.
+        // Samples with later timestamps arrived meanwhile: the next round picks a later border.
         let Some(from_ms) = taken else { return };
         match self.session.propose(&ControlCommand::BeginShard { shard: child, from_ms }).await {
             Ok(_) => info!(%shard, %child, from_ms = from_ms.0, "half of the slots go to a new shard"),
@@ -99,7 +99,7 @@ fn due(state: &ControlState, shard: ShardId) -> Option<ShardId> {
     state.shard_map.shards.get(&child).filter(|placement| placement.settled).map(|_| child)
 }
 
-/// Returns where the next window begins that is far enough ahead.
+/// Returns the start of the next window that is far enough ahead.
 fn border_after(time_ms: TimestampMs, window_ms: i64) -> TimestampMs {
     BlockRange::window_of(time_ms.saturating_add(window_ms / AHEAD_PART), window_ms).end
 }

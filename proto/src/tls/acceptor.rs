@@ -1,4 +1,4 @@
-//! The end of a TLS connection that is called.
+//! The server side of a TLS connection.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -18,13 +18,13 @@ use crate::rights::ROLES;
 
 /// How long a client may take for its part of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// What a TLS connection begins with; HTTP/2 without TLS begins with a letter.
+/// The first byte of a TLS connection; HTTP/2 without TLS begins with a letter.
 const HANDSHAKE_RECORD: u8 = 0x16;
 
-/// The files of a server for callers that are no members of the cluster, all in PEM.
+/// The TLS files of a server for callers outside the cluster, all in PEM.
 #[derive(Clone, Debug)]
 pub struct ListenerFiles {
-    /// Its certificate, with those of intermediate authorities.
+    /// The server's certificate, with those of intermediate authorities.
     pub certificate: PathBuf,
     /// The private key.
     pub key: PathBuf,
@@ -32,12 +32,12 @@ pub struct ListenerFiles {
     pub client_authorities: Option<PathBuf>,
 }
 
-/// What connections are taken with.
+/// Accepts TLS connections.
 pub struct Acceptor {
     pub(super) tls: TlsAcceptor,
-    /// What the name of a role has behind it in certificates; `None` where callers have no roles.
+    /// The suffix after a role's name in certificates; `None` if callers have no roles.
     pub(super) roles: Option<String>,
-    /// Whether callers may do without TLS.
+    /// Whether callers may connect without TLS.
     pub(super) is_optional: bool,
 }
 
@@ -48,7 +48,7 @@ impl AsRef<Self> for Acceptor {
 }
 
 impl Acceptor {
-    /// Reads the files, and follows them from then on.
+    /// Reads the files, and reloads them when they change.
     ///
     /// # Errors
     /// A message that names the file.
@@ -76,7 +76,7 @@ impl Acceptor {
         Ok(Self { tls: TlsAcceptor::from(server.build()?), roles: None, is_optional: false })
     }
 
-    /// Takes a connection.
+    /// Accepts a connection.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<PeerConnection> {
         let shake_hands = async {
             let mut first = [0];

@@ -1,4 +1,4 @@
-//! The end of a TLS connection that calls.
+//! The client side of a TLS connection.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,23 +16,23 @@ use tokio_rustls::TlsConnector;
 use super::{PROTOCOL, PemReader, in_file};
 use crate::link::PeerConnection;
 
-/// What is needed to call a server of others, all in PEM.
+/// The TLS settings for calling a server outside the cluster; files are in PEM.
 #[derive(Clone, Debug, Default)]
 pub struct ServerFiles {
-    /// The authorities of which one has signed the server's certificate; those of the system when there are none.
+    /// The authorities that may sign the server's certificate; `None` for the system's.
     pub authorities: Option<PathBuf>,
-    /// The certificate to show and its key; `None` for servers that want none.
+    /// The client certificate and its key; `None` for servers that require none.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// The name that the server's certificate must have; the host of its address when there is none.
     pub name: Option<String>,
 }
 
-/// What connections are made with.
+/// Opens TLS connections.
 pub struct Dialer {
     pub(super) tls: TlsConnector,
     /// The name that the certificates of servers must have; the host of the address when there is none.
     pub(super) name: Option<ServerName<'static>>,
-    /// Whether servers may do without TLS.
+    /// Whether servers without TLS are accepted.
     pub(super) is_optional: bool,
 }
 
@@ -43,7 +43,7 @@ impl AsRef<Self> for Dialer {
 }
 
 impl Dialer {
-    /// Reads the files, and follows them from then on.
+    /// Reads the files, and reloads them when they change.
     ///
     /// # Errors
     /// A message that names the file.

@@ -1,5 +1,4 @@
-//! What is wrong with a connection to a server of others, and what helps, for the person who wrote its `tls` into the
-//! configuration.
+//! Explains TLS failures with a server outside the cluster, and how to fix them, to the operator who configured its `tls`.
 
 use std::io::{self, ErrorKind};
 
@@ -44,7 +43,7 @@ fn of_server(fault: &CertificateError) -> String {
     }
 }
 
-/// Says what the server has against the own certificate.
+/// Explains why the server rejected this client's certificate.
 fn of_client(alert: AlertDescription) -> String {
     match alert {
         AlertDescription::CertificateRequired => {

@@ -1,4 +1,4 @@
-//! Files with further clusters, read again when they change.
+//! Files that list additional clusters, reloaded when they change.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -12,13 +12,13 @@ use tracing::{info, warn};
 
 use super::ClusterSet;
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns the clusters of the configuration and of its files.
 ///
 /// # Errors
-/// The first fault with its file.
+/// The first error, with the name of its file.
 pub(crate) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, String> {
     let mut clusters = config.clusters.clone();
     for file in files(config)? {
@@ -60,13 +60,13 @@ fn files(config: &GlobalConfig) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// What the files look like from outside.
+/// Returns a fingerprint of each file.
 fn looks(config: &GlobalConfig) -> Vec<(PathBuf, Option<FileFingerprint>)> {
     let look = |file: &Path| fingerprint(file);
     files(config).unwrap_or_default().into_iter().map(|file| (file.clone(), look(&file))).collect()
 }
 
-/// Takes up changes of the files until shutdown. A file that is not valid changes nothing.
+/// Reloads changed files until shutdown. An invalid file changes nothing.
 pub(crate) async fn follow(
     clusters: Arc<ClusterSet>,
     config: GlobalConfig,

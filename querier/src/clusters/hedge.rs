@@ -1,5 +1,5 @@
-//! Asks a second querier of a cluster when the first one is silent for longer than usual, or seems to be gone. The first answer
-//! counts.
+//! Hedged calls: asks a second querier of a cluster when the first is slower than usual or seems unreachable. The first answer
+//! wins.
 
 use std::collections::VecDeque;
 use std::future::{Future, pending};
@@ -9,17 +9,17 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// Nobody is asked again before this time.
+/// The minimum delay before a slow call is hedged.
 const SILENCE_MIN: Duration = Duration::from_millis(200);
-/// Of this many calls one may be made twice.
+/// One in this many calls may be hedged.
 const CALLS_PER_HEDGE: u64 = 20;
-/// How many calls are remembered.
+/// How many call durations are kept.
 const RECENT_MAX: usize = 100;
 
-/// Whether a call may be made twice.
+/// When a call may be hedged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HedgePolicy {
-    /// Its answer is large, so only when the first querier seems to be gone.
+    /// Only when the first querier seems unreachable, because the answer is large.
     WhenLost,
     /// Also when the first querier takes longer than usual.
     WhenSilent,
@@ -33,18 +33,18 @@ pub(crate) struct CallPace(Mutex<RecentCalls>);
 struct RecentCalls {
     made: u64,
     made_twice: u64,
-    /// What the last ones took.
+    /// The durations of the latest calls.
     recent: VecDeque<Duration>,
 }
 
 impl CallPace {
-    /// Counts a call; returns after which silence it may be made again.
+    /// Counts a call; returns how long to wait before hedging it.
     fn begin(&self) -> Duration {
         let mut calls = self.0.lock();
         calls.made += 1;
         let mut recent: Vec<Duration> = calls.recent.iter().copied().collect();
         recent.sort_unstable();
-        // 95 of 100 take no longer.
+        // The 95th percentile.
         let usual = recent.get(recent.len() * 95 / 100).copied().unwrap_or_default();
         usual.max(SILENCE_MIN)
     }
@@ -57,7 +57,7 @@ impl CallPace {
         }
     }
 
-    /// Returns whether one more call may be made twice, and counts it.
+    /// Returns whether one more call may be hedged, and counts it.
     fn may_repeat(&self) -> bool {
         let mut calls = self.0.lock();
         let may_repeat = (calls.made_twice + 1) * CALLS_PER_HEDGE <= calls.made;
@@ -66,8 +66,8 @@ impl CallPace {
     }
 }
 
-/// Returns the first answer of two calls. The second one is made when nothing has begun to come of the first for a while, or once
-/// `lost` says that the first querier seems to be gone.
+/// Returns the first answer of two calls. The second call is made when the first has not begun to answer for a while, or once
+/// `lost` signals that the first querier seems unreachable.
 pub(super) async fn hedged<T, E>(
     (pace, policy): (&CallPace, HedgePolicy),
     begun: &Notify,
@@ -122,7 +122,7 @@ mod tests {
         answer
     }
 
-    /// Makes a call to a cluster of which nothing says that it is gone.
+    /// Calls a cluster that is never reported as unreachable.
     async fn slow(
         pace: &CallPace,
         begun: &Notify,
@@ -132,7 +132,7 @@ mod tests {
         hedged((pace, HedgePolicy::WhenSilent), begun, pending(), first, second).await
     }
 
-    /// Makes as many calls as allow for one that is made twice.
+    /// Makes enough calls to allow one hedged call.
     async fn warmed_up(took_ms: u64) -> CallPace {
         let pace = CallPace::default();
         for _ in 1..CALLS_PER_HEDGE {
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_querier_costs_the_usual_time_and_a_round_trip() {
         for (usual_ms, patience_ms) in [(30, 200), (700, 700)] {
-            // Such calls are too few yet for one to be made twice.
+            // There are too few calls so far to allow a hedge.
             let pace = warmed_up(usual_ms).await;
             let asked_at = Instant::now();
             let answer = slow(&pace, &Notify::new(), pending(), after(30, Ok(2))).await;
@@ -153,7 +153,7 @@ mod tests {
             let took_ms = asked_at.elapsed().as_millis();
             // Timers may be a millisecond late.
             assert!((patience_ms + 30..patience_ms + 35).contains(&took_ms), "{took_ms} ms");
-            // One of twenty.
+            // One call in twenty may be hedged.
             let answer = slow(&pace, &Notify::new(), after(5000, Ok(1)), after(0, Ok(2))).await;
             assert_eq!(answer, Ok(1));
         }
@@ -171,7 +171,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_querier_that_is_gone_is_not_waited_for() {
         for policy in [HedgePolicy::WhenLost, HedgePolicy::WhenSilent] {
-            // No call of these may be made twice for being slow.
+            // None of these calls may be hedged for being slow.
             let pace = CallPace::default();
             let gone = || tokio::time::sleep(Duration::from_secs(3));
             let begun = Notify::new();

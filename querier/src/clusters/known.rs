@@ -1,4 +1,4 @@
-//! What is known of a cluster without asking it, and which way leads to each. Pure.
+//! What a querier knows about each cluster without asking it, and the route to each. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use storage::SelectRequest;
 
 use super::watch::{EntryHealth, WatchedStatus};
 
-/// How many values of their own series may have for the name of an external label until they are no longer told.
+/// The maximum number of values announced per external label that series also carry themselves. Beyond it, no list is announced.
 pub(super) const OWN_VALUES_MAX: usize = 100;
 
 /// A cluster as its querier describes it.
@@ -24,23 +24,23 @@ pub(crate) struct KnownCluster {
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
     /// No sample is older, ms; `None` when that is not known.
     pub(crate) start_ms: Option<TimestampMs>,
-    /// The queriers that pass on its answers, the nearest first.
+    /// The queriers that forward its answers, the nearest first.
     pub(crate) path: Vec<String>,
-    /// From what time its samples count, ms, where another cluster with the same external labels has older ones.
+    /// The time from which its samples are used, ms, if another cluster with the same external labels has older ones.
     pub(crate) since_ms: Option<TimestampMs>,
-    /// Before when its samples count, ms, where another one has newer ones.
+    /// The time before which its samples are used, ms, if another such cluster has newer ones.
     pub(crate) until_ms: Option<TimestampMs>,
 }
 
 impl KnownCluster {
-    /// Returns whether there may be samples of a time that a selector selects.
+    /// Returns whether the cluster may have samples in `range` that match the selector.
     pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
             && !self.times().intersect(&range).is_empty()
             && matchers.iter().all(|matcher| self.may_match(matcher))
     }
 
-    /// Returns when its samples count.
+    /// Returns the time range in which its samples are used.
     pub(crate) fn times(&self) -> TimeRange {
         let end_ms = self.until_ms.map_or(TimestampMs::MAX, |until_ms| until_ms.saturating_sub(1));
         TimeRange::new(self.since_ms.unwrap_or(TimestampMs::MIN), end_ms)
@@ -55,7 +55,7 @@ impl KnownCluster {
             }
     }
 
-    /// Returns why there is nothing of what a query selects; `None` when there may be something.
+    /// Returns why the cluster has nothing that a query selects; `None` if it may have something.
     pub(super) fn left_out(&self, selects: &[SelectRequest]) -> Option<String> {
         if selects.iter().any(|select| self.may_have(&select.matchers, select.range)) {
             return None;
@@ -68,7 +68,8 @@ impl KnownCluster {
         })
     }
 
-    /// Returns whether there may be samples of a time that one of some selectors selects, or any when there are none.
+    /// Returns whether the cluster may have samples in `range` that match one of the selectors. Without selectors, any sample
+    /// matches.
     pub(crate) fn may_have_any(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> bool {
         let has = |matchers: &Vec<Matcher>| self.may_have(matchers, range);
         if selectors.is_empty() { self.may_have(&[], range) } else { selectors.iter().any(has) }
@@ -119,11 +120,11 @@ impl From<wire::Cluster> for KnownCluster {
     }
 }
 
-/// Chooses by which entry each cluster is read; returns those of each entry. `name` is that of this querier in paths, `own` the
-/// cluster that it reads itself.
+/// Chooses the entry through which each cluster is read; returns the clusters of each entry. `name` is this querier's name in
+/// paths, `own` its local cluster.
 ///
-/// An entry that answers goes before one that does not, then the shorter path, then the first entry. Behind one that has never
-/// told anything there is a cluster that may have everything, so that it is asked, and named.
+/// Prefers an entry that answers, then the shorter path, then the first entry. An entry that has never announced anything is
+/// assumed to have a cluster that may hold any data, so that it is queried, and reported if it fails.
 pub(super) fn ways(
     name: &str,
     own: Option<&str>,
@@ -247,7 +248,7 @@ mod tests {
                 ways.iter().map(|way| way.iter().map(|known| known.uuid.as_str()).collect()).collect();
             assert_eq!(uuids, expected);
         };
-        // A diamond: the shorter way, then the first entry; the local cluster is nobody else's.
+        // A diamond: the shorter path wins, then the first entry; the local cluster is never read through an entry.
         let far = || vec![known("1", &["t", "x"]), known("2", &["t", "y"]), known("own", &["t", "z"])];
         check(&[entry(false, far()), entry(false, vec![known("1", &["x"])])], &[&["2"], &["1"]]);
         check(&[entry(false, far()), entry(true, vec![known("1", &["x"])])], &[&["1", "2"], &[]]);
@@ -256,7 +257,7 @@ mod tests {
             &[&["1"], &[]],
         );
         check(&[("new", WatchedStatus::default())], &[&["me/new"]]);
-        // A loop: what comes back by way of this querier is dropped.
+        // A loop: a cluster whose path includes this querier is dropped.
         check(&[entry(false, vec![known("1", &["t", "me"]), known("2", &["t"])])], &[&["2"]]);
     }
 }

@@ -15,27 +15,27 @@ use tokio_util::sync::CancellationToken;
 use super::known::{KnownCluster, OWN_VALUES_MAX};
 use crate::view::ClusterViews;
 
-/// How often recent series are looked at for values of their own.
+/// How often recent series are scanned for labels that have the name of an external label.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
-/// How far back that reaches; series that are older were seen before.
+/// How far back that scan reaches; an earlier scan has seen older series.
 const LOOK_BACK_MS: i64 = 3_600_000;
-/// How often all series are looked at, since old ones may be imported.
+/// How often all series are scanned, since old ones may be imported.
 const FULL_LOOK_INTERVAL: Duration = Duration::from_secs(3600);
-/// The pause after a look that failed.
+/// The pause after a failed scan.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// The values that series have of their own for an external label; `None` for too many.
+/// The values that series themselves carry under an external label's name; `None` if there are too many.
 type OwnValues = Option<BTreeSet<String>>;
 
 /// The local cluster.
 pub(crate) struct OwnCluster {
     pub(crate) views: ClusterViews,
     now_ms: fn() -> TimestampMs,
-    /// By external label; one that was not looked at yet is missing. Values only come, so that none is missed.
+    /// Keyed by external label; a label not scanned yet is absent. Values are only ever added, so that none is missed.
     own_values: RwLock<BTreeMap<String, OwnValues>>,
 }
 
-/// Returns from what time there are samples in blocks; `None` while there is no block that says so.
+/// Returns the earliest time that blocks cover; `None` while the blocks do not determine it.
 pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
     state.catalogue.active().map(|meta| meta.range.start).min()
 }
@@ -45,7 +45,7 @@ impl OwnCluster {
         Self { views, now_ms, own_values: RwLock::default() }
     }
 
-    /// Returns what is told of the cluster; `None` before it was founded.
+    /// Returns the cluster's announcement; `None` before the cluster is founded.
     pub(crate) fn known(&self) -> Option<KnownCluster> {
         let state = self.views.fleet.session.state();
         let settings = state.settings.as_ref()?;
@@ -67,7 +67,7 @@ impl OwnCluster {
         })
     }
 
-    /// Looks for values that series have of their own for external labels, until shutdown.
+    /// Scans for values that series themselves carry under external label names, until shutdown.
     pub(crate) async fn look(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut last_full = None;
         loop {
@@ -90,7 +90,7 @@ impl OwnCluster {
         }
     }
 
-    /// Adds the values of a time; `None` when they could not be read.
+    /// Adds the values found in a time range; `None` if they could not be read.
     async fn look_at(&self, range: TimeRange) -> Option<()> {
         let names = self.known()?.external;
         let view = self.views.pinned(Completeness::Strict);

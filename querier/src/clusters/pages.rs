@@ -1,6 +1,6 @@
-//! Rules, alerts and targets of all clusters: those of the own one, and what others tell of theirs.
+//! Rules, alerts and targets of all clusters: the local ones, and those that remote clusters report.
 //!
-//! A rule file of another cluster is shown as `eu:FILE`, since programs tell groups apart by file and name.
+//! A rule file of another cluster is shown as `eu:FILE`, since clients identify groups by file and name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl TargetsSource for AllTargets {
 pub(super) fn label_alerts(groups: &mut [Group], external: &ExternalLabels) {
     let alerts = groups.iter_mut().flat_map(|group| &mut group.rules).flat_map(|rule| &mut rule.alerts);
     for alert in alerts {
-        // Labels that are none are left out where they are shown.
+        // Malformed labels are skipped when alerts are shown.
         if let Ok(labels) = LabelSet::from_bytes(&alert.labels) {
             alert.labels = Bytes::copy_from_slice(external.attach(&labels).as_bytes());
         }

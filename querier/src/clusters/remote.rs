@@ -1,4 +1,4 @@
-//! One entry as a query sees it: what it is asked for, and what becomes of it when it does not answer.
+//! One entry as a query sees it: the requests sent to it, and what happens when it does not answer.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,27 +43,27 @@ const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 /// How many bytes of results and states one entry may send for one query.
 const STATES_BYTES_MAX: u64 = 64 << 20;
 
-/// What one querier is asked by.
+/// The gRPC client for one remote querier.
 pub(super) type RemoteClient = ClustersClient<Channel>;
-/// A list on its way.
+/// A list request in flight.
 pub(super) type PendingList = BoxFuture<'static, Result<Response<ListResponse>, Status>>;
 
 /// A configured cluster, as one query reads it.
 pub(crate) struct RemoteQuerier {
     entry: Arc<FollowedEntry>,
     status: EntryStatus,
-    /// Those that are read by way of this entry.
+    /// The clusters that are read through this entry.
     pub(crate) clusters: Vec<KnownCluster>,
     completeness: Completeness,
     patience: Duration,
-    /// Bytes of samples that came for the query.
+    /// Bytes of samples received for the query.
     received: AtomicU64,
-    /// Why it did not evaluate the query: then it is not asked for samples either.
+    /// Why the entry failed to evaluate the query. Once this is set, it is not asked for samples either.
     failed: OnceLock<(ErrorKind, String)>,
     usage: ClusterUsage,
 }
 
-/// What an answer lacks when it may lack something: an error that became a warning.
+/// The missing part of a partial response: an error that became a warning.
 pub(super) type MissingPart = String;
 
 impl RemoteQuerier {
@@ -88,14 +88,14 @@ impl RemoteQuerier {
         }
     }
 
-    /// Returns the entry with other clusters to be read by it.
+    /// Returns a copy of the entry that reads the given clusters instead.
     pub(super) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
         let entry = Arc::clone(&self.entry);
         let status = self.status.clone();
         Self::new(entry, status, clusters, self.completeness, self.patience)
     }
 
-    /// Returns from what time the entry's samples count, where stores of Thanos have older ones.
+    /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
     pub(crate) fn since_ms(&self) -> Option<TimestampMs> {
         self.entry.config.since_ms
     }
@@ -113,12 +113,12 @@ impl RemoteQuerier {
         CallError::Local(self.error(ErrorKind::Corrupt, &text))
     }
 
-    /// Returns what the configuration calls it.
+    /// Returns the entry's name in the configuration.
     pub(super) fn name(&self) -> &str {
         &self.entry.config.name
     }
 
-    /// Returns the entry as people see it.
+    /// Returns the entry's status, for display.
     pub(super) fn shown(&self) -> OtherCluster {
         OtherCluster {
             name: self.name().to_owned(),
@@ -134,7 +134,7 @@ impl RemoteQuerier {
         }
     }
 
-    /// Returns what it had to do with a query that selects this.
+    /// Reports the entry's part in a query with these selects.
     pub(super) fn read_for(&self, selects: &[SelectRequest]) -> ClusterRead {
         let reasons: Option<Vec<String>> =
             self.clusters.iter().map(|known| known.left_out(selects)).collect();
@@ -153,18 +153,18 @@ impl RemoteQuerier {
         format!("cluster {} at {address}", quote(self.name()))
     }
 
-    /// Returns a warning as this querier tells it.
+    /// Returns a remote warning as this querier reports it.
     fn named(&self, warning: &str) -> String {
         format!("cluster {}: {warning}", quote(&self.entry.config.name))
     }
 
-    /// Returns for whom a request is; `None` when none of the clusters can have anything.
+    /// Returns the scope of a request; `None` if none of the clusters can have matching data.
     pub(super) fn scope(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Option<Scope> {
         let clusters: Vec<&KnownCluster> = self.clusters.iter().filter(|known| may_have(known)).collect();
         (!clusters.is_empty()).then(|| self.scope_of(&clusters))
     }
 
-    /// Returns the clusters that can have something, in lists of which none has two with the same external labels.
+    /// Returns the clusters that may have matching data, split so that no list has two with the same external labels.
     pub(super) fn told_apart(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Vec<Vec<&KnownCluster>> {
         let mut lists: Vec<Vec<&KnownCluster>> = Vec::new();
         for known in self.clusters.iter().filter(|known| may_have(known)) {
@@ -177,7 +177,7 @@ impl RemoteQuerier {
         lists
     }
 
-    /// Returns for whom a request is that is for these clusters.
+    /// Returns the scope of a request to these clusters.
     pub(super) fn scope_of(&self, clusters: &[&KnownCluster]) -> Scope {
         let clusters = clusters.iter().map(|known| known.uuid.clone()).collect();
         let completeness = match self.completeness {
@@ -188,7 +188,7 @@ impl RemoteQuerier {
         Scope { clusters, completeness: completeness.into() }
     }
 
-    /// Asks queriers one after the other, as long as they are away.
+    /// Tries queriers in order until one is reachable.
     async fn in_turn<T, F, Fut>(
         &self,
         addresses: &[String],
@@ -217,7 +217,7 @@ impl RemoteQuerier {
         Err(self.unreachable(&last))
     }
 
-    /// Asks one of the entry's queriers, and others when it is away, seems to be gone or, where that is allowed, is silent.
+    /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
     async fn ask<T, F, Fut>(&self, hedge: HedgePolicy, call: F) -> Result<T, StorageError>
     where
         F: Fn(RemoteClient) -> Fut,
@@ -231,7 +231,7 @@ impl RemoteQuerier {
         }
         let begun = Arc::new(Notify::new());
         let ask = async {
-            // An answer on its way is large.
+            // Boxed, because the future is large.
             let first = Box::pin(self.in_turn(&self.status.addresses, &begun, &call));
             match self.status.addresses.as_slice() {
                 [_, others @ ..] if !others.is_empty() => {
@@ -306,7 +306,7 @@ impl RemoteQuerier {
         let mut set =
             PartSet { series: Vec::new(), warnings: Vec::new(), memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());
-        // The first one comes when all is selected.
+        // The first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
         while let Some(part) = next {
             set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
@@ -344,7 +344,7 @@ impl RemoteQuerier {
         Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)))
     }
 
-    /// Has a fragment of a query evaluated. `None` when the entry does not know how.
+    /// Evaluates a query fragment remotely. `None` if the entry does not support it.
     async fn evaluate(
         &self,
         scope: &Scope,
@@ -360,7 +360,7 @@ impl RemoteQuerier {
         if let Err(error) = answer.as_ref()
             && is_missing(error)
         {
-            // The first reason counts.
+            // The first error is kept.
             let _ = self.failed.set((error.kind, error.message.clone()));
         }
         answer
@@ -375,7 +375,7 @@ impl RemoteQuerier {
         let mut frames = Vec::new();
         let mut held = memory.empty();
         let mut received = 0;
-        // The first one comes when all is evaluated.
+        // The first part arrives only after the whole evaluation has finished.
         let mut next = parts.message().await.map_err(own_fault)?;
         while let Some(EvaluatePart { frame }) = next {
             let packed = frame.unwrap_or_default();
@@ -396,7 +396,7 @@ impl RemoteQuerier {
         Ok((!frames.is_empty()).then(|| FragmentResult { frames, memory: Some(Arc::new(held)), origin }))
     }
 
-    /// Asks for a list. What is missing is a warning in any case, as with targets.
+    /// Requests a list. A missing answer is always a warning, as with targets.
     pub(super) async fn list<M: PackableMessage>(
         &self,
         call: impl Fn(RemoteClient) -> PendingList,
@@ -416,7 +416,7 @@ impl RemoteQuerier {
     }
 }
 
-/// What is wrong with the query itself is said as it would be here; a limit over there is named with its cluster.
+/// Reports an error in the query itself as a local one would read; an error for a remote limit names its cluster.
 fn own_fault(status: Status) -> CallError {
     match kind_of_status(&status) {
         ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),

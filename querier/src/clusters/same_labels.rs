@@ -1,5 +1,5 @@
-//! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or goes on
-//! where the other ended ([`set_times`]); else both are read, and their series are merged as replicas ([`merge`]).
+//! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or
+//! continues where the other ended ([`set_times`]); else both are read, and their series are merged as replicas ([`merge`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -14,8 +14,8 @@ use super::known::KnownCluster;
 use super::watch::{EntryHealth, WatchedStatus};
 use crate::seams::{DecodedSamples, SAMPLE_BYTES, SamplePart, seamed};
 
-/// Leaves, of entries that mirror one another, the clusters of the first one that answers. `mirror_of` has for each entry the name
-/// of the one that it mirrors.
+/// Among entries that mirror one another, keeps the clusters of the first that answers. `mirror_of` holds, for each entry, the
+/// name of the entry that it mirrors.
 pub(super) fn leave_one(
     ways: &mut [Vec<KnownCluster>],
     entries: &[(&str, WatchedStatus)],
@@ -29,7 +29,7 @@ pub(super) fn leave_one(
         let held = entries[chosen].1.clusters.clone();
         for other in all.into_iter().filter(|entry| *entry != chosen) {
             ways[other].retain(|known| {
-                // What never told its labels was declared the same.
+                // A cluster that never announced its labels is taken to be the same, as configured.
                 let has_same = |one: &KnownCluster| one.external == known.external;
                 known.ready && held.as_ref().is_some_and(|held| !held.iter().any(has_same))
             });
@@ -37,8 +37,8 @@ pub(super) fn leave_one(
     }
 }
 
-/// Sets from when until when the samples of clusters count of which others have the same external labels. Each comes with the time
-/// from which on the configuration says that it counts.
+/// Sets the time range in which each cluster's samples are used, for clusters that share external labels. Each cluster comes
+/// with its configured start time.
 pub(super) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<TimestampMs>)>) {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (known, since_ms) in clusters.filter(|(known, _)| known.ready) {
@@ -47,7 +47,7 @@ pub(super) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster
     for group in groups.into_values().filter(|group| group.len() > 1) {
         let starts: BTreeSet<Option<TimestampMs>> = group.iter().map(|(_, since_ms)| *since_ms).collect();
         for (known, since_ms) in group {
-            // Nobody has what is before the first one.
+            // No other cluster covers the time before the first one.
             let since_ms_here = since_ms.filter(|_| starts.first() != Some(&since_ms));
             let until_ms = starts.range((Excluded(since_ms), Unbounded)).next().copied().flatten();
             known.since_ms = known.since_ms.max(since_ms_here);
@@ -66,7 +66,7 @@ pub(super) struct AlikeClusters<'a> {
     members: Vec<(&'a str, &'a KnownCluster)>,
 }
 
-/// Returns the clusters that cannot be told apart. Each comes with the name of its entry.
+/// Returns the clusters that share external labels. Each comes with the name of its entry.
 pub(super) fn alike<'a>(
     clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>,
 ) -> Vec<AlikeClusters<'a>> {
@@ -79,7 +79,7 @@ pub(super) fn alike<'a>(
 }
 
 impl AlikeClusters<'_> {
-    /// Names those that are merged as replicas, if there are any.
+    /// Returns a warning that names the clusters merged as replicas, if there are any.
     pub(super) fn warning(&self) -> Option<String> {
         let mut replicas: BTreeMap<Option<TimestampMs>, Vec<String>> = BTreeMap::new();
         for (entry, known) in &self.members {
@@ -93,7 +93,7 @@ impl AlikeClusters<'_> {
     }
 }
 
-/// When samples of a cluster count that has the same external labels as another one.
+/// The time range in which a cluster's samples are used, when another cluster has the same external labels.
 pub(super) struct CountedSpan {
     external: BTreeMap<String, String>,
     times: TimeRange,
@@ -109,7 +109,7 @@ impl CountedSpan {
     }
 }
 
-/// Puts answers together. `counted` says for each of them which of its series others may have as well.
+/// Merges answers. For each answer, `counted` says which of its series other answers may also contain.
 pub(super) async fn merge(
     answers: Vec<Vec<PartSeries>>,
     counted: Vec<Vec<CountedSpan>>,
@@ -140,9 +140,9 @@ fn join(
     /// The copies of one series.
     #[derive(Default)]
     struct SeriesCopies {
-        /// By the times for which they count.
+        /// Keyed by the time range in which they are used.
         replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<Arc<dyn SampleSource>>>,
-        /// Those of clusters that have other external labels.
+        /// Copies from clusters with other external labels.
         federated: Vec<SamplePart>,
     }
     let mut all: BTreeMap<LabelSet, SeriesCopies> = BTreeMap::new();
@@ -175,7 +175,7 @@ fn join(
     Ok(series)
 }
 
-/// Merges replicas by Thanos's rule. `times` is when they count.
+/// Merges replicas by Thanos's rule. `times` is the range in which they are used.
 fn as_one(
     copies: &[Arc<dyn SampleSource>],
     range: TimeRange,
@@ -192,7 +192,7 @@ fn as_one(
     }
     replicas.sort_by_key(|samples| samples.timestamps.first().copied());
     let mut samples = merge_replicas(replicas, ReplicaDedup::Penalty, kind);
-    // Another cluster goes on from there; what goes on from one itself has to keep its beginning.
+    // Another cluster continues from there; a copy that itself continues another must keep its beginning.
     let is_first = times.start <= range.start && times.end < range.end;
     if kind == SeriesKind::Counter
         && is_first
@@ -204,7 +204,7 @@ fn as_one(
     Ok(Arc::new(DecodedSamples { samples, _memory: None }))
 }
 
-/// Returns the number that the first copy with a sample of a time has there.
+/// Returns the value at `time_ms` of the first copy that has a sample at that time.
 fn shown_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
     for copy in copies {
         let mut samples = Samples::default();

@@ -37,9 +37,9 @@ use crate::rules::RulersPort;
 use crate::targets::ScrapersPort;
 use crate::view::PartSet;
 
-/// How often it is looked whether something has changed.
+/// How often to check for changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a sign of life is given.
+/// How often a keepalive is sent.
 const LIFE_INTERVAL: Duration = Duration::from_secs(2);
 /// A part is sent as soon as it holds this many bytes; a single series is never divided.
 const FRAME_BYTES: usize = 1 << 20;
@@ -105,7 +105,7 @@ impl ClustersService {
         view.map_err(|text| status(ErrorKind::Unavailable, text))
     }
 
-    /// Runs a read over the clusters of a scope in its turn.
+    /// Runs a read over the clusters of a scope, once the query limits admit it.
     async fn read<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
         scope: Option<Scope>,
@@ -126,7 +126,7 @@ impl ClustersService {
     }
 }
 
-/// Returns what is told of the clusters behind this querier.
+/// Returns the announcements of the clusters behind this querier.
 fn announced(clusters: &ClusterSet) -> Vec<Cluster> {
     let (name, _) = clusters.identity();
     let (own, remotes) = clusters.parties(Completeness::Strict);
@@ -138,13 +138,13 @@ fn announced(clusters: &ClusterSet) -> Vec<Cluster> {
     all.map(passed_on).collect()
 }
 
-/// What a listener was told.
+/// The state last sent to a watcher.
 struct ToldState {
     clusters: Option<Vec<Cluster>>,
     at: Instant,
 }
 
-/// Cuts series into parts of a size that is good to send.
+/// Splits series into parts of a suitable size for sending.
 fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
     let PartSet { series, warnings, memory, coarse } = set;
     let first = SelectPart {
@@ -155,7 +155,7 @@ fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
     };
     let mut series = series.into_iter();
     let next = move || {
-        // What is being sent is held until the last part.
+        // The memory stays reserved until the last part is sent.
         let _held = &memory;
         let mut frame = FrameBuilder::default();
         while frame.size_bytes() < FRAME_BYTES
@@ -200,7 +200,7 @@ impl ClustersApi for ClustersService {
                 return Some((Ok(announcement), (all, shutdown, told)));
             }
             let pause = tokio::time::sleep(LOOK_INTERVAL);
-            // A listener must not keep the process from stopping.
+            // A watcher must not keep the process from stopping.
             shutdown.run_until_cancelled(pause).await?;
         };
         Ok(Response::new(Box::pin(stream::unfold((all, shutdown, told), next))))

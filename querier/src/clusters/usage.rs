@@ -1,4 +1,4 @@
-//! What one query had of an entry, for whoever explains the query.
+//! Statistics of one query's calls to an entry, for explaining the query.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ pub(super) struct ClusterUsage {
 }
 
 impl ClusterUsage {
-    /// Waits for an answer, and notes when it came.
+    /// Waits for an answer, and records when it arrived.
     pub(super) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
         let began = self.began.get_or_init(Instant::now);
         let answer = answer.await;
@@ -21,12 +21,12 @@ impl ClusterUsage {
         answer
     }
 
-    /// Notes that a part of an answer came.
+    /// Records that a part of an answer arrived.
     pub(super) fn received(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Notes what the query lacks; the first reason counts.
+    /// Records why the query's result is incomplete; the first reason is kept.
     pub(super) fn lacks(&self, reason: &str) {
         let _ = self.missing.set(reason.to_owned());
     }
@@ -35,7 +35,7 @@ impl ClusterUsage {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the time from the first question to the last answer.
+    /// Returns the time from the first request to the last answer.
     pub(super) fn took(&self) -> Duration {
         Duration::from_micros(self.took_micros.load(Ordering::Relaxed))
     }

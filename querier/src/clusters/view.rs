@@ -1,5 +1,5 @@
-//! All clusters as one: the [`Queryable`] of a query over several ones. To the engine each is a division that evaluates whatever
-//! it is asked, since its series differ from those of others in an external label.
+//! All clusters as one: the [`Queryable`] of a query over several clusters. To the engine each is a division that evaluates
+//! whatever it is asked, since its series differ from those of others in an external label.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,12 +37,12 @@ use crate::view::{ClusterView, PartSet};
 /// One view of the data of several clusters.
 #[derive(Clone)]
 pub(crate) struct GlobalView {
-    /// The local cluster, and what is known of it once it was founded.
+    /// The local cluster, and its description once it is founded.
     pub(super) own: Option<(ClusterView, Option<KnownCluster>)>,
     pub(super) remotes: Vec<Arc<RemoteQuerier>>,
-    /// A name that was asked for and that no cluster has.
+    /// A requested name that no cluster has.
     pub(super) unknown: Option<String>,
-    /// Evaluates for the local cluster what others evaluate for theirs.
+    /// Evaluates fragments for the local cluster, as remote queriers do for theirs.
     pub(super) engine: Engine,
 }
 
@@ -89,7 +89,7 @@ fn labels_of<'a>(
     labels
 }
 
-/// What clusters have of a selector, in the order of the configuration.
+/// The series that each cluster returned for a selector, in configuration order.
 struct FoundByClusters {
     lists: Vec<Vec<PartSeries>>,
     warnings: Vec<String>,
@@ -99,13 +99,13 @@ struct FoundByClusters {
     counted: Vec<Vec<CountedSpan>>,
 }
 
-/// Returns when series count that others may have as well: those of clusters that cannot be told apart.
+/// Returns the time ranges in which to use series that may be duplicated: those of clusters that share external labels.
 fn counted(clusters: &[&KnownCluster], alike: &[AlikeClusters<'_>]) -> Vec<CountedSpan> {
     let is_alike = |known: &&&KnownCluster| alike.iter().any(|group| *group.external == known.external);
     clusters.iter().filter(is_alike).map(|known| CountedSpan::new(known)).collect()
 }
 
-/// Returns what covers the slots of both.
+/// Returns a span that covers the slots of both.
 fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
     let Some(one) = a else { return a.or(b) };
     let Some(other) = b else { return a.or(b) };
@@ -122,7 +122,7 @@ fn wire_labels(scope: Scope, request: &LabelRequest, name: &str) -> LabelsReques
             selectors: request.selectors.iter().map(selector).collect(),
             start_ms: request.range.start.0,
             end_ms: request.range.end.0,
-            // One more than wanted tells whether there is more.
+            // One extra result shows whether there are more.
             limit: request.limit.map_or(0, |limit| limit as u64 + 1),
             name: name.to_owned(),
         }),
@@ -130,7 +130,7 @@ fn wire_labels(scope: Scope, request: &LabelRequest, name: &str) -> LabelsReques
 }
 
 impl GlobalView {
-    /// Leaves the clusters for which a condition holds, given the name of their entry.
+    /// Keeps the clusters for which a condition holds, given the name of their entry.
     pub(super) fn retain(&mut self, mut is_left: impl FnMut(&str, &KnownCluster) -> bool) {
         for remote in &mut self.remotes {
             let mut clusters = remote.clusters.clone();
@@ -139,14 +139,14 @@ impl GlobalView {
         }
     }
 
-    /// Fails when a cluster was asked for that is not there.
+    /// Fails if the query names an unknown cluster.
     fn all_known(&self) -> Result<(), StorageError> {
         let Some(name) = &self.unknown else { return Ok(()) };
         let text = format!("no cluster is called {}: correct the parameter clusters", quote(name));
         Err(StorageError::new(ErrorKind::Invalid, text))
     }
 
-    /// Returns the rule groups of the other clusters as they are sent, and what is missing.
+    /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
     pub(super) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
         let without_alerts = alerts == AlertList::LeftOut;
         let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
@@ -164,7 +164,7 @@ impl GlobalView {
         Ok((groups, warnings))
     }
 
-    /// Returns the targets of the other clusters as they are sent, and what is missing.
+    /// Returns the targets of remote clusters in wire format, and warnings for missing ones.
     pub(super) async fn targets(&self) -> Result<(Vec<Target>, Vec<String>), StorageError> {
         let wire = |scope| TargetsRequest { scope: Some(scope) };
         let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
@@ -174,13 +174,13 @@ impl GlobalView {
         Ok((targets.concat(), warnings.concat()))
     }
 
-    /// Returns the local cluster if it may have something.
+    /// Returns the local cluster if it may have matching data.
     fn own(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Option<&ClusterView> {
         let (view, known) = self.own.as_ref()?;
         known.as_ref().is_none_or(may_have).then_some(view)
     }
 
-    /// Returns the entries that may have something, with whom each is asked for.
+    /// Returns the entries that may have matching data, each with the scope of its request.
     fn asked(
         &self,
         may_have: impl Fn(&KnownCluster) -> bool,
@@ -188,7 +188,7 @@ impl GlobalView {
         self.remotes.iter().filter_map(move |remote| Some((remote, remote.scope(&may_have)?)))
     }
 
-    /// Returns the clusters that may have something and cannot be told apart.
+    /// Returns the clusters that may have matching data and share external labels.
     fn alike(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Vec<AlikeClusters<'_>> {
         let own = self.own.iter().filter_map(|(_, known)| known.as_ref());
         let own = own.map(|known| (known.name.as_str(), known));
@@ -255,7 +255,7 @@ impl GlobalView {
         Ok(found)
     }
 
-    /// Asks every entry that may have something for a list.
+    /// Requests a list from every entry that may have matching data.
     async fn lists<W, M: PackableMessage, T>(
         &self,
         may_have: impl Fn(&KnownCluster) -> bool,
@@ -277,7 +277,7 @@ impl GlobalView {
         try_join_all(asked.collect::<Vec<_>>()).await
     }
 
-    /// Selects for whoever hands the series on as they are encoded.
+    /// Selects series without decoding them, for a caller that forwards them.
     pub(super) async fn select_parts(
         &self,
         request: &SelectRequest,
@@ -299,7 +299,7 @@ fn texts(found: StringsResponse) -> Result<Vec<String>, StorageError> {
     Ok(found.values)
 }
 
-/// Puts lists together and cuts them.
+/// Merges lists and truncates the result to `limit`.
 fn labelled<T: Ord>(parts: Vec<LabelResponse<T>>, limit: Option<usize>) -> LabelResponse<T> {
     let mut lists = Vec::new();
     let mut warnings = Vec::new();
@@ -314,7 +314,7 @@ fn labelled<T: Ord>(parts: Vec<LabelResponse<T>>, limit: Option<usize>) -> Label
     LabelResponse { values, warnings }
 }
 
-/// Asks for one more than wanted, which tells whether there is more.
+/// Requests one extra result, which shows whether there are more.
 fn one_more(request: &LabelRequest) -> LabelRequest {
     LabelRequest { limit: request.limit.map(|limit| limit.saturating_add(1)), ..request.clone() }
 }
@@ -325,7 +325,7 @@ impl Queryable for GlobalView {
         let FoundByClusters { lists, warnings, mut memory, coarse, counted } =
             self.find(request, memory).await?;
         let series = if counted.iter().all(Vec::is_empty) {
-            // External labels are on them already.
+            // The series already have their external labels.
             merge_series(lists, &Arc::<ExternalLabels>::default(), &[]).await?
         } else {
             let merged = merge(lists, counted, request, memory).await?;
@@ -390,7 +390,7 @@ impl Queryable for GlobalView {
     }
 
     async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
-        // They live in heads, whatever blocks there are.
+        // Exemplars are stored in heads, so the time range of blocks does not matter.
         let may_have = |known: &KnownCluster| known.may_have_any(&request.selectors, TimeRange::ALL);
         let wire = |scope| {
             let labels = wire_labels(Scope::default(), request, "").labels.unwrap_or_default();
@@ -428,7 +428,7 @@ impl Queryable for GlobalView {
         let may_have = |known: &KnownCluster| {
             selects.iter().any(|select| known.may_have(&select.matchers, select.range))
         };
-        // What is wrong is told by whoever selects, and replicas are merged there.
+        // The select path reports errors and merges replicas.
         if self.unknown.is_some() || !self.alike(may_have).is_empty() {
             return Vec::new();
         }

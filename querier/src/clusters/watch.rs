@@ -1,7 +1,7 @@
 //! Follows one entry of the configuration: which of its queriers answers, and which clusters are behind it.
 //!
-//! One querier is listened to, and asked; when it falls silent, the next one is. The entry counts as away once none of them
-//! has answered in a round, and what it told last is remembered.
+//! One querier at a time is watched and queried; when it stops responding, the next takes over. The entry is unreachable once
+//! no querier has answered in a round. Its last announcement is kept.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -23,27 +23,27 @@ use super::hedge::CallPace;
 use super::known::KnownCluster;
 use crate::callers::CalledEntry;
 
-/// How long a querier may say nothing: it gives a sign of life every two seconds.
+/// How long a querier may be silent: it sends a keepalive every two seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
-/// After this silence a querier seems to be gone, and calls to it are made to another one as well: two signs are missing.
+/// After this silence (two missed keepalives) a querier seems unreachable, and calls to it also go to another querier.
 const LOST_AFTER: Duration = Duration::from_millis(4_500);
-/// How often names are looked up while a querier is listened to: its cluster may have got others.
+/// How often names are resolved while a querier is watched: its cluster may have new queriers.
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a querier may take to begin.
+/// How long a querier may take to send its first message.
 const FIRST_WORD_MAX: Duration = Duration::from_secs(3);
-/// The pause between two rounds in which nobody answered.
+/// The pause between two rounds in which no querier answered.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often the round trip is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// A round trip that takes longer is not measured, so that silence is noticed in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
-/// How long a name may take to be looked up.
+/// The timeout for resolving a name.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether an entry answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum EntryHealth {
-    /// Nobody has answered yet, and nobody has failed.
+    /// No querier has answered or failed yet.
     #[default]
     Unknown,
     Live,
@@ -52,23 +52,23 @@ pub(crate) enum EntryHealth {
     },
 }
 
-/// What is known of an entry.
+/// The last known status of an entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatchedStatus {
     pub(crate) health: EntryHealth,
-    /// Where its queriers are, the one that is listened to first.
+    /// The addresses of its queriers, the watched one first.
     pub(crate) addresses: Arc<Vec<String>>,
-    /// Those that are behind it; `None` as long as it has never told.
+    /// The clusters behind the entry; `None` until it has announced them.
     pub(crate) clusters: Option<Arc<Vec<KnownCluster>>>,
-    /// That of the querier that told them.
+    /// The release of the querier that announced them.
     pub(crate) release: String,
-    /// When it gave its last sign of life.
+    /// When its last message arrived.
     pub(crate) heard_at: Option<Instant>,
-    /// How long an empty request takes there and back.
+    /// The round-trip time of an empty request.
     pub(crate) round_trip: Option<Duration>,
 }
 
-/// An entry that is followed as long as it is kept.
+/// An entry that is followed until this value is dropped.
 pub(crate) struct FollowedEntry {
     pub(crate) config: RemoteCluster,
     connector: Connector,
@@ -77,7 +77,7 @@ pub(crate) struct FollowedEntry {
     _followed: DropGuard,
 }
 
-/// Who follows an entry.
+/// The task that follows an entry.
 struct EntryFollower {
     config: RemoteCluster,
     connector: Connector,
@@ -119,7 +119,7 @@ impl FollowedEntry {
         self.status.clone()
     }
 
-    /// Returns what asks a querier, and notifies when its answer begins.
+    /// Returns a client for a querier, which notifies when an answer begins.
     pub(crate) fn client(
         &self,
         address: &str,
@@ -128,7 +128,7 @@ impl FollowedEntry {
         Ok(client(noticing(self.connector.channel(address)?, Some(begun))))
     }
 
-    /// Returns once the querier that is listened to seems to be gone.
+    /// Returns once the watched querier seems unreachable.
     pub(crate) async fn lost(&self) {
         loop {
             let heard_at = self.status.borrow().heard_at;
@@ -142,7 +142,7 @@ impl FollowedEntry {
         }
     }
 
-    /// Returns the reason once the entry is away.
+    /// Returns the reason once the entry is unreachable.
     pub(crate) async fn away(&self) -> Arc<str> {
         let mut statuses = self.status();
         let away = statuses.wait_for(|status| matches!(status.health, EntryHealth::Away { .. })).await;
@@ -158,7 +158,7 @@ fn client(channel: Channel) -> ClustersClient<Channel> {
 }
 
 impl EntryFollower {
-    /// Listens to one querier after the other.
+    /// Watches the entry's queriers, one after another.
     async fn run(&self) {
         loop {
             let mut reasons = self.look_up().await;
@@ -181,7 +181,7 @@ impl EntryFollower {
         }
     }
 
-    /// Notes that nobody answers.
+    /// Records that no querier answers.
     fn gone(&self, reason: &str) {
         self.status.send_if_modified(|status| {
             let is_news = !matches!(&status.health, EntryHealth::Away { .. });
@@ -193,7 +193,7 @@ impl EntryFollower {
         });
     }
 
-    /// Looks up where the queriers are; a name that cannot be looked up keeps its last addresses. Returns the faults.
+    /// Resolves the queriers' addresses and returns the errors. A name that fails to resolve keeps its last addresses.
     async fn look_up(&self) -> Vec<String> {
         let (found, faults) = look_up(&self.config.addresses).await;
         if faults.is_empty() || self.status.borrow().addresses.is_empty() {
@@ -205,7 +205,7 @@ impl EntryFollower {
         faults
     }
 
-    /// Looks names up from time to time, so that there are others to ask when the querier that is listened to is gone.
+    /// Resolves names periodically, so that other queriers are known when the watched one fails.
     async fn look_up_again(&self) {
         loop {
             tokio::time::sleep(LOOK_UP_INTERVAL).await;
@@ -216,7 +216,7 @@ impl EntryFollower {
         }
     }
 
-    /// Listens to one querier until it falls silent; returns whether it ever said anything, and why that ended.
+    /// Watches one querier until it stops responding; returns whether it sent anything, and why the watch ended.
     async fn listen(&self, address: &str) -> (bool, String) {
         let mut client = match self.connector.channel(address) {
             Ok(channel) => client(channel),
@@ -248,7 +248,7 @@ impl EntryFollower {
         }
     }
 
-    /// Measures the round trip: the connection stands, and a querier begins to answer a listener at once.
+    /// Measures the round trip: the connection is already open, and a querier begins to answer a watcher at once.
     async fn measure(&self, client: &mut ClustersClient<Channel>) {
         let asked_at = Instant::now();
         if let Ok(Ok(_)) = tokio::time::timeout(ROUND_TRIP_MAX, client.watch(WatchRequest {})).await {
@@ -282,7 +282,7 @@ impl EntryFollower {
     }
 }
 
-/// Returns the `host:port` of all that addresses of the configuration stand for, and why names cannot be looked up.
+/// Resolves configured addresses; returns every `host:port` found, and an error for each name that failed.
 pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<String>) {
     let mut found = Vec::new();
     let mut faults = Vec::new();

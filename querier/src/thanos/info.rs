@@ -1,4 +1,4 @@
-//! `Info`: what this store has, asked every few seconds.
+//! `Info`: announces this store's contents. A Querier calls it every few seconds.
 //!
 //! A Querier skips a store whose announced labels cannot match. In Thanos a series has the external labels in any case; in Norn
 //! a label of its own wins. So each value that series have of their own under an external label's name is announced too, or the
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::{ThanosServices, wire_label};
 use crate::clusters::KnownCluster;
 
-/// How many label sets are announced of a cluster at most.
+/// The maximum number of label sets announced per cluster.
 const LABEL_SETS_MAX: usize = 100;
 
 #[tonic::async_trait]
@@ -37,7 +37,7 @@ impl Info for ThanosServices {
         let served = || Some(Served {});
         Ok(Response::new(InfoResponse {
             label_sets: tsdb_infos.iter().filter_map(|info| info.labels.clone()).collect(),
-            // Only behind this type are exemplars asked for with matchers of external labels.
+            // A Querier sends exemplar requests with matchers on external labels only to this component type.
             component_type: "query".to_owned(),
             store: Some(StoreInfo {
                 min_time: min_time.0,

@@ -67,7 +67,7 @@ fn wanted(selector: &[LabelMatcher], (start, end): (i64, i64), limit: i64) -> Re
     Ok(LabelRequest { selectors, range: TimeRange::from_ms(start, end), limit })
 }
 
-/// A Querier that aborts takes every warning for a missing part.
+/// A Querier that aborts treats every warning as a missing part.
 fn told(found: LabelResponse<String>, completeness: Completeness) -> (Vec<String>, Vec<String>) {
     let warnings = if completeness == Completeness::Exact { Vec::new() } else { found.warnings };
     (found.values, warnings)

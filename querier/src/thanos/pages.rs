@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 
 use super::{MessageStream, ThanosServices, messages, refuse, wire_label, wire_labels};
 
-/// The most entries of each list of statistics, as in `/api/v1/status/tsdb`.
+/// The maximum length of each statistics list, as in `/api/v1/status/tsdb`.
 const STATISTICS_MAX: usize = 10_000;
 
 fn unavailable(error: &StorageError) -> Status {

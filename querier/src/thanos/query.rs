@@ -1,5 +1,5 @@
-//! Whole queries, as a Querier in distributed mode hands them on: what it needs of this cluster is evaluated here, and values travel
-//! instead of samples.
+//! Whole queries, forwarded by a Querier in distributed mode. This cluster evaluates its part, and sends results instead of
+//! samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use tonic::{Request, Response, Status};
 
 use super::{MessageStream, ThanosServices, messages, refuse};
 
-/// How many series a message has at most, whatever is asked.
+/// The maximum number of series per message, whatever the request says.
 const BATCH_SERIES_MAX: usize = 1_000;
 
-/// What a request says besides its query and its steps.
+/// The parameters of a request besides its query and steps.
 struct QueryTerms {
     timeout_seconds: i64,
     lookback_seconds: i64,
@@ -48,7 +48,7 @@ impl QueryTerms {
     }
 }
 
-/// One message of an answer, whichever of the two.
+/// One message of the answer to an instant or range query.
 enum AnswerPart {
     Warning(String),
     Series(TimeSeries),

@@ -2,8 +2,8 @@
 //!
 //! - Series come in the order of the labels that they are sent with: a Querier merges stores without sorting again.
 //! - Chunks of one series never overlap. Overlapping ones count as another replica, whose samples are dropped.
-//! - Samples travel in the field `raw`, also where they stand for slots: which aggregate is wanted is known from the request,
-//!   and a Querier takes `raw` for every aggregate.
+//! - Samples are sent in the field `raw`, also for downsampled slots: which aggregate is wanted is known from the request, and
+//!   a Querier accepts `raw` for every aggregate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use xxhash_rust::xxh64::xxh64;
 
 use super::{MESSAGES_MAX, MessageStream, ThanosServices, completeness, matchers, refuse, wire_labels};
 
-/// How many samples a chunk has: limits of Thanos count a chunk as this many.
+/// Samples per chunk: Thanos's limits count every chunk as this many.
 const CHUNK_SAMPLES: usize = 120;
-/// A message with as many bytes of chunks is sent.
+/// A message is sent once it holds this many bytes of chunks.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// Series as they are sent: without replica labels, and those of the asked shard alone.
+/// Series ready to send: without replica labels, and only those of the requested shard.
 struct SentSeries {
     /// Samples are `None` when only labels are wanted.
     series: Vec<(LabelSet, Option<Arc<dyn SampleSource>>)>,
@@ -45,7 +45,7 @@ pub(super) async fn series(
     let range = TimeRange::from_ms(request.min_time, request.max_time);
     let (messages, mut received) = mpsc::channel(MESSAGES_MAX);
     let batch_series = usize::try_from(request.response_batch_size).unwrap_or(0);
-    // It ends with its last message, or when the caller goes away.
+    // The task ends with its last message, or when the caller disconnects.
     tokio::task::spawn_blocking(move || {
         let mut sender = SeriesSender { messages, batch_series, batch: Vec::new(), bytes: 0 };
         let sent = send(&selected, range, &mut sender);
@@ -106,7 +106,7 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
     if let Ok(limit @ 1..) = usize::try_from(request.limit) {
         series.truncate(limit);
     }
-    // A Querier that aborts would fail at them, and the answer is complete.
+    // A Querier that aborts would fail on warnings, although the answer is complete.
     let warnings = if completeness == api::Completeness::Exact { Vec::new() } else { warnings };
     Ok(SentSeries { series, warnings, _held: held })
 }
@@ -121,13 +121,13 @@ fn wanted_slots(request: &SeriesRequest) -> (SlotAggregate, ResolutionRange) {
         [Aggr::Counter] => SlotAggregate::Counter,
         _ => SlotAggregate::Last,
     };
-    // A count is taken of samples, since `raw` cannot say for how many one stands.
+    // Counts use raw samples, since `raw` cannot say how many samples a value represents.
     let wish_ms = if aggregates == [Aggr::Count] { 0 } else { request.max_resolution_window.max(0) };
     (aggregate, ResolutionRange { wish_ms, ..ResolutionRange::default() })
 }
 
-/// Returns whether a series is in the asked part. The hash is Thanos's: series that are aggregated together have to be in one part,
-/// whichever store they come from.
+/// Returns whether a series is in the requested shard. The hash is Thanos's: series that are aggregated together have to be in
+/// one shard, whichever store they come from.
 fn is_in_shard(labels: &LabelSet, shard: &ShardInfo, listed: &BTreeSet<&str>) -> bool {
     let mut bytes = Vec::new();
     for (name, value) in labels.iter().filter(|(name, _)| listed.contains(name) == shard.by) {
@@ -141,7 +141,7 @@ fn is_in_shard(labels: &LabelSet, shard: &ShardInfo, listed: &BTreeSet<&str>) ->
 
 /// Why sending ended early.
 enum SendStopped {
-    /// The caller went away.
+    /// The caller disconnected.
     Unheard,
     /// Samples could not be read.
     Failed(Status),
@@ -185,13 +185,13 @@ fn send(selected: &SentSeries, range: TimeRange, sender: &mut SeriesSender) -> R
     sender.flush()
 }
 
-/// Puts series into messages: each into one of its own, or many together where the caller takes that.
+/// Packs series into messages: one per message, or in batches if the caller accepts them.
 struct SeriesSender {
     messages: mpsc::Sender<Result<SeriesResponse, Status>>,
-    /// How many series a message has at most; with less than 2 there are no batches.
+    /// The maximum number of series per message; below 2 there are no batches.
     batch_series: usize,
     batch: Vec<Series>,
-    /// The chunks of the batch.
+    /// The size of the batch's chunks.
     bytes: usize,
 }
 

@@ -14,10 +14,10 @@ use proto::error::status;
 const ENCODING: &str = "grpc-encoding";
 /// The largest request, compressed and decompressed alike: selectors and a query are all that is in it.
 const BYTES_MAX: usize = 4 << 20;
-/// What stands before each message: whether it is compressed, and its length.
+/// The prefix of each message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Decompresses the messages of a request, if they are compressed so.
+/// Decompresses the messages of a request, if they are compressed with snappy.
 pub(super) async fn decompress(request: Request, next: Next) -> Response {
     if request.headers().get(ENCODING).is_none_or(|encoding| encoding != "snappy") {
         return next.run(request).await;

@@ -1,4 +1,4 @@
-//! One source of the configuration: where its stores are, and what each says that it has.
+//! One configured source: the addresses of its stores, and what each announces.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use crate::clusters::look_up;
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long it may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many rounds go by until names are looked up again.
+/// The number of rounds between name lookups.
 const LOOK_UP_ROUNDS: u32 = 6;
 
-/// A store, or a Querier over several ones.
+/// A store, or a Querier over several stores.
 #[derive(Clone, Debug)]
 pub(super) struct StoreEndpoint {
     pub(super) address: String,
-    /// What it told last; `None` as long as it never did.
+    /// Its last announcement; `None` until the first.
     told: Option<Arc<InfoResponse>>,
     /// Why it does not answer.
     pub(super) fault: Option<Arc<str>>,
@@ -43,7 +43,7 @@ impl StoreEndpoint {
         Self { address, told: None, fault: None }
     }
 
-    /// Returns whether it may have samples of a time that a selector selects, in series with a label set that counts.
+    /// Returns whether the store may have samples in a range that match a selector, under a label set that is in use.
     pub(super) fn may_have(
         &self,
         matchers: &[Matcher],
@@ -51,7 +51,7 @@ impl StoreEndpoint {
         counts: impl Fn(&LabelSet) -> bool,
     ) -> bool {
         let Some(told) = &self.told else { return true };
-        // One that serves no series has none.
+        // An endpoint without the StoreAPI has no series.
         let Some(store) = &told.store else { return false };
         let matches = |set: &LabelSet| {
             set.labels.iter().all(|label| {
@@ -80,7 +80,7 @@ impl FollowedSource {
             place: format!("norn.global.thanos: {}", config.name),
             addresses: &config.addresses,
             tls: config.tls.as_ref(),
-            // Servers of Thanos hang up on callers that ask for signs of life as often as Norn does.
+            // Thanos servers disconnect callers that send keepalive pings as often as Norn does.
             pings: Pings::Left,
         };
         let connector = called.connector(context, context.shutdown())?;
@@ -100,7 +100,7 @@ impl FollowedSource {
         Ok(StoreClient::new(self.connector.channel(address)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Asks every few seconds what there is, until shutdown.
+    /// Polls the stores for their contents every few seconds, until shutdown.
     pub(super) async fn follow(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut round = 0_u32;
         loop {
@@ -118,7 +118,7 @@ impl FollowedSource {
         }
     }
 
-    /// Looks names up; what cannot be looked up keeps its last addresses.
+    /// Resolves names; a name that fails to resolve keeps its last addresses.
     async fn find(&self) {
         let (found, faults) = look_up(&self.config.addresses).await;
         let known = self.endpoints();

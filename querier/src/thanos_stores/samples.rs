@@ -6,7 +6,7 @@ use proto::thanos::{Aggr, AggrChunk, Chunk};
 use selection::chain;
 use tsdb::{ChunkEncoding, ChunkFault};
 
-/// Returns what a store is asked for, so that it has an aggregate: a Querier would ask for the same.
+/// Returns the aggregates to request from a store in order to compute `aggregate`; a Querier requests the same.
 pub(super) fn wanted(aggregate: SlotAggregate) -> Vec<Aggr> {
     match aggregate {
         SlotAggregate::Last | SlotAggregate::Average => vec![Aggr::Count, Aggr::Sum],
@@ -18,7 +18,7 @@ pub(super) fn wanted(aggregate: SlotAggregate) -> Vec<Aggr> {
     }
 }
 
-/// Reads the chunks, given in the order of their first times. Where several hold samples of one time, the first one counts: a
+/// Reads the chunks, given in the order of their first times. Where several hold samples of one time, the first one wins: a
 /// sidecar and a store send the same block for some hours.
 pub(super) fn read(chunks: &[AggrChunk], aggregate: SlotAggregate) -> Result<Samples, ChunkFault> {
     let mut all = Samples::default();
@@ -44,8 +44,8 @@ pub(super) fn read(chunks: &[AggrChunk], aggregate: SlotAggregate) -> Result<Sam
     Ok(all)
 }
 
-/// Returns the number that a counter showed at a time, where a sample of the chunks has it. Within a downsampled chunk a reset does not
-/// show, except at its end.
+/// Returns a counter's raw value at a time, if a sample of the chunks has it. Within a downsampled chunk a reset does not show,
+/// except at its end.
 pub(super) fn shown_at(chunks: &[AggrChunk], time_ms: TimestampMs) -> Option<f64> {
     chunks.iter().find_map(|chunk| {
         let mut counter = CounterJoin::default();
@@ -99,7 +99,7 @@ fn read_slots(
     }
 }
 
-/// Returns values that say how many samples each stands for.
+/// Returns the values, each with the number of samples that it represents.
 fn standing_for(values: &Samples, counts: &Samples) -> Samples {
     let mut samples = Samples::default();
     for (position, time_ms) in values.timestamps.iter().enumerate() {
@@ -123,12 +123,12 @@ fn averages(sums: &Samples, counts: &Samples) -> Samples {
     samples
 }
 
-/// Puts downsampled chunks of a counter together: each begins with the real value, and rises from there as if there were no resets.
+/// Joins the downsampled chunks of a counter: each begins with the real value, and rises from there as if there were no resets.
 #[derive(Default)]
 struct CounterJoin {
-    /// The last value, and what the counter has risen by in all.
+    /// The last value, and the counter's total increase.
     last: Option<(f64, f64)>,
-    /// What the counter really showed at the end of the chunk that is being added.
+    /// The counter's raw value at the end of the chunk being added.
     shown: Option<f64>,
 }
 
@@ -165,7 +165,7 @@ impl CounterJoin {
 mod tests {
     use super::*;
 
-    /// Made column by column, since a time may stand there twice.
+    /// Built column by column, since a timestamp may occur twice.
     fn samples(pairs: &[(i64, f64)]) -> Samples {
         let (timestamps, floats) = pairs.iter().map(|(time, value)| (TimestampMs(*time), *value)).unzip();
         Samples { timestamps, floats, ..Samples::default() }

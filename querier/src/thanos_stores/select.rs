@@ -1,4 +1,4 @@
-//! Selects series from the stores of one source, and makes one series of its replicas.
+//! Selects series from the stores of one source, and merges the replicas of each series.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::seams::{DecodedSamples, SAMPLE_BYTES};
 /// How many series a store may put into one message.
 const BATCH_SERIES: i64 = 64;
 
-/// What a source has of a selector.
+/// The series that a source returned for a selector.
 pub(super) struct FoundSeries {
     /// Sorted by labels, each once.
     pub(super) series: Vec<QuerySeries>,
@@ -30,11 +30,11 @@ pub(super) struct FoundSeries {
 /// The chunks of each replica of a series by its labels.
 type ReplicaChunks = BTreeMap<LabelSet, Vec<AggrChunk>>;
 
-/// What stores sent of a series.
+/// The data that stores sent for one series.
 struct SentSeries {
-    /// Without those labels that tell replicas apart.
+    /// The labels, without replica labels.
     labels: LabelSet,
-    /// When the samples count.
+    /// The time range in which the samples are used.
     times: TimeRange,
     replicas: ReplicaChunks,
 }
@@ -69,7 +69,8 @@ impl FollowedSource {
         StorageError::new(kind, format!("thanos {:?}: {address}: {reason}", self.config.name))
     }
 
-    /// Asks every store that may have something. One that does not answer is an error, or a warning where parts may be missing.
+    /// Asks every store that may have matching data. One that does not answer is an error, or a warning where parts may be
+    /// missing.
     pub(super) async fn ask_all<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
         completeness: Completeness,
@@ -99,7 +100,7 @@ impl FollowedSource {
         Ok((found, warnings))
     }
 
-    /// Selects series with their samples. `times` says when those of a series count; `None` for never.
+    /// Selects series with their samples. `times` gives the range in which a series' samples are used; `None` for never.
     pub(super) async fn select(
         &self,
         request: &SelectRequest,
@@ -141,7 +142,7 @@ impl FollowedSource {
         let sent: Vec<SentSeries> = found.into_iter().filter_map(sent).collect();
         let terms = (request.range, request.aggregate, dedup);
         let name = self.config.name.clone();
-        // Until the samples are decoded, both are there.
+        // While samples are decoded, both forms are in memory.
         let mut decoded = memory.empty();
         let merged = tokio::task::spawn_blocking(move || {
             let merged = merge(sent, terms, &mut decoded);
@@ -202,7 +203,7 @@ struct ReceivedSeries {
     memory: MemoryReservation,
 }
 
-/// Creates a warning of an error where parts may be missing.
+/// Turns an error into a warning if a partial response is allowed.
 fn allow<T>(completeness: Completeness, error: StorageError) -> Result<(Vec<T>, Vec<String>), StorageError> {
     let is_missing = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled);
     match completeness {
@@ -264,7 +265,7 @@ fn merge(
         }
         runs.sort_by_key(|(first_ms, _)| *first_ms);
         let mut samples = merge_replicas(runs.into_iter().map(|(_, samples)| samples).collect(), dedup, kind);
-        // Norn goes on from there, with what the counter shows.
+        // Norn continues from there, with the counter's raw value.
         if kind == SeriesKind::Counter
             && counted.end < range.end
             && let Some(last_ms) = samples.timestamps.last()
