@@ -1,5 +1,5 @@
-//! Runs the role by itself on loopback, with a book in memory that is forgotten at the end: for a look, and to be compared with
-//! Alertmanager by `amtool`.
+//! Runs the role by itself on loopback, with a book in memory that is forgotten at the end: for trying it out, and for
+//! comparing it with Alertmanager by `amtool`.
 //!
 //! ```text
 //! cargo run -p notifier --example in_memory -- alertmanager.yml 9093

@@ -1,7 +1,7 @@
 //! Alertmanager's API, version 2, as its `openapi.yaml` of release 0.34 has it.
 //!
-//! Every replica answers from its copy of the book. Faults have the status and the form that clients of Alertmanager know: a wrong type
-//! is 400, what is missing 422 with a code, a fault of content 400 with a sentence.
+//! Every replica answers from its copy of the book. Faults have the status and the form that clients of Alertmanager know: a
+//! wrong type is 400, a missing field 422 with a code, a fault of content 400 with a sentence.
 
 mod alerts;
 mod body;
@@ -36,10 +36,10 @@ use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
 use crate::worker::FailureReasons;
 
-/// The most bytes of one request.
+/// The maximum size of a request body.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// What the handlers need.
+/// The state that the handlers share.
 pub(crate) struct AlertmanagerApi {
     pub(crate) book: Arc<dyn NotifierBook>,
     pub(crate) view: watch::Receiver<BookView>,
@@ -90,7 +90,7 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> Router {
         .with_state(api)
 }
 
-/// Refuses requests until the book is known: the end of an alert would be taken for that of one that never fired.
+/// Refuses requests until the book is loaded: otherwise a resolved alert would look like one that never fired.
 async fn refuse_unknown(State(api): State<Arc<AlertmanagerApi>>, request: Request, next: Next) -> Response {
     if !api.view.borrow().is_known {
         let message = "this Alertmanager has just started and does not know the cluster's alerts yet";
@@ -99,7 +99,7 @@ async fn refuse_unknown(State(api): State<Arc<AlertmanagerApi>>, request: Reques
     next.run(request).await
 }
 
-/// Returns the routes of the first version, which says what to use instead.
+/// Returns the routes of API version 1, which only say what to use instead.
 pub(crate) fn retired_routes() -> Router {
     let retired = async || {
         let error = "The Alertmanager v1 API was removed: use the same route of the v2 API";
@@ -120,14 +120,14 @@ fn time(time: TimestampMs) -> String {
     format!("{time:.3}")
 }
 
-/// What hides alerts at the moment of a request.
+/// The state that decides which alerts are hidden at the time of a request.
 struct HidingState<'a> {
     silences: &'a SilenceIndex,
     inhibitors: InhibitionIndex<'a>,
     at: TimestampMs,
 }
 
-/// What hides one alert.
+/// The reasons why one alert is hidden.
 struct HiddenBy {
     silenced_by: Vec<String>,
     inhibited_by: Vec<String>,

@@ -1,4 +1,4 @@
-//! Which notifications are under way, and when those that failed are tried again.
+//! Tracks which notifications are in flight, and when failed ones are retried.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -12,24 +12,24 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// What became of the last attempts, for each integration and group.
+/// The outcome of the last attempts, per integration and group.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryAttempts(HashMap<LogKey, DeliveryAttempt>);
 
-/// Why somebody does not know yet.
+/// Why a notification has not been delivered yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DeliveryFailure {
     pub(crate) reason: String,
-    /// When it is tried again; `None` at the next look at the group.
+    /// When it is retried; `None` for the group's next step.
     pub(crate) again_at: Option<TimestampMs>,
 }
 
 #[derive(Debug)]
 struct DeliveryAttempt {
-    /// For which look at the group.
+    /// The group's step that the attempt belongs to.
     step: TimestampMs,
     failures: u32,
-    /// Why the last one failed; empty when none has.
+    /// Why the last attempt failed; empty if none has.
     reason: String,
     state: AttemptState,
 }
@@ -37,14 +37,14 @@ struct DeliveryAttempt {
 #[derive(Debug)]
 enum AttemptState {
     UnderWay,
-    /// It failed; the time of the next attempt.
+    /// The attempt failed; holds the time of the next one.
     Waiting(Instant),
-    /// The same would be refused again.
+    /// The same notification would be refused again.
     Refused,
 }
 
 impl DeliveryAttempts {
-    /// Returns whether a notification may be sent at this moment. What was refused is tried again at the next look at its group.
+    /// Returns whether a notification may be sent at this moment. A refused one is retried at its group's next step.
     pub(crate) fn may_start(&self, due: &DueNotification, now: Instant) -> bool {
         let Some(attempt) = self.0.get(&due.key) else { return true };
         match attempt.state {
@@ -83,7 +83,7 @@ impl DeliveryAttempts {
         }
     }
 
-    /// Returns why attempts failed that are to be repeated. `now` and `time` are the same moment.
+    /// Returns the failures of the attempts that will be retried. `now` and `time` are the same moment.
     pub(crate) fn failures(&self, now: Instant, time: TimestampMs) -> BTreeMap<LogKey, DeliveryFailure> {
         let failed = self.0.iter().filter(|(_, attempt)| !attempt.reason.is_empty());
         let failure = |(key, attempt): (&LogKey, &DeliveryAttempt)| {
@@ -100,13 +100,13 @@ impl DeliveryAttempts {
         failed.map(failure).collect()
     }
 
-    /// Forgets what is not due any more.
+    /// Forgets the notifications that are no longer due.
     pub(crate) fn keep(&mut self, due: &[DueNotification]) {
         let keys: HashSet<&LogKey> = due.iter().map(|due| &due.key).collect();
         self.0.retain(|key, attempt| matches!(attempt.state, AttemptState::UnderWay) || keys.contains(key));
     }
 
-    /// Returns when something is to be tried again.
+    /// Returns the time of the next retry.
     pub(crate) fn next(&self) -> Option<Instant> {
         let waiting = self.0.values().filter_map(|attempt| match attempt.state {
             AttemptState::Waiting(again_at) => Some(again_at),

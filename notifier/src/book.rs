@@ -1,4 +1,4 @@
-//! Where the state lives: what the role needs of whoever replicates it.
+//! The interface between the role and the store that replicates its state.
 
 use std::sync::Arc;
 
@@ -7,24 +7,24 @@ use async_trait::async_trait;
 use model::{ErrorKind, TimestampMs};
 use tokio::sync::watch;
 
-/// What is known at a moment.
+/// The contents of the book at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct BookView {
     /// Posted alerts, silences, and the log of notifications.
     pub state: Arc<AlertmanagerState>,
-    /// Alerts of the cluster's own rules that fire, and those that are over until everybody was told.
+    /// Alerts of the cluster's own rules: firing ones, and resolved ones until all receivers are notified.
     pub ruled: Arc<[Arc<PostedAlert>]>,
-    /// Whether the book was seen: before that, nothing here says what it holds.
+    /// Whether the book has been loaded: until then, the other fields mean nothing.
     pub is_known: bool,
 }
 
 /// Why a command was not committed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BookError {
-    /// The state refused it.
+    /// The state refused the command.
     #[error(transparent)]
     Refused(#[from] StateError),
-    /// Nobody could commit it at this moment. It may have been committed nevertheless.
+    /// The command cannot be committed right now. It may have been committed nevertheless.
     #[error("the alert book cannot be written at this moment: {0}")]
     Unavailable(String),
 }
@@ -44,19 +44,19 @@ impl BookError {
 /// The replicated state, as the role sees it.
 #[async_trait]
 pub trait NotifierBook: Send + Sync + 'static {
-    /// Commits a command. When it returns, [`NotifierBook::follow`] shows what came of it.
+    /// Commits a command. When it returns, [`NotifierBook::follow`] shows its effect.
     ///
     /// # Errors
     /// [`BookError`]; after [`BookError::Unavailable`] the same command may be sent again.
     async fn commit(&self, command: AlertmanagerCommand) -> Result<CommandResult, BookError>;
 
-    /// Follows what is known.
+    /// Returns a receiver of the book's contents.
     fn follow(&self) -> watch::Receiver<BookView>;
 
-    /// Returns since when nobody can write the book, as far as this process knows. Whoever notified last goes on meanwhile.
+    /// Returns since when the book cannot be written, as far as this process knows. The last active notifier continues meanwhile.
     fn unavailable_since(&self) -> Option<TimestampMs>;
 
-    /// Returns whether this process is the one that notifies. It is asked right before each request.
+    /// Returns whether this process is the one that notifies. Checked right before each request.
     async fn may_notify(&self) -> bool;
 }
 

@@ -1,9 +1,9 @@
-//! The book of a cluster: its control group remembers for all notifiers, and gives one of them the right to notify.
+//! The book of a cluster: its control group stores the state of all notifiers, and gives one of them the right to notify.
 //!
-//! 1. The session keeps a copy of the alert book and of what notifiers remember; [`ruled`] makes alerts of the first.
+//! 1. The session keeps a copy of the alert book and of the notifiers' state; [`ruled`] derives alerts from the alert book.
 //! 2. [`right`] takes the lease whenever it is free.
 //!
-//! Invariant: whoever has the right has seen everything that was committed before.
+//! Invariant: the process that has the right has seen everything that was committed before.
 
 mod right;
 mod ruled;
@@ -24,14 +24,14 @@ use self::right::NotifyRight;
 use self::ruled::RuledAlerts;
 use crate::book::{BookError, BookView, NotifierBook};
 
-/// How long it is waited until the copy shows what was committed: far longer than that takes, unless the copy begins anew.
+/// How long to wait for the local copy to show a commit: far longer than that takes, unless the copy is being rebuilt.
 const SHOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Notification state that the control group stores.
 pub struct ClusterBook {
     session: Arc<ClusterSession>,
     view: watch::Sender<BookView>,
-    /// Up to which place in the control group's log the view reaches.
+    /// The index in the control group's log that the view has reached.
     shown: watch::Sender<u64>,
     right: Mutex<NotifyRight>,
 }
@@ -62,9 +62,9 @@ impl ClusterBook {
         });
     }
 
-    /// Shows what is known to whoever follows this book.
+    /// Publishes the known state to the followers of this book.
     async fn show(&self, mut known: watch::Receiver<KnownAlerts>, gate: &ReadyGate) {
-        // The cluster's external labels are part of what its alerts are called.
+        // The cluster's external labels are part of its alerts' identity.
         self.session.wait_joined().await;
         let mut alerts = RuledAlerts::new(TimestampMs::now());
         while known.changed().await.is_ok() {
@@ -83,7 +83,7 @@ impl ClusterBook {
         }
     }
 
-    /// Commits a command. Tells also whether the view shows it already.
+    /// Commits a command. Also returns whether the view shows it already.
     async fn change(&self, command: &AlertmanagerCommand) -> Result<(CommandResult, bool), BookError> {
         let changed = self.session.change_notifications(command).await;
         let (index, applied) = changed.map_err(|error| BookError::Unavailable(service::chain(&error)))?;

@@ -1,5 +1,5 @@
-//! Sends one notification: reads its secrets, renders it, makes sure that this process still may, hears what the receiver says, and notes
-//! at once that it knows: if this process dies before that, the next one tells it again.
+//! Sends one notification: reads its secrets, renders it, confirms that this process may still notify, reads the receiver's
+//! response, and logs the delivery at once. If this process dies before that, the next one sends it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,15 +25,15 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of an answer is read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// A notification with everything that it takes to send it.
+/// A notification with everything needed to send it.
 pub(crate) struct DeliveryJob {
     pub(crate) setup: Arc<NotifierSetup>,
-    /// Places in the configuration.
+    /// Indexes into the configuration.
     pub(crate) receiver: usize,
     pub(crate) integration: usize,
     pub(crate) message: NotificationMessage,
     pub(crate) idempotency_key: String,
-    /// What the book shall say once the receiver knows.
+    /// The log entry to write once the receiver has the notification.
     pub(crate) key: LogKey,
     pub(crate) entry: LogEntry,
     pub(crate) now: TimestampMs,
@@ -44,15 +44,15 @@ pub(crate) struct DeliveryResult {
     pub(crate) key: LogKey,
     pub(crate) entry: LogEntry,
     pub(crate) outcome: DeliveryOutcome,
-    /// Whether the book says what the receiver knows.
+    /// Whether the delivery is recorded in the book.
     pub(crate) is_logged: bool,
     pub(crate) took: Duration,
 }
 
-/// What came of an attempt.
+/// The outcome of an attempt.
 #[derive(Debug)]
 pub(crate) enum DeliveryOutcome {
-    /// The receiver said something, or nothing could be sent.
+    /// The receiver responded, or nothing could be sent.
     Answered(DeliveryVerdict),
     /// This process may not notify any more; nothing was sent.
     Deposed,
@@ -88,7 +88,7 @@ async fn send(job: &DeliveryJob, book: &dyn NotifierBook) -> DeliveryOutcome {
     for source in receivers::sources(integration) {
         match http_client::read_source(source).await {
             Ok(text) => drop(secrets.insert(source.clone(), text)),
-            // The file may be written at this moment.
+            // The file may be in the middle of being rewritten.
             Err(error) => return DeliveryOutcome::Answered(DeliveryVerdict::Busy(error.to_string())),
         }
     }
@@ -126,7 +126,7 @@ fn parcel(job: &DeliveryJob, secrets: &HashMap<SecretSource, String>) -> Result<
     receivers::build(integration(job), &letter)
 }
 
-/// Sends requests one after another, until one is not taken.
+/// Sends requests one after another, until one is not accepted.
 async fn ask_all(
     client: &Arc<HttpClientSettings>,
     requests: Vec<HttpMessage>,
@@ -170,7 +170,7 @@ fn name_of(name: &'static str) -> http::HeaderName {
     http::HeaderName::from_bytes(name.as_bytes()).expect("the names of headers are constants")
 }
 
-/// Says what is wrong without the URL, which often holds a secret.
+/// Describes the error without the URL, which often holds a secret.
 fn without_url(error: &HttpClientError) -> String {
     match error {
         HttpClientError::Request { reason, .. } => reason.clone(),

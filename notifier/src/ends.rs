@@ -1,8 +1,8 @@
-//! Ends of rules' alerts that the alert book does not tell as planners need them. Pure.
+//! Adjusts the resolved alerts of the alert book to what the planner needs. Pure.
 //!
-//! An alert may be gone from the book before everybody was told that it is over: then it is remembered as if it had been posted. One
-//! that is over stays there for a while, though nobody needs to hear of it any more: then it is left out here, so that it does not hold
-//! its group together.
+//! An alert may leave the book before all receivers are notified that it is resolved: then it is stored as if it had been
+//! posted. A resolved alert may also stay in the book after all receivers are notified: then it is left out here, so that it
+//! does not keep its group alive.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use model::{LabelSet, TimestampMs};
 
 use crate::book::BookView;
 
-/// What whoever notifies remembers of them.
+/// The active notifier's record of resolved rule alerts.
 #[derive(Debug, Default)]
 pub(crate) struct RuledEnds {
-    /// Those that fired when they were last seen, or were over and not told.
+    /// Alerts that were firing when last seen, or resolved and not yet notified.
     open: HashMap<LabelSet, Arc<PostedAlert>>,
-    /// Those that are over and told, with their ends.
+    /// Alerts that are resolved and notified, with their end times.
     told: HashMap<LabelSet, TimestampMs>,
-    /// What the book had at the last look, and what was left of that.
+    /// The book's alerts at the last update, before and after filtering.
     last: Option<[Arc<[Arc<PostedAlert>]>; 2]>,
 }
 
 impl RuledEnds {
-    /// Takes up what the book has now. Returns the alerts that are gone and whose end is still to be told.
+    /// Updates from the current book. Returns the alerts that have left it and whose resolution must still be sent.
     pub(crate) fn take_up(&mut self, view: &mut BookView, now: TimestampMs) -> Vec<PostedAlert> {
         if let Some([_, left]) = self.last.as_ref().filter(|[before, _]| Arc::ptr_eq(before, &view.ruled)) {
             view.ruled = Arc::clone(left);
@@ -46,7 +46,7 @@ impl RuledEnds {
         gone
     }
 
-    /// Notes that nobody needs to hear of an alert any more that is over.
+    /// Records that a resolved alert needs no further notification.
     pub(crate) fn note_told(&mut self, alert: &PostedAlert) {
         self.told.insert(alert.labels.clone(), alert.ends_at);
         self.last = None;

@@ -1,15 +1,18 @@
-//! The role behind `norn alertmanager`: tells people of alerts, and serves Alertmanager's API.
+//! The role behind `norn alertmanager`: sends notifications for alerts, and serves Alertmanager's API.
 //!
-//! What is remembered, who is told when, and with which words is decided by the crate `alertmanager`, which is pure; here is what
-//! touches the world. Stateless: everything that must outlive a process is in the [`NotifierBook`], which a cluster keeps ([`ClusterBook`]).
+//! The crate `alertmanager`, which is pure, decides what is stored, which receiver is notified when, and with which text; this
+//! crate does the I/O. Stateless: everything that must outlive a process is in the [`NotifierBook`], which a cluster keeps
+//! ([`ClusterBook`]).
 //!
-//! 1. [`NotifierSetup`] is an `alertmanager.yml` with its templates, read and checked (`setup`). A new one can take its place at any time.
-//! 2. The worker (`worker`) makes a plan whenever the book or the setup changes and when the last plan says so, hands notifications
-//!    to `delivery`, and notes in the book what was taken. Only the process that holds the right to notify does that.
+//! 1. [`NotifierSetup`] is an `alertmanager.yml` with its templates, read and checked (`setup`). A new one can replace it at
+//!    any time.
+//! 2. The worker (`worker`) makes a plan whenever the book or the setup changes and when the last plan says so, hands
+//!    notifications to `delivery`, and records accepted ones in the book. Only the process that holds the right to notify does
+//!    that.
 //! 3. The API (`api`) answers from the book, on every replica.
 //!
-//! Invariants: nobody is told before the book says that this process may; what a receiver took is committed before the same is told
-//! again; a receiver that fails holds up only itself.
+//! Invariants: nothing is sent before the book gives this process the right to notify; an accepted notification is committed
+//! before it is repeated; a receiver that fails holds up only itself.
 
 mod api;
 mod attempts;

@@ -1,7 +1,7 @@
-//! Notes in the book what receivers know.
+//! Records delivered notifications in the book.
 //!
-//! While a command is under way, what is to be noted meanwhile gathers for the next one: messages that are taken at the same time need few
-//! commands, and everybody who follows the book sees few changes.
+//! While a command is in flight, new entries gather for the next one. Simultaneous deliveries thus need few commands, and the
+//! book's followers see few changes.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::book::NotifierBook;
 
-/// Writes what waits for the notification log, many entries at once.
+/// Writes queued entries to the notification log, in batches.
 pub(crate) struct LogWriter {
     book: Arc<dyn NotifierBook>,
     waiting: Mutex<Vec<WaitingEntry>>,
-    /// Held by whoever writes.
+    /// Held by the task that writes.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -35,7 +35,7 @@ impl LogWriter {
         self.waiting.lock().push(WaitingEntry { entry: (key, entry), is_noted });
         let _turn = self.turn.lock().await;
         match noted.try_recv() {
-            // Whoever had the turn before has taken it along.
+            // The previous writer included this entry in its batch.
             Ok(is_noted) => return is_noted,
             Err(TryRecvError::Closed) => return false,
             Err(TryRecvError::Empty) => {}
@@ -45,7 +45,7 @@ impl LogWriter {
             waiting.into_iter().map(|waiting| (waiting.entry, waiting.is_noted)).unzip();
         let is_written = self.write(entries).await;
         for other in others {
-            // It may not wait any more.
+            // The other task may have stopped waiting.
             let _ = other.send(is_written);
         }
         is_written

@@ -1,4 +1,4 @@
-//! What the role counts, under Alertmanager's names where it has one.
+//! The notifier's metrics, under Alertmanager's names where it has one.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-/// From a quick answer to the longest that is waited for.
+/// Seconds, from a quick answer to the longest wait.
 const LATENCY_BUCKETS: [f64; 7] = [0.05, 0.25, 1.0, 5.0, 10.0, 15.0, 20.0];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -45,7 +45,7 @@ pub(crate) struct NotifierMetrics {
 }
 
 impl NotifierMetrics {
-    /// Registers all of them.
+    /// Registers all metrics.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
             sent: Family::default(),
@@ -103,7 +103,7 @@ impl NotifierMetrics {
         self.latency_seconds.get_or_create(&label).observe(took.as_secs_f64());
     }
 
-    /// Notes whether a configuration was taken.
+    /// Records whether a reload succeeded.
     pub(crate) fn reloaded(&self, now_ms: TimestampMs, is_valid: bool) {
         self.reload_successful.set(i64::from(is_valid));
         if is_valid {

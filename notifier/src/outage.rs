@@ -1,4 +1,4 @@
-//! An alert of our own, for when the cluster cannot remember alerts any more.
+//! A built-in alert that fires when the cluster can no longer store alerts.
 //!
 //! Rules are not evaluated then, and no other alert would say so.
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use alertmanager::PostedAlert;
 use model::{LabelSet, TimestampMs};
 
-/// How long nobody could write the book when people are told.
+/// How long the book must be unwritable before the alert fires.
 pub(crate) const PATIENCE_MS: i64 = 120_000;
 /// How far ahead the end of the alert is while it fires.
 const FIRING_MS: i64 = 3_600_000;
@@ -18,7 +18,7 @@ const FIRING_MS: i64 = 3_600_000;
 pub(crate) struct OutageAlarm(Option<Arc<PostedAlert>>);
 
 impl OutageAlarm {
-    /// Returns the alert if there is one, by since when nobody can write the book.
+    /// Returns the alert, if any, given the time since which the book has been unwritable.
     pub(crate) fn look(&mut self, since: Option<TimestampMs>, now: TimestampMs) -> Option<Arc<PostedAlert>> {
         let began = since.map(|since| since + PATIENCE_MS).filter(|began| *began <= now);
         match (&mut self.0, began) {

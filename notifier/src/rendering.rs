@@ -1,4 +1,4 @@
-//! Renders the templates of people for one notification.
+//! Renders the user's templates for one notification.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use templates::{
     EscapeMode, NotificationData, NotifiedAlert, TemplateError, TemplateSet, TemplateValue, ZonedTime,
 };
 
-/// What a template is called in errors that stands in the configuration.
+/// The name, in errors, of a template that is written inline in the configuration.
 const OWN_NAME: &str = "alertmanager.yml";
 
 /// Renders templates that see one message.
@@ -49,7 +49,7 @@ impl TemplateRenderer for MessageRenderer<'_> {
 
 /// Renders the labels of a route, which see the message without them. A label that fails is left out, with the reason.
 ///
-/// Those that name other labels of the route see the rest, rendered.
+/// Labels that refer to other labels of the route see the remaining labels, already rendered.
 pub(crate) fn render_route_labels(
     templates: &TemplateSet,
     receiver: &str,

@@ -1,4 +1,4 @@
-//! Puts the role together.
+//! Assembles the notifier role.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::outage::OutageAlarm;
 use crate::setup::NotifierSetup;
 use crate::worker::{FailureReasons, NotifierWorker};
 
-/// What the role is told beside its configuration file.
+/// The role's settings apart from its configuration file.
 #[derive(Clone, Debug, Default)]
 pub struct NotifierConfig {
-    /// Where people reach the page; links in notifications begin with it, and it does not end with a slash.
+    /// The external URL of the web page, without a trailing slash; links in notifications begin with it.
     pub external_url: String,
     /// The release of this program.
     pub version: String,
@@ -77,7 +77,7 @@ impl NotifierRole {
         }))
     }
 
-    /// Returns what old clients are told; only where nobody else serves `/api/v1`.
+    /// Returns the routes that answer clients of the old API; only for a process in which no other role serves `/api/v1`.
     pub fn retired_routes(&self) -> Router {
         api::retired_routes()
     }
@@ -106,12 +106,12 @@ impl NotifierRole {
         });
     }
 
-    /// Returns whether a setup says the same as the one in force.
+    /// Returns whether a setup equals the one in force.
     pub fn has(&self, setup: &NotifierSetup) -> bool {
         self.setup.borrow().is_same(setup)
     }
 
-    /// Takes up another setup. Groups, timers and the log stay.
+    /// Replaces the setup. Groups, timers and the log stay.
     pub fn replace(&self, setup: NotifierSetup) {
         self.setup.send_replace(Arc::new(setup));
         self.taken_up();

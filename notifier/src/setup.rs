@@ -29,7 +29,7 @@ pub enum SetupError {
         /// All of its faults.
         reason: ConfigError,
     },
-    /// A pattern of template files is none, or a folder cannot be read.
+    /// A pattern of template files is invalid, or a folder cannot be read.
     #[error("templates: {0}")]
     Pattern(#[from] service::files::GlobError),
     /// Templates cannot be used.
@@ -41,13 +41,13 @@ fn list(faults: &[TemplateError]) -> String {
     faults.iter().map(TemplateError::to_string).collect::<Vec<_>>().join("\n  ")
 }
 
-/// What the role works by.
+/// A validated configuration with its templates and HTTP clients.
 #[derive(Debug)]
 pub struct NotifierSetup {
     pub(crate) config: AlertmanagerConfig,
     pub(crate) routes: RoutingTree,
     pub(crate) templates: TemplateSet,
-    /// For each receiver, how the server of each integration is asked.
+    /// The HTTP client settings of each integration, per receiver.
     pub(crate) clients: Vec<Vec<Arc<HttpClientSettings>>>,
     /// The files that it was read from, the configuration first.
     texts: Vec<String>,
@@ -77,12 +77,12 @@ impl NotifierSetup {
         Ok(Self { texts, ..setup })
     }
 
-    /// Returns whether both were read from files that say the same.
+    /// Returns whether both were read from files with equal contents.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.texts == other.texts
     }
 
-    /// Creates a setup of a configuration and template files, each with its name.
+    /// Creates a setup from a configuration and template files, each with its name.
     ///
     /// # Errors
     /// [`SetupError::Templates`] with the faults of all templates.
@@ -111,13 +111,13 @@ impl NotifierSetup {
         Ok(Self { routes, clients, templates, config, texts: Vec::new() })
     }
 
-    /// Returns what was accepted and should be written otherwise, one sentence each; to be logged.
+    /// Returns warnings to log about settings that are accepted but should be changed.
     pub fn warnings(&self) -> &[String] {
         &self.config.warnings
     }
 }
 
-/// Returns the templates of an integration, each with where it stands and how it is rendered.
+/// Returns the templates of an integration, each with its location and how it is rendered.
 fn texts<'a>(receiver: &str, integration: &'a IntegrationConfig) -> Vec<(String, &'a str, EscapeMode)> {
     let inline = |source: &'a SecretSource| match source {
         SecretSource::Inline(secret) => secret.expose(),

@@ -1,4 +1,4 @@
-//! Everything that a plan or an answer of the API is made of, at one moment.
+//! All inputs of a plan or an API response, at one moment.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(crate) struct NotifierSnapshot {
     pub(crate) view: BookView,
     pub(crate) setup: Arc<NotifierSetup>,
     pub(crate) now: TimestampMs,
-    /// Of several with the same labels the one that fires, and of these the one of the cluster's own rules.
+    /// Among alerts with the same labels, a firing one wins, and then one from the cluster's own rules.
     pub(crate) alerts: Vec<Arc<PostedAlert>>,
 }
 
@@ -22,14 +22,14 @@ impl NotifierSnapshot {
         let (over, firing): (Vec<_>, Vec<_>) = view.ruled.iter().partition(|alert| alert.is_resolved(now));
         let mut all: Vec<&Arc<PostedAlert>> =
             over.into_iter().chain(view.state.alerts()).chain(firing).collect();
-        // Stable, and quick where much is in order already.
+        // The sort is stable, and fast on mostly sorted input.
         all.sort_by(|left, right| left.labels.cmp(&right.labels));
         let same = all.chunk_by(|left, right| left.labels == right.labels);
         let alerts = same.filter_map(|same| same.last().copied().cloned()).collect();
         Self { view, setup, now, alerts }
     }
 
-    /// Calls a function with what plans are made of.
+    /// Calls a function with the inputs of a plan.
     pub(crate) fn look<T>(
         &self,
         silences: &SilenceIndex,

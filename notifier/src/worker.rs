@@ -1,6 +1,6 @@
-//! Tells people: plans, sends, and notes in the book what was taken.
+//! The notification worker: plans, sends, and records accepted notifications in the book.
 //!
-//! What was told and could not be noted, because nobody can write the book at this moment, is remembered here and counts as told.
+//! A notification that was sent while the book cannot be written is remembered here, and counts as sent.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -34,10 +34,10 @@ use crate::snapshot::NotifierSnapshot;
 const SENDS_MAX: usize = 64;
 /// The shortest time from one plan to the next, so that a storm of changes costs one plan.
 const PLAN_PAUSE: Duration = Duration::from_millis(500);
-/// How often it is looked whether this process may notify, and what of the book has expired.
+/// How often to check whether this process may notify, and which entries of the book have expired.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Why somebody does not know yet, by whom and of which group.
+/// The reasons for undelivered notifications, per integration and group.
 pub(crate) type FailureReasons = Arc<BTreeMap<LogKey, DeliveryFailure>>;
 
 pub(crate) struct NotifierWorker {
@@ -46,17 +46,17 @@ pub(crate) struct NotifierWorker {
     pub(crate) external_url: String,
     pub(crate) metrics: NotifierMetrics,
     pub(crate) log_writer: Arc<LogWriter>,
-    /// Notifications under way.
+    /// Notifications in flight.
     pub(crate) sends: JoinSet<DeliveryResult>,
     pub(crate) attempts: DeliveryAttempts,
-    /// Why somebody does not know yet, for the API.
+    /// The reasons for undelivered notifications, for the API.
     pub(crate) failures: watch::Sender<FailureReasons>,
-    /// What was told and is not in the book yet.
+    /// Sent notifications that are not in the book yet.
     pub(crate) unlogged: BTreeMap<LogKey, LogEntry>,
     pub(crate) silences: SilenceIndex,
     /// Which groups are done, by the routes of one setup.
     pub(crate) steps: LastSteps,
-    /// Tells people when nobody can write the book.
+    /// Raises an alert when the book cannot be written.
     pub(crate) outage: OutageAlarm,
     pub(crate) ends: RuledEnds,
 }
@@ -65,7 +65,7 @@ pub(crate) struct NotifierWorker {
 struct PlannedDeliveries {
     plan: NotificationPlan,
     jobs: Vec<DeliveryJob>,
-    /// Alerts that nobody needs to be told of any more.
+    /// Alerts that need no further notification.
     finished: Vec<Arc<PostedAlert>>,
     silences: SilenceIndex,
     steps: LastSteps,
@@ -80,10 +80,10 @@ impl NotifierWorker {
             let outage = self.look_for_outage().await;
             let may_notify = self.book.may_notify().await;
             self.metrics.may_notify.set(i64::from(may_notify));
-            // A plan takes its time with many alerts, so there is one for all answers that came.
+            // Planning is slow with many alerts, so one plan covers all results that have arrived.
             let back = std::iter::from_fn(|| self.sends.try_join_next()).collect();
             self.note_all(back).await;
-            // Only now: whoever has just got the right must see all that was committed before.
+            // Read only now: a process that has just got the right must see all earlier commits.
             let current = view.borrow_and_update().clone();
             if self.setup.has_changed().unwrap_or(false) {
                 self.steps = LastSteps::default();
@@ -95,7 +95,7 @@ impl NotifierWorker {
                     self.ends = RuledEnds::default();
                     None
                 }
-                // What else fires is not known any more, and another process may be telling it.
+                // The other firing alerts are no longer known, and another process may be sending them.
                 Some(alert) => {
                     let alone = BookView { ruled: [alert].into(), ..BookView::default() };
                     self.step(alone, setup).await
@@ -123,7 +123,7 @@ impl NotifierWorker {
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(next) => return,
-                // A sender that is gone will say nothing more: then only time passes.
+                // A dropped sender reports no more changes: then only the timer remains.
                 Ok(()) = view.changed() => break,
                 Ok(()) = self.setup.changed() => break,
                 Some(delivered) = self.sends.join_next() => {
@@ -136,7 +136,8 @@ impl NotifierWorker {
         tokio::time::sleep_until(earliest).await;
     }
 
-    /// Returns the alert of an outage that lasts. Once it is over, the alert is put into the book: whoever notifies then tells its end.
+    /// Returns the alert of an ongoing outage. Once the outage is over, the alert is put into the book, and the active notifier
+    /// sends its resolution.
     async fn look_for_outage(&mut self) -> Option<Arc<PostedAlert>> {
         let now = TimestampMs::now();
         let alert = self.outage.look(self.book.unavailable_since(), now)?;
@@ -151,7 +152,7 @@ impl NotifierWorker {
         None
     }
 
-    /// Returns the view with the ends that the alert book does not tell. Those of alerts that are gone are put into the book first.
+    /// Returns the view with the resolutions that the alert book lacks. Those of alerts that have left it are committed first.
     async fn with_ends(&mut self, mut view: BookView) -> BookView {
         let gone = self.ends.take_up(&mut view, TimestampMs::now());
         for command in AlertmanagerCommand::put_alerts(gone) {
@@ -160,7 +161,7 @@ impl NotifierWorker {
         view
     }
 
-    /// Makes a plan and begins what is due. Returns when to look again.
+    /// Makes a plan and starts the deliveries that are due. Returns when to plan again.
     async fn step(&mut self, view: BookView, setup: Arc<NotifierSetup>) -> Option<Instant> {
         self.log(Vec::new()).await;
         let now = TimestampMs::now();
@@ -175,7 +176,7 @@ impl NotifierWorker {
         for job in planned.jobs {
             self.sends.spawn(deliver(job, Arc::clone(&self.book), Arc::clone(&self.log_writer)));
         }
-        // The end of an alert is noted before the alert goes: the other way round it would count as unknown.
+        // An alert's resolution is logged before the alert is removed: in the opposite order it would count as not sent.
         if self.log(planned.plan.log).await {
             planned.finished.iter().for_each(|alert| self.ends.note_told(alert));
             let posted = planned.finished.iter().filter(|alert| state.alert(&alert.labels).is_some());
@@ -188,7 +189,7 @@ impl NotifierWorker {
         Some(Instant::now() + Duration::from_millis(u64::try_from(next - now).unwrap_or(0)))
     }
 
-    /// Plans on a thread of its own: with many alerts that takes its time.
+    /// Plans on a thread of its own: with many alerts that is slow.
     async fn plan(
         &mut self,
         mut view: BookView,
@@ -200,7 +201,7 @@ impl NotifierWorker {
         let unlogged: Vec<(LogKey, LogEntry)> = self.unlogged.clone().into_iter().collect();
         let planned = service::blocking(move || {
             if !unlogged.is_empty() {
-                // The log is full: then the same is told again, which is better than not at all.
+                // If the log is full, notifications are repeated, which is better than losing them.
                 let _ = Arc::make_mut(&mut view.state).apply(AlertmanagerCommand::Log(unlogged));
             }
             silences.refresh(&view.state);
@@ -228,7 +229,7 @@ impl NotifierWorker {
         Some(prepared)
     }
 
-    /// Takes up what came of attempts. Returns whether that calls for another plan.
+    /// Records the results of attempts. Returns whether another plan is needed.
     async fn note_all(&mut self, back: Vec<Result<DeliveryResult, JoinError>>) -> bool {
         let mut taken = Vec::new();
         let mut is_news = false;
@@ -242,7 +243,7 @@ impl NotifierWorker {
         is_news
     }
 
-    /// Takes up what came of an attempt; `taken` gets what the book does not say yet.
+    /// Records the result of an attempt; `taken` collects the entries that the book does not have yet.
     fn note(&mut self, delivered: DeliveryResult, taken: &mut Vec<(LogKey, LogEntry)>) -> bool {
         let DeliveryResult { key, entry, outcome, is_logged, took } = delivered;
         let verdict = match outcome {
@@ -279,7 +280,7 @@ impl NotifierWorker {
         true
     }
 
-    /// Notes in the book what was told, with what could not be noted before. Returns whether all of it is there.
+    /// Records sent notifications in the book, with those that could not be recorded before. Returns whether all are recorded.
     async fn log(&mut self, entries: Vec<(LogKey, LogEntry)>) -> bool {
         self.unlogged.extend(entries);
         if self.unlogged.is_empty() {

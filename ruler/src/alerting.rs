@@ -1,10 +1,11 @@
-//! The alerts of one group in this process: evaluated by its rules, remembered in the cluster's alert book, told to Alertmanagers.
+//! The alerts of one group in this process: evaluated by its rules, stored in the cluster's alert book, and sent to
+//! Alertmanagers.
 //!
-//! 1. [`GroupAlerts::begin`] takes the group over in the book, and goes on with the alerts that another ruler left there.
-//! 2. [`GroupAlerts::evaluate`] takes a rule's result in, and commits what changed. Who cannot commit tells nobody.
-//! 3. [`GroupAlerts::tell`] hands over what is due to the senders. Those who notify by the book take it from there.
+//! 1. [`GroupAlerts::begin`] takes the group over in the book, and continues with the alerts that another ruler left there.
+//! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
+//! 3. [`GroupAlerts::tell`] passes the alerts that are due to the senders. Built-in notifiers read them from the book instead.
 //!
-//! Below the cluster level of the book, alerts live in this process alone.
+//! Below the cluster level that introduces the book, alerts exist only in this process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,18 +29,18 @@ use crate::query::LiveQueriers;
 use crate::senders::{AlertSenders, TellRight};
 use crate::{AlertSettings, RulerError};
 
-/// How often the book is told of the last slots of rules with alerts, where nothing else changed.
+/// How often the last slots of rules with alerts are committed to the book, if nothing else changed.
 const SLOTS_COMMITTED_EACH_MS: i64 = 60_000;
-/// For how long alerts fire on after this process has lost the cluster, unless a successor says something else.
+/// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
 const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
 /// The longest link to a rule that the book gets; a longer one is left out.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
-/// How many commands with alerts of one rule are under way at a time. The control group takes as many bytes at once.
+/// How many commands with alerts of one rule are in flight at a time. The control group accepts that many bytes at once.
 const COMMANDS_AT_ONCE: usize = 4;
-/// How many rules one command tells the last slots of: far below the longest command.
+/// How many rules' last slots one command carries: far below the command size limit.
 const RULES_A_COMMAND_MAX: usize = 4_096;
 
-/// Shared with work on the CPU pool, which goes on when whoever waits for it is gone.
+/// Shared with work on the CPU pool, which continues even if its caller is dropped.
 type SharedMemory = Arc<Mutex<RuleMemory>>;
 
 /// Alert state of one rule group.
@@ -49,14 +50,14 @@ pub(crate) struct GroupAlerts {
     senders: Arc<AlertSenders>,
     settings: AlertSettings,
     metrics: AlertMetrics,
-    /// The group's alerting rules, by their place in it.
+    /// The group's alerting rules, by their index in the group.
     rules: BTreeMap<usize, RuleId>,
     left: LeftAlerts,
     slots_committed_ms: TimestampMs,
     annotations_committed_ms: TimestampMs,
 }
 
-/// What one worker of a group leaves to the next one in this process.
+/// The alert state that a group's worker passes to its successor in this process.
 #[derive(Default)]
 pub(crate) struct LeftAlerts {
     memories: BTreeMap<RuleId, SharedMemory>,
@@ -66,11 +67,11 @@ pub(crate) struct LeftAlerts {
     is_in_book: bool,
 }
 
-/// What an evaluation has made of a rule's alerts.
+/// A rule's alerts after an evaluation.
 pub(crate) struct AlertEvaluation {
-    /// To be stored.
+    /// The series to store.
     pub(crate) series: Vec<(LabelSet, f64)>,
-    /// Those that are pending or firing.
+    /// The alerts that are pending or firing.
     pub(crate) active: Vec<(LabelSet, RuleAlert)>,
 }
 
@@ -99,21 +100,21 @@ impl GroupAlerts {
         }
     }
 
-    /// Goes on with the alerts of a group that is replaced by this one.
+    /// Takes over the alerts of the group that this one replaces.
     pub(crate) fn inherit(&mut self, left: LeftAlerts) {
         self.left = left;
     }
 
-    /// Gives everything away.
+    /// Moves all state out, for the next worker.
     pub(crate) fn leave(&mut self) -> LeftAlerts {
         std::mem::take(&mut self.left)
     }
 
-    /// Begins to evaluate under a lease; returns the series that tell of the alerts that were taken over, by the rule's place. Those
-    /// of rules that are gone have none.
+    /// Begins to evaluate under a lease; returns the series of the alerts that were taken over, by rule index. Series of
+    /// removed rules have no index.
     ///
     /// # Errors
-    /// When the book cannot be asked, or the lease is lost already.
+    /// When the book cannot be reached, or the lease is lost already.
     pub(crate) async fn begin(
         &mut self,
         epoch: Epoch,
@@ -143,7 +144,7 @@ impl GroupAlerts {
         Ok(found)
     }
 
-    /// Forgets the alerts of rules that are gone; the book is told with the next slots.
+    /// Forgets the alerts of removed rules; the next commit of slots updates the book.
     fn clear_gone(&self) {
         let is_gone = |id: &RuleId| !self.rules.values().any(|known| known == id);
         let gone = self.left.memories.iter().filter(|(id, _)| is_gone(id));
@@ -163,7 +164,7 @@ impl GroupAlerts {
         self.session.change_alerts(&BookCommand::Take { right, at_ms: TimestampMs::now() }).await
     }
 
-    /// Evaluates a rule, and commits what came of it.
+    /// Evaluates a rule, and commits the result.
     ///
     /// # Errors
     /// [`RulerError`]; [`RulerError::Deposed`] when another ruler has the group.
@@ -212,7 +213,7 @@ impl GroupAlerts {
         }
     }
 
-    /// Tells the book what it does not know of a rule's alerts.
+    /// Commits the changes to a rule's alerts that the book does not have yet.
     async fn commit(
         &mut self,
         id: RuleId,
@@ -237,12 +238,12 @@ impl GroupAlerts {
         futures::stream::iter(parts).buffer_unordered(COMMANDS_AT_ONCE).try_collect().await
     }
 
-    /// Tells the book a part of what became of a rule's alerts.
+    /// Commits one part of the changes to a rule's alerts.
     async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<(), RulerError> {
         let command = BookCommand::Change { right: self.right(), rules: vec![part.clone()] };
         match self.session.change_alerts(&command).await {
             Ok(()) => memory.lock().note_committed(&part),
-            // Better told and forgotten by the next ruler than not told.
+            // It is better to send an alert that the next ruler will not know than not to send it.
             Err(SessionError::Refused(StateError::Limit(reason))) => {
                 self.metrics.not_remembered.inc_by(part.put.len() as u64);
                 warn!(
@@ -257,20 +258,20 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Returns whether annotations are due in the book: somebody notifies, and has had those of the last time for long enough.
+    /// Returns whether annotations are due to be committed: a notifier is running, and the last ones are old enough.
     fn has_new_annotations(&self, slot_ms: TimestampMs) -> bool {
         let since_ms = (slot_ms - self.annotations_committed_ms).abs();
         since_ms >= self.settings.times.resend_delay_ms
             && self.session.state().leases.contains_key(NOTIFIER_LEASE)
     }
 
-    /// Tells those who notify that alerts are over which the book is about to forget: nobody else would know their labels.
+    /// Reports to the notifiers the end of alerts that the book is about to forget: afterwards their labels would be lost.
     async fn tell_ends(&self, memory: &SharedMemory) -> Result<(), SessionError> {
         let at = TimestampMs::now();
         let is_notifying = self.session.state().leases.contains_key(NOTIFIER_LEASE);
         let ends: Vec<NotifiedAlert> = {
             let memory = memory.lock();
-            // Whoever notifies knows of an end that has been in the book.
+            // A running notifier already knows of an end that has been in the book.
             let left = memory.leaving(at).into_iter().filter(|end| end.ends_at_ms == at || !is_notifying);
             let source = memory.source();
             let labels = self.external_labels();
@@ -279,7 +280,7 @@ impl GroupAlerts {
         if ends.is_empty() {
             return Ok(());
         }
-        // Where nobody ever notifies, old ones would pile up.
+        // Without any notifier, old entries would pile up.
         let prune = AlertmanagerCommand::Prune { at };
         for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
             if let (_, Err(reason)) = self.session.change_notifications(&command).await? {
@@ -290,7 +291,7 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Returns the link to a rule's expression, for whoever notifies by the book.
+    /// Returns the link to a rule's expression, for notifiers that read the book.
     fn source(&self, id: RuleId) -> Arc<str> {
         let place = self.rules.iter().find(|(_, known)| **known == id).map(|(place, _)| *place);
         let link = match place.map(|place| &self.group.rules[place]) {
@@ -300,7 +301,7 @@ impl GroupAlerts {
         if link.len() <= SOURCE_BYTES_MAX { link } else { Arc::default() }
     }
 
-    /// Tells the book now and then up to which slot rules with alerts were evaluated.
+    /// Periodically commits the last evaluated slot of each rule that has alerts.
     ///
     /// # Errors
     /// As [`GroupAlerts::evaluate`].
@@ -333,7 +334,7 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Forgets a group in the book whose rules are gone.
+    /// Removes from the book a group whose rules are gone.
     pub(crate) async fn drop_from_book(&self, left: &LeftAlerts) {
         let Some(epoch) = left.epoch.filter(|_| left.is_in_book) else { return };
         let drop = async {
@@ -349,7 +350,7 @@ impl GroupAlerts {
         }
     }
 
-    /// Tells whom it concerns of a rule's alerts.
+    /// Sends a rule's alerts to the Alertmanagers.
     pub(crate) async fn tell(
         &self,
         place: (usize, &AlertingRule),
@@ -359,7 +360,7 @@ impl GroupAlerts {
         self.tell_due(place, membership, |memory, terms, times| memory.notices(at_ms, terms, times)).await;
     }
 
-    /// Tells the last state again, while the rule's query is not answered: silence would count as a resolution.
+    /// Resends the last state while the rule's query gets no answer: silence would count as a resolution.
     pub(crate) async fn tell_unanswered(
         &self,
         place: (usize, &AlertingRule),
@@ -383,7 +384,7 @@ impl GroupAlerts {
         self.send(rule, notices.unwrap_or_default(), Some(membership)).await;
     }
 
-    /// Tells for the last time what fires, because this process has lost the cluster: nobody may be able to go on.
+    /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
     pub(crate) async fn tell_last_word(&self) {
         let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
         for (index, rule) in self.group.rules.iter().enumerate() {
@@ -409,7 +410,7 @@ impl GroupAlerts {
         let url = generator_url(&self.external_url(), &rule.expr);
         let senders = Arc::clone(&self.senders);
         let labels = self.external_labels();
-        // Relabeling a storm takes long. It goes on if nobody waits for it any more.
+        // Relabeling an alert storm takes long. The work continues even if this future is dropped.
         let work = service::blocking(move || senders.tell(notices, &labels, &url, right.as_ref()));
         if work.await.is_err() {
             warn!(rule = rule.alert, "telling Alertmanagers ended unexpectedly");
@@ -421,7 +422,7 @@ impl GroupAlerts {
         state.settings.as_ref().map(|settings| settings.external_labels.clone()).unwrap_or_default()
     }
 
-    /// Returns where people find the web page: what is configured, on the address of a querier where that is a path alone.
+    /// Returns the external URL of the web page. If only a path is configured, it is joined to a querier's address.
     fn external_url(&self) -> String {
         let configured = &self.settings.external_url;
         if configured.contains("://") {

@@ -1,4 +1,4 @@
-//! What a ruler must be told.
+//! The configuration of a ruler.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::RuleSyntax;
 /// Configuration of the ruler role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RulerConfig {
-    /// What rule files may say.
+    /// The syntax that rule files may use.
     pub syntax: RuleSyntax,
     /// Patterns of rule files, absolute, with `*`, `?` and `[...]` as in Go's `filepath.Glob`.
     pub rule_files: Vec<PathBuf>,
@@ -23,29 +23,29 @@ pub struct RulerConfig {
     pub query_offset: Duration,
     /// How long one querier may take for one query before the next one is asked.
     pub query_timeout: Duration,
-    /// Who is told of alerts.
+    /// The Alertmanagers that receive alerts.
     pub alerting: AlertingConfig,
-    /// What holds for all alerting rules.
+    /// Settings for all alerting rules.
     pub alerts: AlertSettings,
 }
 
 /// How Alertmanagers are found and reached.
 #[derive(Clone, Debug, Default)]
 pub struct AlertmanagerAccess {
-    /// The API servers that Alertmanagers are looked for at.
+    /// The Kubernetes API servers used to discover Alertmanagers.
     pub clusters: KubernetesClusters,
-    /// Opens the connections to them.
+    /// Opens the connections to Alertmanagers.
     pub dialer: StreamDialer,
 }
 
-/// What holds for all alerting rules as long as the process runs.
+/// Settings for all alerting rules, fixed while the process runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertSettings {
-    /// After which times what happens.
+    /// The delays and intervals of an alert's life cycle.
     pub times: AlertTimes,
-    /// How many alerts wait for one Alertmanager at most.
+    /// The maximum number of queued alerts per Alertmanager.
     pub queue_capacity: usize,
-    /// Where people find the web page, without a slash at the end: a URL; or a path or nothing, on the address of a querier.
+    /// The external URL of the web page, without a trailing slash. A bare path, or an empty value, refers to a querier's address.
     pub external_url: String,
 }
 

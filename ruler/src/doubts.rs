@@ -1,11 +1,11 @@
-//! What is valid in an alerting rule and probably not meant.
+//! Finds constructs in alerting rules that are valid but probably unintended.
 
 use config::rules::{AlertingRule, RuleFile, RuleGroup};
 use model::time::format_duration_ms;
 use templates::{ValueUse, value_use};
 
-/// Returns a sentence for each doubt about the alerting rules of a file, with its place. `interval_ms` is how often groups are
-/// evaluated that do not say it; `None` when that is not known.
+/// Returns a warning, with its location, for each doubtful construct in a file's alerting rules. `interval_ms` is the default
+/// evaluation interval; `None` if unknown.
 pub fn doubts(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
     let mut found = Vec::new();
     for group in &file.groups {
@@ -21,7 +21,7 @@ pub fn doubts(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
 
 fn of_rule(rule: &AlertingRule, group: &RuleGroup, interval_ms: Option<u64>) -> Vec<String> {
     let mut found = Vec::new();
-    // What is no template was reported when the file was read.
+    // Invalid templates were reported when the file was read.
     let used = |text: &String| value_use("", text).unwrap_or_default();
     let of_group = group.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
     for (name, text) in rule.labels.iter().chain(of_group) {

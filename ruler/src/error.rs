@@ -1,4 +1,4 @@
-//! What can be wrong with rules: when they are read, and when they are evaluated.
+//! Errors from reading and evaluating rules.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use storage::StorageError;
 /// An error of reading or evaluating rules.
 #[derive(Debug, thiserror::Error)]
 pub enum RulerError {
-    /// A pattern of `rule_files` is none, or a folder in it cannot be read.
+    /// A pattern of `rule_files` is invalid, or a folder in it cannot be read.
     #[error("rule_files")]
     Pattern(#[from] GlobError),
     /// A file cannot be read.
@@ -23,10 +23,10 @@ pub enum RulerError {
         #[source]
         source: io::Error,
     },
-    /// Rule files are not valid: all their faults, each with its place.
+    /// Rule files are not valid: all their faults, each with its location.
     #[error("{}", .0.join("\n"))]
     Invalid(Vec<String>),
-    /// Work for the CPU pool died.
+    /// A task on the CPU pool died.
     #[error("{0} ended unexpectedly")]
     Worker(&'static str),
     /// No querier answered the query, or one refused it.
@@ -34,10 +34,10 @@ pub enum RulerError {
     Query {
         /// What the caller can do about it.
         kind: ErrorKind,
-        /// The last querier's sentence.
+        /// The last querier's error message.
         message: String,
     },
-    /// Two series of a result are one after the rule's labels were set.
+    /// Two series of a result have the same label set after the rule's labels are applied.
     #[error("vector contains metrics with the same labelset after applying rule labels")]
     SameLabelset,
     /// More series than the group's limit.
@@ -54,10 +54,10 @@ pub enum RulerError {
     /// The staleness markers could not be stored; they are written with the next result.
     #[error("staleness markers could not be stored")]
     AppendStale(#[source] StorageError),
-    /// The result makes no alerts.
+    /// The result cannot be turned into alerts.
     #[error(transparent)]
     Alerts(#[from] alerts::RuleError),
-    /// What became of the alerts could not be committed, so nobody is told of it yet.
+    /// The changes to the alerts could not be committed, so they are not sent yet.
     #[error("the alerts could not be committed to the control group")]
     Commit(#[source] SessionError),
     /// Another ruler evaluates the group by now.
@@ -66,7 +66,7 @@ pub enum RulerError {
 }
 
 impl RulerError {
-    /// Returns whether a query has no answer, which says nothing about what it asks for.
+    /// Returns whether the query got no answer, which says nothing about its result.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(
             self,

@@ -1,7 +1,7 @@
 //! From a query's result to alerts: labels and annotations are templates.
 //!
-//! A template may ask for the result of another query. All alerts of a rule are expanded in rounds: what they ask for in one round is
-//! answered before the next.
+//! A template may ask for the result of another query. All alerts of a rule are expanded in rounds: the queries of one round
+//! are answered before the next.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const ANSWERED_SERIES_MAX: usize = 1_000_000;
 /// How many queries the templates of a rule may ask for, for all its alerts together.
 const QUESTIONS_MAX: usize = 10_000;
 
-/// What Prometheus writes before each template. Places in texts that stand in annotations count from there.
+/// The prefix that Prometheus adds to each template. Positions in error texts in annotations include it.
 const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                            {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
@@ -39,7 +39,7 @@ pub(crate) struct TemplateExpander {
     pub(crate) metrics: TemplateMetrics,
 }
 
-/// Templates by label or annotation, or why one is none.
+/// Templates by label or annotation, or their parse errors.
 type ParsedTemplates<'a> = Vec<(&'a str, Result<AlertTemplate, TemplateError>)>;
 
 /// Alerts of which some templates may have been expanded.
@@ -47,17 +47,17 @@ struct ExpansionRound {
     samples: Vec<QuerySample>,
     found: Vec<Option<FoundAlert>>,
     answers: QueryAnswers,
-    /// What is asked for and not answered.
+    /// Queries that are not answered yet.
     asked: BTreeSet<String>,
-    /// What queries put on every series.
+    /// The labels that queries add to every series.
     added: BTreeMap<String, String>,
 }
 
 impl TemplateExpander {
-    /// Creates an alert of each series of a result.
+    /// Creates an alert from each series of a result.
     ///
     /// # Errors
-    /// [`RulerError::Worker`] when an expansion panicked. A template that fails leaves the reason in its place.
+    /// [`RulerError::Worker`] when an expansion panicked. A template that fails expands to its error message.
     pub(crate) async fn expand<Q: RuleQueries>(
         self,
         samples: Vec<QuerySample>,
@@ -106,7 +106,7 @@ impl TemplateExpander {
         Ok(result.into_iter().map(sample).collect())
     }
 
-    /// Expands what is not expanded, as far as there are answers. Takes long for many alerts.
+    /// Expands the remaining templates whose queries are answered. Slow for many alerts.
     fn run(&self, mut round: ExpansionRound, is_last: bool) -> ExpansionRound {
         let ExpansionRound { samples, found, answers, asked, added } = &mut round;
         let templates = [self.parse(&self.rule.labels), self.parse(&self.rule.annotations)];
@@ -124,12 +124,12 @@ impl TemplateExpander {
         texts.iter().map(|(label, text)| (label.as_str(), AlertTemplate::parse(&name, text))).collect()
     }
 
-    /// Returns what Prometheus calls the rule's templates in messages.
+    /// Returns Prometheus's name for the rule's templates in messages.
     fn template_name(&self) -> String {
         format!("__alert_{}", self.rule.alert)
     }
 
-    /// Creates an alert of one series; or returns the query that one of its templates asks for.
+    /// Creates an alert from one series; or returns the query that one of its templates asks for.
     fn alert(
         &self,
         [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],
@@ -166,7 +166,7 @@ impl TemplateExpander {
         Ok(FoundAlert { labels, annotations: Arc::new(annotations), value })
     }
 
-    /// Returns what one template has become, or the query that it asks for. Whatever is wrong with it stands in its place, as with
+    /// Returns a template's expansion, or the query that it asks for. A failed template expands to its error message, as in
     /// Prometheus.
     fn text(&self, expanded: Result<ExpandOutcome, TemplateError>, is_last: bool) -> Result<String, String> {
         let reason = match expanded {
@@ -189,13 +189,13 @@ impl TemplateExpander {
     }
 }
 
-/// Takes off the cluster's own labels: they are not stored on series, and queries put them back.
+/// Removes the cluster's external labels: they are not stored on series, and queries put them back.
 fn own_labels(labels: &LabelSet, added: &BTreeMap<String, String>) -> LabelSet {
     let is_added = |name: &str| added.get(name).is_some_and(|value| labels.get(name) == value);
     labels.filtered(|name| !is_added(name))
 }
 
-/// Checks the templates of a rule; returns a fault for each that is none.
+/// Checks the templates of a rule; returns a fault for each invalid one.
 pub(crate) fn check_templates(rule: &AlertingRule) -> impl Iterator<Item = (String, TemplateError)> {
     let name = format!("__alert_{}", rule.alert);
     let labels = rule.labels.iter().map(|(label, text)| (format!("label {label:?}"), text));

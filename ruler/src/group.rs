@@ -1,4 +1,4 @@
-//! Evaluates one group at one time: rule after rule, each result stored before the next rule is asked.
+//! Evaluates one group at one time: rule after rule, each result stored before the next rule is evaluated.
 //!
 //! Invariant: `previous` holds, for each rule, the series that were written and have not been ended by a staleness marker;
 //! `inherited` those of the group that was replaced by this one.
@@ -22,7 +22,7 @@ use crate::query::LiveQueriers;
 use crate::record::name_results;
 use crate::status::SharedStatus;
 
-/// One group with what it remembers between evaluations.
+/// One group with its state between evaluations.
 pub(crate) struct GroupEvaluator {
     pub(crate) group: Arc<LoadedGroup>,
     pub(crate) session: Arc<ClusterSession>,
@@ -35,10 +35,10 @@ pub(crate) struct GroupEvaluator {
     inherited: HashSet<LabelSet>,
 }
 
-/// What a worker leaves to the next one of its group in this process.
+/// The state that a group's worker passes to its successor in this process.
 #[derive(Default)]
 pub(crate) struct GroupMemory {
-    /// Written and not ended.
+    /// Series that were written and have no staleness marker yet.
     pub(crate) series: HashSet<LabelSet>,
     pub(crate) alerts: LeftAlerts,
 }
@@ -65,7 +65,7 @@ impl GroupEvaluator {
         Self { group, session, queriers, appender, metrics, status, alerts, previous, inherited }
     }
 
-    /// Forgets what was written and what fires: somebody else may have the group by now.
+    /// Forgets the written series and firing alerts: another ruler may have the group by now.
     pub(crate) fn forget(&mut self) {
         self.previous.iter_mut().for_each(HashSet::clear);
         self.inherited.clear();
@@ -73,23 +73,23 @@ impl GroupEvaluator {
         self.status.forget_alerts();
     }
 
-    /// Takes over what a group leaves that is replaced: its series end unless these rules go on writing them.
+    /// Takes over the state of a replaced group: its series end unless these rules keep writing them.
     pub(crate) fn inherit(&mut self, left: GroupMemory) {
         self.inherited = left.series;
         self.alerts.inherit(left.alerts);
     }
 
-    /// Returns what the next worker of the group goes on with.
+    /// Returns the state for the group's next worker.
     pub(crate) fn leave(&mut self) -> GroupMemory {
         let inherited = std::mem::take(&mut self.inherited);
         let series = self.previous.iter_mut().flat_map(HashSet::drain).chain(inherited).collect();
         GroupMemory { series, alerts: self.alerts.leave() }
     }
 
-    /// Begins to evaluate under a lease: goes on with the alerts that the former holder left.
+    /// Begins to evaluate under a lease: continues with the alerts that the former holder left.
     ///
     /// # Errors
-    /// When the alert book cannot be asked, or the lease is lost already.
+    /// When the alert book cannot be reached, or the lease is lost already.
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
         for (place, series) in self.alerts.begin(epoch).await? {
             match place {
@@ -100,7 +100,7 @@ impl GroupEvaluator {
         Ok(())
     }
 
-    /// Ends what a group leaves whose rules are gone.
+    /// Ends the series and alerts of a group whose rules are gone.
     pub(crate) async fn end_all(&self, left: GroupMemory) {
         self.end(left.series, TimestampMs::now() - self.group.query_offset_ms).await;
         self.alerts.drop_from_book(&left.alerts).await;
@@ -109,7 +109,7 @@ impl GroupEvaluator {
     /// Writes staleness markers.
     async fn end(&self, series: HashSet<LabelSet>, time_ms: TimestampMs) {
         let markers = series.into_iter().map(|labels| (labels, SampleValue::Float(stale_nan()))).collect();
-        // Refused markers are no fault: another rule may write the same series by now.
+        // Refused markers are not an error: another rule may write the same series by now.
         if let Err(error) = self.append(markers, time_ms).await {
             let file = &self.group.file;
             let group = &self.group.name;
@@ -117,12 +117,12 @@ impl GroupEvaluator {
         }
     }
 
-    /// Tells of firing alerts for the last time, because this process has lost the cluster.
+    /// Sends the firing alerts one last time, because this process has lost the cluster.
     pub(crate) async fn tell_last_word(&self) {
         self.alerts.tell_last_word().await;
     }
 
-    /// Evaluates all rules for one slot, as long as the membership stands.
+    /// Evaluates all rules for one slot, as long as the membership is valid.
     ///
     /// Cancel-safe: what is stored stays stored, and storing it again changes nothing.
     pub(crate) async fn evaluate(
@@ -173,7 +173,7 @@ impl GroupEvaluator {
         EvaluationEnd::Whole
     }
 
-    /// Evaluates one rule, with everything that is counted and said about it; returns the number of its series.
+    /// Evaluates one rule, and updates its metrics and status; returns the number of its series.
     async fn evaluate_rule(
         &mut self,
         index: usize,
@@ -216,7 +216,7 @@ impl GroupEvaluator {
         self.store(index, named, time_ms).await
     }
 
-    /// Evaluates an alerting rule. Its alerts are told also when their series could not be stored.
+    /// Evaluates an alerting rule. Its alerts are sent even if their series could not be stored.
     async fn alert(
         &mut self,
         index: usize,
@@ -237,14 +237,14 @@ impl GroupEvaluator {
             }
         };
         self.status.note_alerts(index, evaluation.active);
-        // People first: storing the series of many alerts takes long.
+        // Send the alerts first: storing the series of many alerts takes long.
         self.alerts.tell((index, rule), slot_ms, membership).await;
         let series = evaluation.series.into_iter();
         let series = series.map(|(labels, value)| (labels, SampleValue::Float(value))).collect();
         self.store(index, series, slot_ms - self.group.query_offset_ms).await
     }
 
-    /// Stores a rule's series, and ends those that it does not make any more; returns how many there are.
+    /// Stores a rule's series, and ends those that it no longer produces; returns how many there are.
     async fn store(
         &mut self,
         index: usize,
@@ -256,12 +256,13 @@ impl GroupEvaluator {
         let vanished = self.previous[index].iter().filter(|labels| !returned.contains(labels));
         let vanished: Vec<_> =
             vanished.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect();
-        // Remembered before they are stored, and until their markers are: whatever stops this, they are ended.
+        // Series are remembered from before they are stored until their markers are, so they are ended even after an
+        // interruption.
         self.previous[index].extend(returned.iter().cloned());
         let outcome = self.append(series, time_ms).await.map_err(RulerError::Append)?;
         self.warn_refused(index, &outcome);
         if !vanished.is_empty() {
-            // Refused markers are no fault: another rule may write the same series by now.
+            // Refused markers are not an error: another rule may write the same series by now.
             self.append(vanished, time_ms).await.map_err(RulerError::AppendStale)?;
         }
         self.previous[index] = returned;

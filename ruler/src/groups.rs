@@ -1,8 +1,8 @@
-//! The rule groups of this process: which there are, and a worker for each that has rules.
+//! The rule groups of this process, with a worker for each group that has rules.
 //!
-//! Groups come from files and from `PrometheusRule`s, and change while the process runs. What stays the same goes on undisturbed.
-//! A group that changed has a new worker, which begins when the old one has ended: it goes on with the alerts of rules that stayed, and
-//! ends the series that its rules no longer make. What is gone ends all its series and gives its lease back.
+//! Groups come from files and from `PrometheusRule`s, and change while the process runs. Unchanged groups keep running. A
+//! changed group gets a new worker, which starts when the old one has ended: it keeps the alerts of the remaining rules, and
+//! ends the series that its rules no longer produce. A removed group ends all its series and releases its lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
 use crate::worker::{GroupWorker, WorkerLife};
 
-/// What all workers share.
+/// The dependencies that all workers share.
 pub(crate) struct WorkerPorts {
     pub(crate) context: ServiceContext,
     pub(crate) session: Arc<ClusterSession>,
@@ -41,7 +41,7 @@ pub(crate) struct GroupWorkers {
     rules: Mutex<RunningRules>,
 }
 
-/// What there is, and what runs because of it.
+/// The configured rules, and their running workers.
 struct RunningRules {
     config: RulerConfig,
     files: Vec<NamedFile>,
@@ -56,20 +56,20 @@ struct RunningGroup {
     worker: Option<RetireSignal>,
 }
 
-/// Ends a worker. Whoever keeps `left` goes on with what it leaves; else it ends that itself.
+/// Ends a worker. If the caller keeps `left`, it takes over the worker's state; otherwise the worker ends its series itself.
 struct RetireSignal {
     token: CancellationToken,
     left: oneshot::Receiver<GroupMemory>,
 }
 
 impl RetireSignal {
-    /// Ends it, and the series that it wrote.
+    /// Ends the worker, and the series that it wrote.
     fn end(self) {
         drop(self.left);
         self.token.cancel();
     }
 
-    /// Ends it for another one, which goes on.
+    /// Ends the worker, and hands its state over to a successor.
     fn hand_over(self) -> oneshot::Receiver<GroupMemory> {
         self.token.cancel();
         self.left
@@ -77,24 +77,24 @@ impl RetireSignal {
 }
 
 impl GroupWorkers {
-    /// Makes them without any; nothing runs before [`GroupWorkers::set_files`].
+    /// Creates an empty set of workers; nothing runs before [`GroupWorkers::set_files`].
     pub(crate) fn new(ports: WorkerPorts, config: RulerConfig) -> Self {
         let rules = RunningRules { config, files: Vec::new(), resources: Arc::new([]), running: Vec::new() };
         Self { ports, rules: Mutex::new(rules) }
     }
 
-    /// Returns all groups with how their rules fared here, in the order of file and position.
+    /// Returns all groups with their local evaluation status, ordered by file and position.
     pub(crate) fn status(&self) -> Vec<GroupStatus> {
         self.rules.lock().running.iter().map(|running| running.status.get()).collect()
     }
 
-    /// Returns whether the files say what is in force.
+    /// Returns whether this configuration and these files are already in force.
     pub(crate) fn has_files(&self, config: &RulerConfig, files: &[NamedFile]) -> bool {
         let rules = self.rules.lock();
         rules.config == *config && rules.files == files
     }
 
-    /// Replaces what files say, and what holds where they say nothing. Must be called within a tokio runtime.
+    /// Replaces the rules from files, and their defaults. Must be called within a tokio runtime.
     pub(crate) fn set_files(&self, config: RulerConfig, files: Vec<NamedFile>) {
         self.ports.senders.configure(&config.alerting);
         let mut rules = self.rules.lock();
@@ -102,14 +102,14 @@ impl GroupWorkers {
         self.apply(&mut rules);
     }
 
-    /// Replaces what resources say. Must be called within a tokio runtime.
+    /// Replaces the rules from resources. Must be called within a tokio runtime.
     pub(crate) fn set_resources(&self, resources: Arc<[NamedFile]>) {
         let mut rules = self.rules.lock();
         rules.resources = resources;
         self.apply(&mut rules);
     }
 
-    /// Makes what runs follow from what there is.
+    /// Starts and ends workers to match the configured rules.
     fn apply(&self, rules: &mut RunningRules) {
         let known = std::mem::take(&mut rules.running).into_iter();
         let mut known: BTreeMap<String, RunningGroup> = known.map(|old| (old.group.lease(), old)).collect();

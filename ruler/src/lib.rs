@@ -1,16 +1,17 @@
-//! The ruler: evaluates recording rules and writes their results back as series; evaluates alerting rules and tells Alertmanagers.
+//! The ruler: evaluates recording rules and writes their results back as series; evaluates alerting rules and sends alerts to
+//! Alertmanagers.
 //!
 //! Stateless: rules come from files (`load`) and from `PrometheusRule`s, and may change at any time (`groups`); queries go to a
 //! live querier (`query`), results to the shards through the writing port. Each rule group is a lease, `ruler/<file>/<group>`,
-//! so that one ruler of the cluster evaluates it; who that should be follows from the group's name and the live rulers
-//! (`turn`). The life of a group in one process is:
+//! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`turn`). The
+//! life of a group in one process is:
 //! 1. wait until the group is this ruler's turn, and take its lease;
-//! 2. at each slot of the group's schedule (`schedule`) evaluate its rules one after another, each only after the
-//!    results of the one before are stored (`group`); alerts are committed to the cluster's alert book before anybody is told
-//!    (`alerting`, `expand`, `senders`);
-//! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, begin anew.
+//! 2. at each slot of the group's schedule (`schedule`) evaluate its rules one after another, each only after the results of
+//!    the one before are stored (`group`); alerts are committed to the cluster's alert book before they are sent (`alerting`,
+//!    `expand`, `senders`);
+//! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
-//! [`RuleRehearsal`] takes the same steps over samples in memory, for tests of rules.
+//! [`RuleRehearsal`] runs the same steps over samples in memory, for tests of rules.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A

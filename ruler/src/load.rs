@@ -1,4 +1,4 @@
-//! Reads the rule files: all of them, with all their faults.
+//! Reads all rule files, and reports all their faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use service::files::expand;
 use crate::expand::check_templates;
 use crate::{RulerConfig, RulerError};
 
-/// A rule file with its name, valid.
+/// A valid rule file with its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NamedFile {
-    /// As the configuration leads to it.
+    /// The path, as resolved from the configuration.
     pub(crate) name: String,
     /// Parsed content of the file.
     pub(crate) file: RuleFile,
@@ -25,7 +25,7 @@ pub(crate) struct NamedFile {
 /// A rule group, ready to be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoadedGroup {
-    /// The file it stands in, as the configuration leads to it.
+    /// The path of its file, as resolved from the configuration.
     pub(crate) file: String,
     pub(crate) name: String,
     pub(crate) interval_ms: i64,
@@ -48,7 +48,7 @@ impl LoadedGroup {
     }
 }
 
-/// Reads every file that the patterns name; returns the patterns that name none, too.
+/// Reads every file that the patterns match; also returns the patterns that match no file.
 ///
 /// # Errors
 /// [`RulerError::Pattern`] and [`RulerError::Read`] for what cannot be read; [`RulerError::Invalid`] with the faults of
@@ -76,19 +76,19 @@ pub(crate) fn load(config: &RulerConfig) -> Result<(Vec<NamedFile>, Vec<PathBuf>
     if faults.is_empty() { Ok((read, unmatched)) } else { Err(RulerError::Invalid(faults)) }
 }
 
-/// What rule files may say beyond what a stock Prometheus reads.
+/// The syntax that rule files may use beyond what a stock Prometheus reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RuleSyntax {
-    /// Which gates of the query language are open.
+    /// The enabled feature gates of the query language.
     pub parser: ParserOptions,
-    /// What becomes of keys that no rule file has.
+    /// How unknown keys are handled.
     pub unknown_keys: UnknownKeys,
 }
 
-/// Reads a rule file's text, expressions and templates among it.
+/// Parses a rule file, including its expressions and templates.
 ///
 /// # Errors
-/// All faults, each with `path` and its place in the text.
+/// All faults, each with `path` and its position in the text.
 pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFile, Vec<String>> {
     let file = config::rules::parse_with(text, syntax.unknown_keys)
         .map_err(|error| vec![format!("{}: {}", path.display(), chain(&error))])?;
@@ -112,7 +112,7 @@ pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFi
     if faults.is_empty() { Ok(file) } else { Err(faults) }
 }
 
-/// Returns a file's groups with what holds for them.
+/// Returns a file's groups, with defaults applied.
 pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<Item = LoadedGroup> {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let interval = millis(config.evaluation_interval);
@@ -127,7 +127,7 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
     })
 }
 
-/// Returns a rule with the labels of its group. Where it stood is forgotten: a comment above it changes nothing.
+/// Returns a rule with the labels of its group. Its position is dropped, so adding a comment above it changes nothing.
 fn with_labels(rule: &RuleConfig, of_group: &BTreeMap<String, String>) -> RuleConfig {
     let mut rule = rule.clone();
     let (labels, position) = match &mut rule {

@@ -1,4 +1,4 @@
-//! What a ruler counts, with Prometheus's names (`rules/group.go`, `NewGroupMetrics`).
+//! The ruler's metrics, with Prometheus's names (`rules/group.go`, `NewGroupMetrics`).
 
 use std::sync::atomic::AtomicU64;
 
@@ -22,7 +22,7 @@ struct GroupLabel {
 
 type Seconds = Gauge<f64, AtomicU64>;
 
-/// Everything a ruler counts.
+/// All metrics of a ruler.
 #[derive(Clone)]
 pub(crate) struct RulerMetrics {
     evaluations: Family<GroupLabel, Counter>,
@@ -40,15 +40,15 @@ pub(crate) struct RulerMetrics {
     pub(crate) alerts: AlertMetrics,
 }
 
-/// What all alerting rules count together.
+/// Metrics shared by all alerting rules.
 #[derive(Clone, Default)]
 pub(crate) struct AlertMetrics {
-    /// Alerts that found no place in the alert book.
+    /// Alerts that did not fit into the alert book.
     pub(crate) not_remembered: Counter,
     pub(crate) templates: TemplateMetrics,
 }
 
-/// What templates of alerts count.
+/// Metrics of alert templates.
 #[derive(Clone, Default)]
 pub(crate) struct TemplateMetrics {
     pub(crate) expansions: Counter,
@@ -154,7 +154,7 @@ impl RulerMetrics {
         );
     }
 
-    /// Ends the series of a group that is gone.
+    /// Removes the metrics of a group that is gone.
     pub(crate) fn forget(&self, group: &LoadedGroup) {
         let label = GroupLabel { rule_group: group.key() };
         for counts in [&self.evaluations, &self.failures, &self.iterations, &self.missed] {

@@ -1,4 +1,4 @@
-//! Instant queries at the cluster's queriers.
+//! Sends instant queries to the cluster's queriers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) struct QuerySample {
     pub(crate) value: SampleValue,
 }
 
-/// Whoever answers the queries of rules and of their templates.
+/// Answers the queries of rules and of their templates.
 pub(crate) trait RuleQueries {
     /// Whether answers have the cluster's external labels on every series, which are not stored.
     const ADDS_EXTERNAL_LABELS: bool;
@@ -53,7 +53,7 @@ impl LiveQueriers {
     /// Evaluates a query at one time.
     ///
     /// # Errors
-    /// [`RulerError::Query`]: a querier's refusal, or what the last one said when none could answer.
+    /// [`RulerError::Query`]: a querier's refusal, or the last querier's error when none could answer.
     pub(crate) async fn instant(
         &self,
         query: &str,

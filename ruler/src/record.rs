@@ -11,8 +11,8 @@ use crate::query::QuerySample;
 
 /// Names a result's series as the rule says. Source: Prometheus `rules/recording.go`, `Eval`.
 ///
-/// External labels are taken off where a series has them as the cluster has them: they are not stored on series, and
-/// queries put them back.
+/// External labels are removed where a series has the cluster's value for them: they are not stored on series, and queries add
+/// them back.
 ///
 /// # Errors
 /// [`RulerError::SameLabelset`] when two series become one; [`RulerError::Limit`] when there are more than `limit`, if

@@ -1,7 +1,7 @@
-//! Rules over samples in memory, slot after slot, as tests of rules want them.
+//! Evaluates rules over samples in memory, slot after slot, for rule tests.
 //!
 //! The steps are those of a ruler: the same templates, the same states of alerts, the same names of results. There is no
-//! cluster, nobody is told, and the time is what the caller says. It differs as `promtool test rules` does: every group is
+//! cluster, no alerts are sent, and the caller sets the time. It differs as `promtool test rules` does: every group is
 //! evaluated at every slot, whatever its own interval is.
 
 use std::collections::{BTreeMap, HashSet};
@@ -22,7 +22,7 @@ use crate::query::{QuerySample, RuleQueries};
 use crate::record::name_results;
 use crate::{AlertSettings, RulerConfig, RulerError};
 
-/// What holds for all rules of a [`RuleRehearsal`].
+/// Settings for all rules of a [`RuleRehearsal`].
 #[derive(Clone, Debug, Default)]
 pub struct RehearsalTerms {
     /// How far apart the slots are.
@@ -51,11 +51,11 @@ pub struct RuleRehearsal {
     memory: MemoryStorage,
     terms: RehearsalTerms,
     groups: Vec<(LoadedGroup, Vec<RuleProgress>)>,
-    /// The last slot; what is later than it is not seen.
+    /// The last slot; later samples are not visible.
     slot_ms: TimestampMs,
 }
 
-/// What is known of a rule between two slots.
+/// The state of a rule between two slots.
 #[derive(Default)]
 struct RuleProgress {
     alerts: RuleMemory,
@@ -63,7 +63,7 @@ struct RuleProgress {
     written: HashSet<LabelSet>,
 }
 
-/// Answers from memory.
+/// Answers queries from memory.
 struct MemoryQueries<'a> {
     engine: &'a Engine,
     data: Arc<dyn Queryable>,
@@ -146,7 +146,7 @@ impl RuleRehearsal {
         failures
     }
 
-    /// Returns the alerts of a name that fire, of all groups.
+    /// Returns the firing alerts with this name, from all groups.
     pub fn firing(&self, name: &str) -> Vec<(LabelSet, AlertAnnotations)> {
         let rules = self.groups.iter().flat_map(|(group, rules)| group.rules.iter().zip(rules));
         let meant =
@@ -156,14 +156,14 @@ impl RuleRehearsal {
         firing.map(|(labels, alert)| (labels.clone(), Arc::clone(&alert.annotations))).collect()
     }
 
-    /// Returns all samples up to the last slot, those that rules wrote among them.
+    /// Returns all samples up to the last slot, including those that rules wrote.
     pub fn data(&self) -> Arc<dyn Queryable> {
         self.memory.snapshot_until(self.slot_ms)
     }
 }
 
 impl RuleProgress {
-    /// Returns the series that a rule makes at a slot, whose query is asked at another time.
+    /// Returns the series that a rule produces at a slot; its query may be evaluated at another time.
     async fn evaluate(
         &mut self,
         rule: &RuleConfig,
@@ -200,7 +200,7 @@ impl RuleProgress {
         Ok(series.map(|(labels, value)| (labels, SampleValue::Float(value))).collect())
     }
 
-    /// Stores series, and ends those that are there no more.
+    /// Stores series, and ends those that have disappeared.
     fn store(
         &mut self,
         memory: &mut MemoryStorage,

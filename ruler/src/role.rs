@@ -1,4 +1,4 @@
-//! Puts the ruler together.
+//! Assembles the ruler role.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct RulerRole {
     groups: Arc<GroupWorkers>,
     senders: Arc<AlertSenders>,
     alertmanagers: AlertmanagerAccess,
-    /// What was read before the start.
+    /// The rule files that were read before the start.
     first: Mutex<Option<RuleFiles>>,
     operator: Option<OperatorFollower>,
 }
@@ -38,12 +38,12 @@ pub struct RulerRole {
 pub struct RuleFiles {
     config: RulerConfig,
     files: Vec<NamedFile>,
-    /// Patterns that name no file.
+    /// Patterns that match no file.
     unmatched: Vec<PathBuf>,
 }
 
 impl RuleFiles {
-    /// Reads them.
+    /// Reads and validates the rule files.
     ///
     /// # Errors
     /// [`RulerError::Pattern`], [`RulerError::Read`] or [`RulerError::Invalid`] when they cannot be used as they are.
@@ -56,7 +56,7 @@ impl RulerRole {
     /// Reads the rule files and registers the metrics. The session need not have joined yet. `operator` knows of `PrometheusRule`s.
     ///
     /// # Errors
-    /// Those of [`RuleFiles::read`].
+    /// The errors of [`RuleFiles::read`].
     pub async fn build(
         config: RulerConfig,
         context: &ServiceContext,
@@ -91,13 +91,13 @@ impl RulerRole {
         Router::new()
     }
 
-    /// Returns the service that tells queriers of the rules.
+    /// Returns the service that reports the rules to queriers.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let service = RulesService { groups: Arc::clone(&self.groups), senders: Arc::clone(&self.senders) };
         Some(Routes::new(RulesServer::new(service).max_encoding_message_size(MESSAGE_BYTES_MAX)))
     }
 
-    /// Returns all groups with how their rules fared here, in the order of file and position.
+    /// Returns all groups with their local evaluation status, ordered by file and position.
     pub fn groups(&self) -> Vec<GroupStatus> {
         self.groups.status()
     }
@@ -136,7 +136,7 @@ impl RulerRole {
         self.groups.has_files(&rules.config, &rules.files)
     }
 
-    /// Replaces the rules of files; groups that stay the same go on undisturbed. Must be called within a tokio runtime.
+    /// Replaces the rules of files; unchanged groups keep running. Must be called within a tokio runtime.
     pub fn replace(&self, rules: RuleFiles) {
         for pattern in &rules.unmatched {
             warn!(pattern = %pattern.display(), "no rule file matches");

@@ -1,4 +1,4 @@
-//! Answers how the rule groups fare here, and who is told of alerts.
+//! Reports the local status of rule groups, and the Alertmanagers that receive alerts.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! Tells Alertmanagers of alerts.
+//! Sends alerts to Alertmanagers.
 //!
-//! 1. `places` says which there are; it changes with the configuration and with what discovery finds.
+//! 1. `places` lists the Alertmanagers; the list changes with the configuration and with discovery.
 //! 2. Each has a `sender` with a `queue` of its own, which holds the newest state of each alert.
 //! 3. [`AlertSenders::tell`] relabels alerts and puts them into all queues.
 //!
-//! Source: Prometheus `notifier/`. It differs in that nothing is dropped because an Alertmanager is away for a while, and that what
-//! is told before discovery has answered waits.
+//! Source: Prometheus `notifier/`. Unlike there, no alert is dropped because an Alertmanager is unreachable for a while, and
+//! alerts wait until discovery has answered.
 
 mod message;
 mod metrics;
@@ -46,7 +46,7 @@ pub(crate) struct AlertSenders {
     context: ServiceContext,
     session: Arc<ClusterSession>,
     metrics: SendersMetrics,
-    /// How many alerts wait for one Alertmanager at most.
+    /// The maximum number of queued alerts per Alertmanager.
     capacity: usize,
     dialer: StreamDialer,
     alerting: watch::Sender<AlertingConfig>,
@@ -58,17 +58,17 @@ pub(crate) struct AlertSenders {
 struct CurrentSenders {
     alerting: AlertingConfig,
     senders: Vec<(AlertmanagerEndpoint, Arc<AlertSender>)>,
-    /// What was told while nobody was known yet who would get it.
+    /// Alerts queued before any Alertmanager was known.
     waiting: AlertQueue,
     places: AlertmanagerEndpoints,
 }
 
-/// Whom alerts go to, as URLs.
+/// The URLs of the known Alertmanagers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownAlertmanagers {
-    /// They get alerts.
+    /// The Alertmanagers that receive alerts.
     pub active: Vec<String>,
-    /// Relabeling drops them.
+    /// The Alertmanagers that relabeling drops.
     pub dropped: Vec<String>,
 }
 
@@ -85,7 +85,7 @@ impl AlertSenders {
         Arc::new(Self { context, session, metrics, capacity, dialer, alerting, present })
     }
 
-    /// Changes who is told.
+    /// Replaces the alerting configuration.
     pub(crate) fn configure(&self, alerting: &AlertingConfig) {
         self.alerting.send_if_modified(|known| {
             let is_new = known != alerting;
@@ -96,14 +96,14 @@ impl AlertSenders {
         });
     }
 
-    /// Returns whom alerts go to.
+    /// Returns the known Alertmanagers.
     pub(crate) fn known(&self) -> KnownAlertmanagers {
         let present = self.present.lock();
         let active = present.senders.iter().map(|(place, _)| place.url.to_string()).collect();
         KnownAlertmanagers { active, dropped: present.places.dropped.clone() }
     }
 
-    /// Keeps the senders equal to what is configured and found, until shutdown.
+    /// Keeps the senders in line with the configuration and discovery, until shutdown.
     pub(crate) async fn run(self: Arc<Self>, clusters: KubernetesClusters) -> Result<(), Infallible> {
         let mut discoveries = DiscoverySet::new(clusters);
         let mut alerting = self.alerting.subscribe();
@@ -126,7 +126,8 @@ impl AlertSenders {
         Ok(())
     }
 
-    /// Makes the senders follow from the places. One whose Alertmanager stays goes on undisturbed, unless it is asked otherwise now.
+    /// Updates the senders to match the endpoints. A sender whose Alertmanager remains keeps running, unless its settings
+    /// changed.
     fn replace(&self, alerting: AlertingConfig, places: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
         for fault in places.faults.iter().filter(|fault| !present.places.faults.contains(fault)) {
@@ -172,8 +173,8 @@ impl AlertSenders {
         }
     }
 
-    /// Tells all Alertmanagers. Without a right it is the last word of a process that has lost the cluster. Costs time for each alert
-    /// and rule of relabeling.
+    /// Queues alerts for all Alertmanagers. Without a right, they are the last alerts of a process that has lost the cluster.
+    /// The cost grows with alerts times relabeling rules.
     pub(crate) fn tell(
         &self,
         notices: Vec<AlertNotice>,
@@ -205,14 +206,14 @@ impl AlertSenders {
         present.put(&messages);
     }
 
-    /// Returns whether the configuration is that of the senders.
+    /// Returns whether the senders match the current configuration.
     fn is_settled(&self, present: &CurrentSenders) -> bool {
         *self.alerting.borrow() == present.alerting
     }
 }
 
 impl CurrentSenders {
-    /// Puts alerts into the queues of all.
+    /// Puts alerts into every queue.
     fn put(&self, messages: &[AlertMessage]) {
         if messages.is_empty() {
             return;

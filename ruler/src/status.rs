@@ -1,4 +1,4 @@
-//! What a person may know of rule groups: the source of `/api/v1/rules`.
+//! The status of rule groups: the source of `/api/v1/rules`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,14 +47,14 @@ pub struct RuleStatus {
     pub last_evaluation_ms: Option<TimestampMs>,
     /// Duration of the last evaluation.
     pub evaluation_time: Duration,
-    /// Of an alerting rule those that are pending or firing, by their labels.
+    /// The pending and firing alerts of an alerting rule, by their labels.
     pub alerts: Arc<[(LabelSet, RuleAlert)]>,
 }
 
 /// One rule group.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupStatus {
-    /// The file it stands in.
+    /// The file that defines the group.
     pub file: String,
     /// Name of the group.
     pub name: String,

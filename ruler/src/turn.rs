@@ -1,9 +1,9 @@
-//! Whose turn a rule group is, as a pure function of the control state.
+//! Decides which ruler evaluates a rule group, as a pure function of the control state.
 //!
-//! Rendezvous hashing spreads the groups over the live rulers. The ruler that should have a group takes its lease when
-//! it is free, and a holder gives a group back when another one should have it, as after a ruler joined. A group that stays
-//! free for a grace, since the one that should have it does not know it, is left over: another takes it, and keeps it for
-//! as long as the same rulers live.
+//! Rendezvous hashing spreads the groups over the live rulers. The ruler that should have a group takes its lease when it is
+//! free, and a holder gives a group back when another one should have it, as after a ruler joined. A group that stays free for
+//! a grace period, since the one that should have it does not know it, is left over: another takes it, and keeps it for as long
+//! as the same rulers live.
 
 use cluster::{ControlState, MemberRole, rendezvous};
 use model::{Epoch, NodeId};
@@ -15,7 +15,7 @@ pub(crate) enum GroupTurn {
     Hold(Epoch),
     /// Take the lease.
     Take,
-    /// Take the lease if it stays free for the grace.
+    /// Take the lease if it stays free for the grace period.
     TakeLater,
     /// Another ruler has it.
     Wait,

@@ -20,8 +20,8 @@ use crate::turn::{GroupTurn, live_rulers, turn};
 const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How late a lapsed membership may be noticed for a last word about its alerts: the cluster gives the group to nobody else before
-/// the rest of the lease is over.
+/// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
+/// other ruler before the lease has run out.
 const LAST_WORD_WITHIN: Duration = Duration::from_secs(1);
 
 /// One group's worker.
@@ -34,31 +34,31 @@ pub(crate) struct GroupWorker {
 /// The right to evaluate.
 struct GroupLease {
     membership: LiveMembership,
-    /// Of the lease.
+    /// The epoch of the lease.
     epoch: Epoch,
     /// The live rulers among which the group was left over; empty when it was not.
     left_over_among: Vec<NodeId>,
 }
 
-/// When a worker begins and ends, beside the turns of its group.
+/// The signals that start and end a worker, apart from its group's lease.
 pub(crate) struct WorkerLife {
     /// The process stops: others take the group over.
     pub(crate) shutdown: CancellationToken,
     /// The group is gone, or replaced by a changed one.
     pub(crate) retired: CancellationToken,
-    /// What the replaced group leaves, once its worker has ended.
+    /// The state of the replaced group, sent once its worker has ended.
     pub(crate) former: Option<oneshot::Receiver<GroupMemory>>,
-    /// Who goes on with what this one leaves; when nobody listens, it ends.
+    /// Passes this worker's state to a successor; without a receiver, its series end.
     pub(crate) tell: oneshot::Sender<GroupMemory>,
 }
 
 impl GroupWorker {
-    /// Runs until shutdown, or until the group is retired. An evaluation under way is dropped then.
+    /// Runs until shutdown, or until the group is retired. An evaluation in progress is dropped then.
     pub(crate) async fn run(mut self, life: WorkerLife) -> Result<(), Infallible> {
         let WorkerLife { shutdown, retired, former, tell } = life;
         let turns = async {
             if let Some(former) = former {
-                // A worker that is gone without a word left nothing.
+                // A worker that ended without sending its state left nothing.
                 self.evaluator.inherit(former.await.unwrap_or_default());
             }
             self.run_turns().await;
@@ -109,7 +109,7 @@ impl GroupWorker {
         }
     }
 
-    /// Waits until the group is held here, and known to be in the copy of the control state.
+    /// Waits until this ruler holds the group, and the local control state shows it.
     async fn take(&self) -> GroupLease {
         let session = &self.evaluator.session;
         let mut states = session.watch();
@@ -161,7 +161,7 @@ impl GroupWorker {
         }
     }
 
-    /// Evaluates until the group is no longer this ruler's, and has the last word if the cluster is lost.
+    /// Evaluates until the group is no longer this ruler's, and sends the alerts one last time if the cluster is lost.
     async fn evaluate_while_held(&mut self, held: &GroupLease) {
         let session = Arc::clone(&self.evaluator.session);
         let lapsed = tokio::select! {
@@ -173,7 +173,7 @@ impl GroupWorker {
         }
     }
 
-    /// Begins with what the former holder left; `false` when the group is no longer this ruler's.
+    /// Takes over the former holder's state; `false` when the group is no longer this ruler's.
     async fn begin(&mut self, held: &GroupLease) -> bool {
         while let Err(error) = self.evaluator.begin(held.epoch).await {
             info!(
@@ -216,7 +216,7 @@ impl GroupWorker {
         }
     }
 
-    /// Returns when the lease is another's, with `None`, or should be given back, with its epoch.
+    /// Returns `None` once another ruler has the lease, or the lease's epoch once it should be given back.
     async fn until_not_held(&self, held: &GroupLease) -> Option<Epoch> {
         let mut states = self.evaluator.session.watch();
         let not_held = |state: &ControlState| {
@@ -240,7 +240,7 @@ impl GroupWorker {
 
 /// Waits for a slot; returns the newest one that is due by then, and how many were missed.
 ///
-/// Follows the wall clock: after a step back, slots begin anew from the new time.
+/// Follows the wall clock: after a step back, slots restart from the new time.
 async fn wait_for_slot(schedule: GroupSchedule, mut slot_ms: TimestampMs) -> (TimestampMs, u64) {
     loop {
         let now_ms = TimestampMs::now();

@@ -14,7 +14,7 @@ pub(crate) const BODY_BYTES_MAX: u64 = 512 << 20;
 /// Total size of all bodies being received, in bytes: targets that stream for ever share it.
 pub(crate) const BODIES_BYTES_MAX: usize = 1 << 30;
 
-/// What a body may become without a share of the room for all: so those that explode do not keep the usual ones away.
+/// The size to which a body may decode without a share of the common memory, so that huge bodies do not block ordinary ones.
 const USUAL_BYTES: usize = 16 << 20;
 
 /// Maximum window of a Zstandard frame, as a power of two: 8 MiB, as RFC 8878 recommends.
@@ -45,7 +45,7 @@ pub(crate) fn limit_of(configured: u64) -> u64 {
     if configured == 0 { BODY_BYTES_MAX } else { configured.min(BODY_BYTES_MAX) }
 }
 
-/// A body with its share of the room for all.
+/// A decoded body with its share of the common memory.
 type DecodedBody = (Vec<u8>, Option<OwnedSemaphorePermit>);
 
 /// Decodes a body. As in Prometheus, a body of exactly the limit is too large.
@@ -71,7 +71,7 @@ fn fault(encoding: &'static str) -> impl Fn(std::io::Error) -> ScraperError {
     move |error| ScraperError::Encoding(format!("{encoding}: {error}"))
 }
 
-/// Reads on as long as there is room: each time for as much as there is already.
+/// Reads while there is memory, doubling the allowed size each time.
 fn read_to_limit(
     mut decoder: impl Read,
     encoding: &'static str,
@@ -106,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// Undoes an encoding where there is room enough.
+    /// Decodes a body with ample memory.
     fn decode(body: Vec<u8>, encoding: BodyEncoding, limit: u64) -> Result<Vec<u8>, ScraperError> {
         super::decode(body, encoding, limit, &Arc::new(Semaphore::new(0))).map(|(body, _)| body)
     }

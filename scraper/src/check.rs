@@ -63,7 +63,7 @@ pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> Vec<Che
     checked
 }
 
-/// Returns what relabeling makes of the labels of a target, as `promtool` shows it.
+/// Returns a target's labels after relabeling, as `promtool` shows them.
 fn relabeled(target: &ScrapeTarget, all: &mut LabelSetBuilder) -> BTreeMap<String, String> {
     if relabel(all, &target.job.relabel) == RelabelResult::Drop {
         return BTreeMap::new();

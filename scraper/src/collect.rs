@@ -23,7 +23,7 @@ pub(crate) struct ScrapeCounts {
     pub(crate) scraped: u64,
     /// Samples after metric relabeling.
     pub(crate) kept: u64,
-    /// Series that the scrape before did not have.
+    /// Series that the previous scrape did not have.
     pub(crate) added: u64,
     /// Samples of series that occurred before in the same body.
     pub(crate) repeated: u64,
@@ -57,12 +57,12 @@ pub(crate) struct TargetMemory {
 }
 
 impl TargetMemory {
-    /// Makes what is known of a new target.
+    /// Creates the state of a new target.
     pub(crate) fn new(room: Arc<SeriesRoom>) -> Box<Self> {
         Box::new(Self { series: SeriesCache::new(room), families: FamilyMetadata::default() })
     }
 
-    /// Makes metadata and exemplars be sent again, since some may have been lost.
+    /// Causes metadata and exemplars to be sent again, since some may have been lost.
     pub(crate) fn forget_sent(&mut self) {
         self.series.forget_sent();
         self.families.forget();

@@ -10,7 +10,7 @@ use remote_write::RemoteReceivers;
 
 /// How many samples may wait for an append, over all targets: about 100 MB.
 const WAITING_SAMPLES_MAX: usize = 4_000_000;
-/// What the series of all targets take at most by default.
+/// The default memory limit for the series of all targets.
 const SERIES_BYTES_MAX: usize = 1 << 30;
 /// How long a scrape's samples wait for an append: an outage of this length loses nothing, memory permitting.
 const RETRY_FOR: Duration = Duration::from_secs(300);
@@ -26,9 +26,9 @@ pub struct ScraperConfig {
     pub operator: Option<OperatorConfig>,
     /// Kubernetes API servers used by this process, with the metrics of discovery.
     pub clusters: KubernetesClusters,
-    /// How many samples may wait for an append, over all targets; beyond, whole scrapes are dropped and counted.
+    /// How many samples may wait for an append, over all targets; above it, whole scrapes are dropped and counted.
     pub waiting_samples_max: usize,
-    /// How many bytes the series of all targets may take; beyond, new ones are left out.
+    /// How many bytes the series of all targets may use; above it, new ones are left out.
     pub series_bytes_max: usize,
     /// How long samples wait for an append before they are dropped and counted.
     pub retry_for: Duration,

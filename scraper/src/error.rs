@@ -43,7 +43,7 @@ pub enum ScraperError {
     /// Reading the samples took too long.
     #[error("reading the body took longer than the scrape timeout")]
     TooSlow,
-    /// There is no memory for new series, and what they belong to cannot be stored without them.
+    /// There is no memory for the new series of a converted histogram, which cannot be stored without them.
     #[error("no memory for the parts of new histograms")]
     NoRoomForSeries,
     /// More samples than the job allows.

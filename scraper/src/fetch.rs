@@ -25,7 +25,7 @@ pub(crate) struct ScrapeResponse {
     pub(crate) content_type: String,
     /// Reserves its part of the space for all bodies.
     _room: OwnedSemaphorePermit,
-    /// Room for what becomes of bodies once their compression is undone.
+    /// Memory for decompressed bodies.
     pub(crate) decoded_room: Arc<Semaphore>,
 }
 
@@ -94,7 +94,7 @@ impl TargetClient {
         let mut body = Vec::with_capacity(self.expected_bytes);
         let mut room = self.take_room(0).await;
         while let Some(data) = answer.chunk().await? {
-            // No encoding makes a body larger than its limit by much; the exact check follows when it is undone.
+            // No encoding makes a body larger than its limit by much; the exact check follows after decoding.
             if (body.len() + data.len()) as u64 > limit {
                 return Err(ScraperError::BodyTooLarge);
             }

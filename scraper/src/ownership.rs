@@ -1,7 +1,7 @@
 //! Decides which scraper owns each target: a pure function of the control state.
 //!
-//! Each scraper decides by its own copy of the state, and copies are late by different amounts. A scraper that leaves has
-//! stopped before the others hear of it. One that joins takes targets from scrapers that still run, so it waits first.
+//! Each scraper decides by its own copy of the state, and copies lag by different amounts. A scraper that leaves has stopped
+//! before the others hear of it. One that joins takes targets from scrapers that still run, so it waits first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use session::LiveMembership;
 
 use crate::target::ScrapeTarget;
 
-/// Time for running scrapers to hear that another one has joined. A target that moves and is due in it misses that scrape.
+/// Time for running scrapers to hear that another one has joined. A target that moves and is due during this time misses that
+/// scrape.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(2);
 
 /// The inputs of the decision. Equal values mean equal ownership.

@@ -12,7 +12,8 @@ use scrape::{RelabelResult, relabel};
 
 use crate::target::{ScrapeJob, ScrapeTarget, TargetOrigin};
 
-/// The most labels of a target before relabeling, which takes time with the square of their number. A pod may have a hundred thousand.
+/// The maximum number of labels of a target before relabeling, whose cost is quadratic in that number. A pod may have a hundred
+/// thousand.
 const LABELS_MAX: usize = 4096;
 
 const ADDRESS: &str = "__address__";

@@ -20,7 +20,7 @@ use crate::target::ScrapeTarget;
 
 /// Maximum number of samples per scrape, whatever the job allows: limits the effect of a malicious target.
 const SAMPLES_MAX: u64 = 4_000_000;
-/// How often it is looked whether reading takes too long.
+/// The number of entries between checks whether reading takes too long.
 const LOOK_ENTRIES: u32 = 4096;
 
 /// State while reading one body.

@@ -39,9 +39,9 @@ pub(crate) struct ScraperShared {
     pub(crate) cpu: Semaphore,
     /// Space for bodies being received, in bytes.
     pub(crate) bodies: Arc<Semaphore>,
-    /// The same for what becomes of them once their compression is undone.
+    /// Space for decompressed bodies, in bytes.
     pub(crate) decoded_bodies: Arc<Semaphore>,
-    /// Room for the series that are remembered.
+    /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
     pub(crate) failures: FailureLogs,
     /// Whether to accept Zstandard, see [`ScraperConfig::asks_for_zstd`].

@@ -22,9 +22,9 @@ use crate::series_room::{SeriesRoom, SeriesShare};
 
 /// Marks a line that no scrape has seen.
 const NEVER: u32 = 0;
-/// Minimum number of free places before the lines are compacted.
+/// Minimum number of free entries before the lines are compacted.
 const FREE_MIN: usize = 64;
-/// What a line takes beside its texts: itself, its place in the index, and the handle of its series.
+/// The size of a line without its texts: the line itself, its index entry, and the handle of its series.
 const LINE_BYTES: usize = 256;
 
 /// Index of a line, valid until the scrape ends.
@@ -35,7 +35,7 @@ pub(crate) struct LineId(u32);
 const NONE: LineId = LineId(u32::MAX);
 
 pub(crate) struct SeriesCache {
-    /// Lines in order of their first appearance; an empty key marks a free place.
+    /// Lines in order of their first appearance; an empty key marks a free entry.
     lines: Vec<CacheLine>,
     free: Vec<LineId>,
     index: HashTable<LineId>,
@@ -67,7 +67,7 @@ struct CacheLine {
     timed: bool,
     /// Hash of the last exemplars; 0 if there were none.
     exemplars: u64,
-    /// What it takes of the room for series.
+    /// The line's share of the memory for series.
     bytes: usize,
 }
 
@@ -88,7 +88,7 @@ pub(crate) enum LineOccurrence {
 }
 
 impl SeriesCache {
-    /// Makes an empty cache whose lines take their place in a room.
+    /// Creates an empty cache whose lines count against `room`.
     pub(crate) fn new(room: Arc<SeriesRoom>) -> Self {
         Self {
             lines: Vec::new(),
@@ -106,7 +106,7 @@ impl SeriesCache {
         }
     }
 
-    /// Returns the room that all targets share.
+    /// Returns the memory budget that all targets share.
     pub(crate) fn room(&self) -> &SeriesRoom {
         self.share.room()
     }

@@ -1,17 +1,17 @@
-//! Memory for the series that a scraper remembers, shared by all of its targets. When it is full, new series are left out and those
-//! that are known go on: targets whose labels explode do not take the others with them.
+//! The memory budget for the series that a scraper caches, shared by all of its targets. When it is full, new series are left
+//! out and known ones continue, so a target whose labels explode does not affect the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tracing::warn;
 
-/// The room of all targets.
+/// The memory budget of all targets.
 #[derive(Debug)]
 pub(crate) struct SeriesRoom {
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    /// Whether it was full when somebody looked last.
+    /// Whether the budget was full at the last check.
     was_full: AtomicBool,
 }
 
@@ -20,7 +20,7 @@ impl SeriesRoom {
         Arc::new(Self { bytes_max, used_bytes: AtomicUsize::new(0), was_full: AtomicBool::new(false) })
     }
 
-    /// Returns how many bytes it has.
+    /// Returns the size of the budget in bytes.
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max
     }
@@ -39,7 +39,7 @@ impl SeriesRoom {
     }
 }
 
-/// What one target takes of the room. It is given back when this is dropped.
+/// One target's share of the budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct SeriesShare {
     room: Arc<SeriesRoom>,

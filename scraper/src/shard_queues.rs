@@ -1,9 +1,9 @@
-//! The samples that wait for their shards. Pure: whoever calls says what time it is.
+//! The samples that wait for their shards. Pure: the caller passes in the time.
 //!
-//! Each shard has a queue, so that one without a leader delays only its own samples. The map of shards that is given
-//! never gets older. Samples of one series reach their shard in order:
+//! Each shard has a queue, so that one without a leader delays only its own samples. The caller never passes an older shard map
+//! after a newer one. Samples of one series reach their shard in order:
 //! - a shard gets one batch at a time;
-//! - when shards were split, what waits is divided again, and a new shard waits for the batches of the shards that it
+//! - when shards were split, the queued samples are divided again, and a new shard waits for the batches of the shards that it
 //!   comes from, since these may be returned and belong to the new one.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -61,9 +61,9 @@ pub(crate) struct ShardQueues {
 #[derive(Default)]
 struct ShardQueue {
     waiting: VecDeque<WaitingPart>,
-    /// Size of what waits.
+    /// Size of the queued parts.
     size: PartSize,
-    /// Samples that wait or are on their way.
+    /// Samples that are queued or in flight.
     samples: usize,
     in_flight: Option<BatchInFlight>,
 }
@@ -96,13 +96,13 @@ impl ShardQueue {
 }
 
 impl ShardQueues {
-    /// Returns whether nothing waits or is on its way.
+    /// Returns whether nothing is queued or in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.values().all(ShardQueue::is_empty)
     }
 
-    /// Adds a part at the end of its shard's queue. Returns it if the shard has `samples_max` samples already; an empty queue takes a
-    /// part of any size.
+    /// Adds a part at the end of its shard's queue. Returns it if the shard has `samples_max` samples already; an empty queue
+    /// accepts a part of any size.
     pub(crate) fn push(&mut self, part: WaitingPart, samples_max: usize) -> Result<(), WaitingPart> {
         let queue = self.queues.entry(part.part.shard).or_default();
         if queue.samples > 0 && queue.samples + part.samples() > samples_max {
@@ -155,7 +155,7 @@ impl ShardQueues {
         self.queues.keys().filter_map(|shard| self.due_at(map, *shard)).min()
     }
 
-    /// Ends the batch of a shard. What it returns waits again, before everything else.
+    /// Ends the batch of a shard. The returned parts go back to the front of the queue.
     pub(crate) fn finish(&mut self, map: &ShardMap, shard: ShardId, returned: Vec<WaitingPart>) {
         self.follow(map);
         if let Some(queue) = self.queues.get_mut(&shard)
@@ -174,7 +174,7 @@ impl ShardQueues {
         self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
     }
 
-    /// Returns from what time a shard may get what waits for it; `None` while nothing does, or another batch has to end first.
+    /// Returns the time from which a shard's queue may be sent; `None` while it is empty, or another batch has to end first.
     fn due_at(&self, map: &ShardMap, shard: ShardId) -> Option<Instant> {
         let queue = self.queues.get(&shard).filter(|queue| queue.in_flight.is_none())?;
         let first = queue.waiting.front()?;
@@ -184,7 +184,7 @@ impl ShardQueues {
         Some(if queue.size.is_full() { first.scraped } else { first.scraped + GATHER_TIME })
     }
 
-    /// Returns whether a batch is on its way that was divided before `shard` began, and may have samples for it.
+    /// Returns whether a batch is in flight that was divided before `shard` existed, and may have samples for it.
     fn ancestor_is_busy(&self, map: &ShardMap, shard: ShardId) -> bool {
         let mut ancestors =
             std::iter::successors(map.origins.get(&shard), |origin| map.origins.get(&origin.parent));

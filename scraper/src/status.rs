@@ -115,7 +115,7 @@ impl TargetStatus {
     }
 }
 
-/// Collects what the shards respond about one scrape. Its target shows that once the last part is done.
+/// Collects the shards' responses for one scrape. The target's status shows them once the last part is done.
 pub(crate) struct ScrapeReport {
     status: Arc<TargetStatus>,
     limit: Mutex<Option<String>>,

@@ -1,8 +1,8 @@
 //! Scrapes one target as long as this process owns it.
 //!
-//! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3.
-//! collect samples on a CPU thread; 4. pass them to the write buffer; repeat until told to end. If the target is removed,
-//! the loop leaves staleness markers; if another scraper takes over, it does not.
+//! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3. collect
+//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop. If the target is
+//! removed, the loop leaves staleness markers; if another scraper takes over, it does not.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -43,7 +43,7 @@ struct TargetLoop {
     last_start: Option<Instant>,
 }
 
-/// Scrapes from `scrapes_from` on until told to end. A dropped sender counts as a hand-over.
+/// Scrapes from `scrapes_from` on until it is signalled to end. A dropped sender counts as a hand-over.
 pub(crate) async fn run(
     shared: Arc<ScraperShared>,
     status: Arc<TargetStatus>,

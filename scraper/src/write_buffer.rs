@@ -25,12 +25,12 @@ use crate::metrics::{DropReason, ScraperMetrics};
 use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};
 use crate::status::{ScrapeReport, TargetStatus};
 
-/// Pause before a batch is appended again that the shard refused for now.
+/// Pause before retrying a batch that the shard refused temporarily.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 /// Time for the remaining appends after all targets' loops have ended.
 const LAST_APPENDS: Duration = Duration::from_secs(2);
 
-/// The samples of all targets on their way to the shards.
+/// Buffers the samples of all targets until the shards have them.
 pub(crate) struct WriteBuffer {
     session: Arc<ClusterSession>,
     writer: Arc<ShardWriter>,
@@ -131,7 +131,7 @@ impl WriteBuffer {
         queues.next_due(map)
     }
 
-    /// Appends a batch; returns what has to wait again.
+    /// Appends a batch; returns the parts to queue again.
     async fn append(&self, shard: ShardId, batch: Vec<WaitingPart>) -> Vec<WaitingPart> {
         let Some(oldest) = batch.iter().map(|part| part.scraped).min() else { return batch };
         let parts = batch.iter().map(|part| &part.part).collect();

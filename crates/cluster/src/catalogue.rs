@@ -25,7 +25,7 @@ pub enum BlockState {
     Tombstoned {
         /// Wall clock of the proposer, ms since the epoch.
         at_ms: TimestampMs,
-        /// Cause, for people.
+        /// The reason, for operators.
         reason: String,
         /// First version of the control state without the block. A query that started with an earlier version may still
         /// read it.

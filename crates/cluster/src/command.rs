@@ -154,7 +154,7 @@ pub enum ControlCommand {
         ids: Vec<BlockId>,
         /// Wall clock of the proposer, ms.
         at_ms: TimestampMs,
-        /// Cause, for people.
+        /// The reason, for operators.
         reason: String,
         /// Lease of the proposer.
         fence: LeaseFence,

@@ -1,9 +1,9 @@
 //! Requests to delete samples: what they select, and their life until no block holds such a sample.
 //!
 //! Life cycle:
-//! 1. each shard's log takes the order as an entry; the head masks its samples. Blocks cut before that index hold the
-//!    samples as they were before the delete;
-//! 2. the catalogue takes the order with the indices of all shards ([`crate::ControlCommand::RequestDelete`]) and adds a note
+//! 1. each shard's log records the order as an entry; the head masks its samples. Blocks cut before that index hold the samples
+//!    as they were before the delete;
+//! 2. the catalogue records the order with the indices of all shards ([`crate::ControlCommand::RequestDelete`]) and adds a note
 //!    to every block cut before; it waits for windows that are frozen but not published yet;
 //! 3. readers of a block omit the samples in its notes; merges remove them for good, and later notes move on to the
 //!    output;
@@ -75,8 +75,7 @@ impl From<&Matcher> for MatcherText {
 impl MatcherText {
     /// Returns the matcher.
     ///
-    /// An explanation if the operator is unknown or the pattern does not compile.
-    /// A message when the operator is none or the pattern does not compile.
+    /// Fails with an explanation if the operator is unknown or the pattern does not compile.
     pub fn compile(&self) -> Result<Matcher, String> {
         let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let op = all.into_iter().find(|op| op.as_str() == self.op);

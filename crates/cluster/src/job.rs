@@ -144,6 +144,6 @@ impl CompactionJob {
 pub struct BadBlock {
     /// Id of the block.
     pub id: BlockId,
-    /// Cause, for people.
+    /// The reason, for operators.
     pub reason: String,
 }

@@ -117,7 +117,7 @@ impl ShardMap {
         let given = self.origins.iter().filter(|(_, origin)| {
             origin.parent == shard && origin.from_ms.is_some_and(|from_ms| published_ms <= from_ms)
         });
-        // What a child gave away since was the parent's before.
+        // Slots that a child has handed over since belonged to the parent before.
         let given: u16 = given.map(|(child, _)| self.slots_held(*child, TimestampMs::MIN)).sum();
         self.run_of(shard).map_or(0, |(first, end)| end - first) + given
     }

@@ -4,9 +4,9 @@
 //! unfinished. A group is changed only while a majority of its voters is alive, and only after its last change has
 //! settled, unless that waits for a dead node.
 //!
-//! By urgency: replace voters that left, are draining or were away too long; add voters to groups with too few; spread
-//! groups with two replicas in one zone; move replicas from nodes with many to nodes with few; spread leaders by the
-//! order of the replicas.
+//! By urgency: replace voters that left, are draining or were unreachable too long; add voters to groups with too few; spread
+//! groups with two replicas in one zone; move replicas from nodes with many to nodes with few; spread leaders by the order of
+//! the replicas.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const CHANGES_MAX: usize = 4;
 /// From this many ingesters on the control group has five voters instead of three, and survives the loss of two.
 const INGESTERS_FOR_FIVE_VOTERS: usize = 5;
 
-/// Returns the changes that are due. `is_lost` returns whether a dead ingester was away for so long that it should be
+/// Returns the changes that are due. `is_lost` returns whether a dead ingester was unreachable for so long that it should be
 /// replaced.
 pub fn plan(state: &ControlState, is_lost: &dyn Fn(NodeId) -> bool) -> Vec<ControlCommand> {
     let Some(settings) = &state.settings else { return Vec::new() };
@@ -116,7 +116,7 @@ impl<'a> PlacementPlanner<'a> {
         self.state.live(MemberRole::Ingester).filter(|member| !member.draining)
     }
 
-    /// Returns the ingesters that may keep replicas, including those that are briefly away.
+    /// Returns the ingesters that may keep replicas, including those that are briefly unreachable.
     fn staying(&self) -> impl Iterator<Item = &'a ClusterMember> {
         let ingesters = self.state.members.values().filter(|member| member.role == MemberRole::Ingester);
         ingesters.filter(|member| !self.is_unwanted(member.node))
@@ -130,7 +130,7 @@ impl<'a> PlacementPlanner<'a> {
         voters.iter().filter(|node| self.is_live(**node)).count() * 2 > voters.len()
     }
 
-    /// Returns whether a voter should be replaced: it left the cluster for good, is draining, or was away too long.
+    /// Returns whether a voter should be replaced: it left the cluster for good, is draining, or was unreachable too long.
     fn is_unwanted(&self, node: NodeId) -> bool {
         let member = self.state.members.get(&node);
         member.is_none_or(|member| member.draining || (!member.live && (self.is_lost)(node)))
@@ -241,7 +241,7 @@ impl<'a> PlacementPlanner<'a> {
 
     /// Orders the replicas of shards so that the preferred leaders are spread over the nodes.
     fn spread_leaders(&self, map: &ShardMap) -> Vec<(GroupName, u64, Vec<NodeId>)> {
-        // A node that may soon return keeps its place.
+        // A node that may soon return keeps its position.
         let mut leads: BTreeMap<NodeId, usize> = self.staying().map(|member| (member.node, 0)).collect();
         for first in map.shards.values().filter_map(|shard| shard.replicas.first()) {
             leads.entry(*first).and_modify(|count| *count += 1);

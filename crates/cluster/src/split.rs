@@ -4,7 +4,7 @@
 //! Life cycle of the new shard:
 //! 1. it is placed ([`ControlCommand::SplitShard`]): its replicas start, and its leader reports that the placement has
 //!    settled. It owns nothing yet;
-//! 2. the parent's log takes a time from which on the parent refuses samples of the handed-over slots;
+//! 2. the parent's log records a time from which on the parent refuses samples of the handed-over slots;
 //! 3. it begins ([`ControlCommand::BeginShard`]): it owns the slots from that time on, the parent before.
 //!
 //! There is one split at a time, so shard ids show the order in which they began. The owner of a sample follows from

@@ -23,7 +23,7 @@ pub trait StateMachine: Send + 'static {
     /// here once a newer binary runs.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat>;
 
-    /// Returns the size of a command before it was compressed. It stands for the time that applying it takes, and so decides
+    /// Returns the size of a command before it was compressed. It approximates the time that applying it takes, and so decides
     /// when a snapshot is due.
     fn uncompressed_bytes(&self, command: &[u8]) -> usize {
         command.len()

@@ -103,8 +103,8 @@ impl FollowerReports {
 
     /// Returns the time up to which no other node can have been elected: until then a majority followed this one.
     ///
-    /// openraft has a similar time (`last_quorum_acked`), but takes a response to an old message for one to the newest
-    /// if both end at the same entry. A leader that was suspended and reads old responses on waking would trust itself.
+    /// openraft has a similar time (`last_quorum_acked`), but mistakes a response to an old message for one to the newest if
+    /// both end at the same entry. A leader that was suspended and reads old responses on waking would trust itself.
     pub(crate) fn confirmed_at(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<Instant> {
         let now = Instant::now();
         let confirmations = self.confirmations.lock();

@@ -240,7 +240,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let directory = LockedDirectory::open(place.path()).unwrap().directory("files").unwrap();
         check(Arc::clone(&directory), None);
-        // What cannot be linked is written.
+        // A file that cannot be linked is written instead.
         let directory =
             LockedDirectory::open(place.path().join("other")).unwrap().directory("files").unwrap();
         check(directory, Some(Path::new("/nonexistent")));

@@ -106,7 +106,7 @@ impl RunningGroup {
     pub(crate) async fn is_only_voter(&self) -> Result<bool, ConsensusError> {
         let me = self.me.0;
         let is_only = self.raft.with_raft_state(move |state| {
-            // The only one of old and new voters, while they change.
+            // During a change of voters, it must be the only one of both the old and the new voters.
             state.membership_state.effective().voter_ids().eq([me])
         });
         Ok(is_only.await.map_err(|fatal| self.stopped(fatal))? && self.promises.are_kept_by(&self.log))

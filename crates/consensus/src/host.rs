@@ -112,7 +112,7 @@ impl RaftHost {
         let (running, is_fresh) = self.build(group, machine, initial).await?;
         let is_only_voter = running.is_only_voter().await?;
         if is_only_voter || (is_fresh && initial.first() == Some(&self.config.node)) {
-            // Who needs no other vote need not ask beforehand.
+            // The only voter needs no pre-vote.
             let pre_vote = !is_only_voter;
             running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
         }

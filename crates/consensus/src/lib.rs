@@ -3,8 +3,8 @@
 //! A process opens one [`RaftHost`]: it owns the log of the node and routes messages to its groups. Each [`RaftGroup`]
 //! replicates commands to a [`StateMachine`] with a worker of its own. Only this crate uses openraft.
 //!
-//! This crate does not know what the commands mean, how messages travel ([`RaftTransport`]), where nodes are, or who should
-//! be a member: identity and placement are up to the callers. A node that lost its disk must return under a new
+//! This crate does not know what the commands mean, how messages travel ([`RaftTransport`]), where nodes are, or which nodes
+//! should be members: identity and placement are up to the callers. A node that lost its disk must return under a new
 //! [`NodeId`]: under its old one it would break votes that it no longer remembers.
 //!
 //! An acknowledged command ([`RaftGroup::propose`] returned `Ok`) is on the disks of a majority and applied here.

@@ -5,7 +5,7 @@
 //! [`describe`] on all survivors and picks the one with the longest log ([`StoredGroup::last`]).
 //!
 //! 1. [`describe`] reads logs and snapshots; it changes nothing except cutting a torn tail, as a start would.
-//! 2. [`rebuild`] appends an entry that makes this node the only voter, in a term in which nobody voted.
+//! 2. [`rebuild`] appends an entry that makes this node the only voter, in a term in which no replica voted.
 //! 3. The node starts normally: it elects itself, commits its whole log, and accepts new members.
 
 use std::io;

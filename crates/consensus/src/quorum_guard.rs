@@ -18,8 +18,8 @@ const LEASES_BEFORE_PAUSE: u32 = 2;
 /// Length of the pause in leases: one to expire, the rest to elect another leader.
 const LEASES_OF_PAUSE: u32 = 3;
 
-/// Number of leases after a pause in which no other starts: openraft itself rarely sends to lost followers. Without
-/// this, one pause would follow the other, and nobody could ever answer.
+/// Number of leases after a pause in which no other starts: openraft itself rarely sends to lost followers. Without this, one
+/// pause would follow the other, and no follower could ever answer.
 const LEASES_BETWEEN_PAUSES: u32 = 6;
 
 /// Whether this leader currently pauses its messages.

@@ -223,7 +223,7 @@ impl SnapshotStore {
         Ok(SnapshotDraft { temporary, out: Arc::new(Mutex::new(out)) })
     }
 
-    /// Creates a snapshot with a complete stream durable and removes all others.
+    /// Makes a snapshot durable once its stream is complete, and removes all others.
     pub(crate) fn finish(
         &self,
         draft: &SnapshotDraft,

@@ -47,7 +47,7 @@ async fn publish_leader_changes(running: &RunningGroup, leadership: &watch::Send
     }
 }
 
-/// Turns a leader into a follower if it transferred its leadership and nobody took it: it would refuse all commands for
+/// Turns a leader into a follower if it transferred its leadership and no node took over: it would refuse all commands for
 /// ever, and the others may lack entries that only it has.
 async fn depose_if_transfer_failed(running: &RunningGroup, lease: Duration) {
     let mut successors = running.successor.subscribe();

@@ -19,13 +19,13 @@ pub struct PeerAddresses {
 }
 
 impl PeerAddresses {
-    /// Begins with the addresses that were configured, each `host:port`.
+    /// Starts with the configured addresses, each `host:port`.
     pub fn new(configured: impl IntoIterator<Item = (NodeId, String)>) -> Self {
         let configured = configured.into_iter().collect();
         Self { configured, learned: ArcSwap::default(), doubted: Mutex::default() }
     }
 
-    /// Takes over what the control state says; empty addresses are passed over.
+    /// Updates the addresses from the control state; skips empty ones.
     pub fn update(&self, news: impl IntoIterator<Item = (NodeId, String)>) {
         let news: BTreeMap<NodeId, String> =
             news.into_iter().filter(|(_, address)| !address.is_empty()).collect();
@@ -36,7 +36,7 @@ impl PeerAddresses {
         }
     }
 
-    /// Returns where a node is to be tried next, if anything is known of it.
+    /// Returns the address to try next for a node, if any is known.
     pub fn get(&self, node: NodeId) -> Option<String> {
         let learned = self.learned.load().get(&node).cloned();
         let configured = self.configured.get(&node).cloned();

@@ -35,11 +35,11 @@ impl Raft for RaftService {
         request: Request<Streaming<CallRequest>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
         let mut requests = request.into_inner();
-        // Whoever opens a stream has its first message at hand.
+        // The sender opens a stream only when its first message is ready.
         let first = requests.message().await?;
         let first = first.ok_or_else(|| status(ErrorKind::Invalid, "the stream has no messages"))?;
         self.check(&first)?;
-        // One that breaks ends as one that is over: the sender knows what was answered.
+        // A broken stream is treated as an ended one: the sender knows which messages were answered.
         let others = requests.scan((), |(), request| ready(request.ok().map(|request| request.body)));
         let messages = stream::iter([first.body]).chain(others).boxed();
         let answers = self.host.handle_stream(GroupId(first.group), messages).await;
@@ -49,7 +49,7 @@ impl Raft for RaftService {
 }
 
 impl RaftService {
-    /// Makes the service of a node. Messages that carry another hash are of another cluster, and refused.
+    /// Creates the service of a node. Messages with another `founding` hash come from another cluster, and are refused.
     pub fn new(founding: u64, node: NodeId, host: Arc<RaftHost>) -> Self {
         Self { founding, node, host }
     }

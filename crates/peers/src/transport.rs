@@ -35,7 +35,8 @@ struct RaftPeer {
 }
 
 impl GrpcTransport {
-    /// Makes the way to the nodes at these addresses. The hash stands for the cluster: others refuse messages with another one.
+    /// Creates the transport to the nodes at these addresses. The `founding` hash identifies the cluster: other nodes refuse
+    /// messages with a different one.
     pub fn new(founding: u64, connector: Connector, addresses: Arc<PeerAddresses>) -> Self {
         Self { founding, connector, addresses }
     }
@@ -53,7 +54,7 @@ impl GrpcTransport {
 }
 
 impl RaftPeer {
-    /// Takes in what came of a call, within its time or not.
+    /// Converts the result of a call, including a timeout.
     fn outcome<T>(&self, outcome: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, TransportError> {
         match outcome {
             Ok(Ok(response)) => Ok(response.into_inner()),
@@ -68,7 +69,7 @@ impl RaftPeer {
     fn failure(&self, status: &Status) -> TransportError {
         let node = self.node;
         let kind = kind_of_status(status);
-        // When a message is invalid, another node or another cluster lives at this address by now.
+        // An invalid message means that the address now belongs to another node or cluster.
         if matches!(kind, ErrorKind::Unavailable | ErrorKind::Invalid) {
             self.addresses.failed(node);
         }

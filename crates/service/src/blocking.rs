@@ -1,4 +1,4 @@
-//! Runs CPU-bound or blocking work away from the async tasks.
+//! Runs CPU-bound or blocking work off the async tasks.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, spawn_blocking};

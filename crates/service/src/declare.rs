@@ -1,4 +1,4 @@
-//! Declares metrics once: field, type, name and help stand together.
+//! Declares metrics once: field, type, name and help are written together.
 
 /// Declares a group of metrics with a common prefix, and `register`, which adds them to a registry.
 ///

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 pub use followed::{FollowedFiles, FollowedValue};
 pub use glob::expand;
 
-/// The largest file that is read as a whole: what people and programs write for this process to read.
+/// The maximum size of a file that is read as a whole, such as a configuration file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Reads a file that may be of any size, or have no end.
@@ -39,7 +39,7 @@ pub enum GlobError {
     Pattern {
         /// The malformed pattern.
         pattern: PathBuf,
-        /// Problem, for people.
+        /// Description of the problem.
         reason: &'static str,
     },
     /// A folder cannot be read.

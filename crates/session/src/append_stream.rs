@@ -86,7 +86,7 @@ impl StreamDrive {
         let outgoing = ReceiverStream::new(requests).map(move |PendingAppend { mut request, answer }| {
             sequence += 1;
             request.sequence = sequence;
-            // Without the table the stream has ended, and dropping the sender tells the caller.
+            // Without the table the stream has ended, and dropping the sender notifies the caller.
             if let Some(waiting) = &mut *waiting.lock() {
                 waiting.insert(sequence, answer);
             }
@@ -100,7 +100,7 @@ impl StreamDrive {
         while let Some(response) = answers.message().await.map_err(|status| status.message().to_owned())? {
             let answer = broken.0.lock().as_mut().and_then(|waiting| waiting.remove(&response.sequence));
             if let Some(answer) = answer {
-                // The caller may have stopped waiting; nobody else needs the response.
+                // The caller may have stopped waiting; then the response is dropped.
                 drop(answer.send(response));
             }
         }

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::handle::{SeriesHandle, SeriesPlace};
 
-/// From how many series on a generation may end, and at how many it must.
+/// The number of series at which a generation may end, and at which it must.
 const GENERATION_SERIES: RangeInclusive<usize> = 1_000_000..=7_000_000;
 /// Between those bounds a generation lasts this many lookups for each of its series. Senders go through all their series
 /// in turn, so a generation that ended sooner would forget them just before they come again.
@@ -56,7 +56,7 @@ pub(crate) struct KnownPlace {
 }
 
 impl KnownPlace {
-    /// Creates the handle of a series, with its place if known.
+    /// Creates the handle of a series, with its location if known.
     ///
     /// # Errors
     /// Why the labels of an unknown series cannot be stored.
@@ -97,7 +97,7 @@ impl KnownSeries {
         self.seed
     }
 
-    /// Stores or removes the place of a series.
+    /// Stores or removes the location of a series.
     pub(crate) fn learn(&mut self, fingerprint: LabelsFingerprint, handle: &SeriesHandle) {
         let Some(place) = handle.place() else {
             self.young.remove(&fingerprint);
@@ -156,7 +156,7 @@ mod tests {
         SeriesLabels::Sent(SentLabels { bytes: Bytes::copy_from_slice(name.as_bytes()), decode })
     }
 
-    /// Creates the handle, sets its place, and stores that in the cache.
+    /// Creates the handle, sets its location, and stores that in the cache.
     fn push(known: &mut KnownSeries, name: &str, place: Option<SeriesPlace>) -> Option<SeriesPlace> {
         let fingerprint = fingerprint(&sent(name), known.seed());
         let handle = KnownPlace::handle(known.find(fingerprint), sent(name)).expect("the labels decode");

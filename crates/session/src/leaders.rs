@@ -2,7 +2,7 @@
 //!
 //! 1. The last known leader is asked; if none is known, one replica after the other.
 //! 2. A replica that does not lead names the leader, which is asked at once.
-//! 3. If nobody can tell, as during an election, the next replica is asked after a pause, until the deadline.
+//! 3. If no replica knows the leader, as during an election, the next replica is asked after a pause, until the deadline.
 //!
 //! Not here: what is sent, and how long one attempt may take.
 
@@ -41,7 +41,7 @@ pub enum LeaderError<E> {
 }
 
 impl<T, E> LeaderAnswer<T, E> {
-    /// Returns the result for a caller that does not go on to the leader.
+    /// Returns the result for a caller that does not follow a redirect to the leader.
     ///
     /// # Errors
     /// [`LeaderError::NoLeader`] unless the replica at `address` responded.
@@ -162,8 +162,8 @@ mod tests {
 
     type Answer = LeaderAnswer<&'static str, &'static str>;
 
-    /// Calls a group of three replicas, which answer by their address and how often anyone was asked before. Returns
-    /// whom the call asked.
+    /// Calls a group of three replicas, which answer by their address and how often anyone was asked before. Returns the
+    /// replicas that the call asked.
     async fn check(
         answer: impl Fn(&str, usize) -> Answer,
         expected: Result<&str, LeaderError<&str>>,

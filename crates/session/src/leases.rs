@@ -1,7 +1,7 @@
 //! Leases of this process: taken, held and given back in one way.
 //!
 //! 1. [`ClusterSession::take_lease`] takes a lease that is free; [`ClusterSession::hold_lease`] waits until it is.
-//! 2. Whoever holds it commits with its fence, so that a commit that comes too late is refused.
+//! 2. The holder commits with its fence, so that a commit that comes too late is refused.
 //! 3. [`ClusterSession::lease_lost`] returns as soon as another member may have it.
 //! 4. [`ClusterSession::release_lease`] gives it back; the lease of a killed process ends with its membership.
 
@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::{ClusterSession, LiveMembership, SessionError};
 
-/// Maximum time until this process knows of a lease that it was given.
+/// Maximum time until this process sees its new lease in the control state.
 const SHOWN_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a lease is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

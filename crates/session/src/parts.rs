@@ -48,7 +48,7 @@ pub struct PartSize {
 }
 
 impl PartSize {
-    /// Returns whether a batch of this size takes no more.
+    /// Returns whether a batch of this size is full.
     pub fn is_full(self) -> bool {
         self.samples >= BATCH_SAMPLES_MAX || self.text_bytes >= BATCH_TEXT_BYTES_MAX
     }

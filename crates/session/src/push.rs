@@ -13,7 +13,7 @@ use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesPlace, Wid
 use crate::known::{KnownPlace, KnownSeries, LabelsFingerprint, fingerprint};
 use crate::parts::AppendData;
 
-/// Known places of series from earlier pushes.
+/// Known locations of series from earlier pushes.
 pub(crate) struct PushedSeriesPlaces {
     known: Mutex<KnownSeries>,
     /// Seed of the fingerprints in `known`.
@@ -31,7 +31,7 @@ impl Default for PushedSeriesPlaces {
 pub(crate) struct PushedSeries {
     fingerprint: LabelsFingerprint,
     handle: SeriesHandle,
-    /// Place known before the push.
+    /// Location known before the push.
     known: Option<SeriesPlace>,
 }
 
@@ -72,7 +72,7 @@ impl PushedSeriesPlaces {
         (AppendData { samples, exemplars, metadata }, pushed)
     }
 
-    /// Remembers the places learned by an append.
+    /// Remembers the locations learned by an append.
     pub(crate) fn learn(&self, pushed: &[PushedSeries]) {
         let mut learned = pushed.iter().filter(|pushed| pushed.handle.place() != pushed.known).peekable();
         if learned.peek().is_none() {

@@ -1,4 +1,4 @@
-//! Why samples were refused, in the words of a person who looks for the reason.
+//! Explains why samples were refused, in messages for users.
 
 use batch::{BatchOutcome, ExistingSample, RefusalKind};
 use storage::{AppendOutcome, LimitRefusal};

@@ -80,7 +80,7 @@ pub struct ShardWriter {
 pub enum ShardAppend {
     /// The shard stored or refused each sample.
     Appended(AppendOutcome),
-    /// The shard took nothing, since some samples belong to a newer shard. This process knows that one now: divide the data
+    /// The shard stored nothing, since some samples belong to a newer shard. This process knows that one now: divide the data
     /// again.
     Misplaced,
 }
@@ -356,7 +356,7 @@ impl Appender for ShardWriter {
         let mut outcome = AppendOutcome::default();
         let (data, pushed) = self.pushes.resolve(request, &mut outcome);
         let appended = self.append_everywhere(data).await;
-        // Even a failed append may have stored some series and returned their places.
+        // Even a failed append may have stored some series and returned their locations.
         self.pushes.learn(&pushed);
         outcome.merge(appended?);
         Ok(outcome)

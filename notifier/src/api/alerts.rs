@@ -1,4 +1,4 @@
-//! `/api/v2/alerts`.
+//! Handlers for `/api/v2/alerts`: lists alerts, and accepts posted ones.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl AlertFilter {
         })
     }
 
-    /// Returns what hides an alert, if it is asked for.
+    /// Returns the reasons why an alert is hidden, if the filter selects the alert.
     pub(super) fn find(&self, alert: &PostedAlert, hiding: &HidingState<'_>) -> Option<HiddenBy> {
         let label = |name: &str| Some(alert.labels.get(name)).filter(|value| !value.is_empty());
         if alert.ends_at < hiding.at || !query::holds(&self.matchers, label) {
@@ -120,7 +120,7 @@ pub(super) async fn post(
             }
         }
     }
-    // Those that are valid are taken even if others are not.
+    // Valid alerts are accepted even if others are invalid.
     let news = api.view.borrow().state.news(valid);
     let commands = AlertmanagerCommand::put_alerts(news).into_iter().map(|command| api.book.commit(command));
     futures::future::try_join_all(commands).await?;
@@ -150,7 +150,7 @@ impl PostedBody {
         })
     }
 
-    /// Refuses what has not the form of an alert.
+    /// Refuses a body that does not have the form of an alert.
     fn check(self) -> Result<Self, ApiFault> {
         if self.labels.is_none() {
             return Err(body::required(&format!("{}.labels", self.index)));
@@ -166,7 +166,7 @@ impl PostedBody {
         Ok(self)
     }
 
-    /// Creates an alert of it, with the times that the sender left out.
+    /// Converts the body to an alert, and fills in the times that the sender left out.
     fn into_alert(self, now: TimestampMs, resolve_timeout_ms: i64) -> Result<PostedAlert, String> {
         let labels = self.labels.unwrap_or_default();
         if labels.contains_key("") {

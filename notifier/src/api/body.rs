@@ -1,4 +1,4 @@
-//! Reads what is posted, with the faults that clients of Alertmanager know.
+//! Parses request bodies, with the errors that clients of Alertmanager expect.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use serde_json::{Map, Value};
 
 use super::fault::ApiFault;
 
-/// The most objects of one body: an alert has three.
+/// The maximum number of JSON objects per body: an alert has three.
 const OBJECTS_MAX: usize = 300_000;
 /// Error code for a missing field.
 const REQUIRED: u16 = 602;
-/// What has the right type and a wrong form.
+/// Error code for a value with the right type and a wrong format.
 pub(crate) const WRONG_FORM: u16 = 601;
-/// Too few items.
+/// Error code for too few items.
 pub(crate) const TOO_FEW: u16 = 612;
 
-/// Reads a body that must be JSON; `what` is what it holds.
+/// Reads a body that must be JSON; `what` names its contents.
 pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value, ApiFault> {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let given = given.unwrap_or("application/octet-stream");
@@ -33,7 +33,7 @@ pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value
     if body.is_empty() {
         return Err(required(what));
     }
-    // Each takes hundreds of bytes, however short its text is.
+    // Each object uses hundreds of bytes of memory, however short its text is.
     let objects = body.iter().filter(|byte| **byte == b'{').count();
     if objects > OBJECTS_MAX {
         return Err(unreadable(what, format_args!("it has {objects} objects, more than {OBJECTS_MAX}")));
@@ -41,7 +41,7 @@ pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value
     serde_json::from_slice(body).map_err(|error| unreadable(what, error))
 }
 
-/// Refuses what is no JSON, or of another type than it should be.
+/// Refuses a body that is not JSON, or has the wrong type.
 pub(crate) fn unreadable(what: &str, reason: impl std::fmt::Display) -> ApiFault {
     ApiFault::coded(StatusCode::BAD_REQUEST, 400, format!("parsing {what} body failed, because {reason}"))
 }
@@ -50,7 +50,7 @@ pub(crate) fn required(place: &str) -> ApiFault {
     ApiFault::invalid(REQUIRED, format!("{place} in body is required"))
 }
 
-/// An object of a body, with its place.
+/// A JSON object in a body, with its path.
 pub(crate) struct BodyObject<'a> {
     pub(crate) members: &'a Map<String, Value>,
     /// What the body holds.
@@ -96,7 +96,7 @@ impl<'a> BodyObject<'a> {
         })
     }
 
-    /// Reads a time. Go writes none as the first day of the year 1.
+    /// Reads a time. Go writes an unset time as the first day of the year 1.
     pub(crate) fn time(&self, name: &str) -> Result<Option<TimestampMs>, ApiFault> {
         let time =
             self.member(name, "a time like 2026-08-01T12:00:00Z", |value| parse_time(value.as_str()?))?;
@@ -113,7 +113,7 @@ fn wrong_type(what: &str, place: &str, expected: &str) -> ApiFault {
     unreadable(what, format_args!("{} is not {expected}", if place.is_empty() { "it" } else { place }))
 }
 
-/// Reads a time with or without a zone, or a date; the outer `None` for what is none of them, the inner one for no time.
+/// Parses a time with or without a zone, or a date. The outer `None` means invalid, the inner one an unset time.
 fn parse_time(text: &str) -> Option<Option<TimestampMs>> {
     if text.is_empty() {
         return Some(None);

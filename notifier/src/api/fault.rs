@@ -1,4 +1,4 @@
-//! What clients are told when something is wrong.
+//! The error responses of the API.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -7,19 +7,19 @@ use serde_json::json;
 
 use crate::book::BookError;
 
-/// An answer that is no success.
+/// An error response.
 #[derive(Debug)]
 pub(crate) enum ApiFault {
     /// A sentence, for faults of content.
     Sentence(StatusCode, String),
     /// A code with a message, for faults of form.
     Coded(StatusCode, u16, String),
-    /// Nothing is there.
+    /// The resource does not exist.
     NotFound,
 }
 
 impl ApiFault {
-    /// Refuses what a request says.
+    /// Refuses the content of a request.
     pub(crate) fn content(message: impl Into<String>) -> Self {
         Self::Sentence(StatusCode::BAD_REQUEST, message.into())
     }

@@ -1,4 +1,4 @@
-//! `/api/v2/alerts/groups`.
+//! Handler for `/api/v2/alerts/groups`: lists alerts by their groups.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! `/api/v2/alerts/plan`, which Alertmanager does not have: for each alert whether its receiver was told, why not, and when next.
+//! `/api/v2/alerts/plan`, which Alertmanager does not have: reports for each alert whether its receiver was notified, why not,
+//! and when the next notification is due.
 //!
-//! Which receivers did not take a message is known only to the replica that notifies.
+//! Only the replica that notifies knows which receivers did not accept a message.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ const PATTERNS_BYTES_MAX: usize = 64 << 20;
 /// All parameters in their order.
 pub(crate) type QueryParameters = Vec<(String, String)>;
 
-/// Reads a flag as Alertmanager does: what is not one of its words for yes means no; without a value it is on.
+/// Reads a flag as Alertmanager does: any value but its words for yes means no; without a value the flag is on.
 pub(crate) fn flag(parameters: &QueryParameters, name: &str) -> bool {
     let given = parameters.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.to_lowercase());
     let yes = ["true", "1", "yes", "ok", "y", "on", "selected", "checked", "t", "enabled"];
@@ -35,7 +35,7 @@ pub(crate) fn matchers(parameters: &QueryParameters, name: &str) -> Result<Vec<A
     Ok(matchers)
 }
 
-/// Returns whether labels satisfy a filter. A filter for an empty value looks whether the label is there.
+/// Returns whether labels satisfy a filter. A filter for an empty value checks whether the label is there.
 pub(crate) fn holds<'l>(filter: &[AlertMatcher], label: impl Fn(&str) -> Option<&'l str>) -> bool {
     filter.iter().all(|matcher| {
         let value = label(&matcher.name);

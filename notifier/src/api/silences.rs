@@ -1,4 +1,4 @@
-//! `/api/v2/silences` and `/api/v2/silence/{id}`.
+//! Handlers for `/api/v2/silences` and `/api/v2/silence/{id}`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) async fn list(
         flag(&parameters, silence.draft.state(now).as_str()) && has_matchers(&silence.draft, &filter)
     };
     let mut found: Vec<&Arc<StoredSilence>> = state.silences().filter(is_wanted).collect();
-    // Those that end next, that begin next, and that ended last come first.
+    // Active silences that end soonest, pending ones that begin soonest, and those that expired last come first.
     found.sort_by_key(|silence| match silence.draft.state(now) {
         SilenceState::Active => (SilenceState::Active, silence.draft.ends_at.0),
         SilenceState::Pending => (SilenceState::Pending, silence.draft.starts_at.0),
@@ -90,7 +90,7 @@ pub(super) async fn post(
     }
 }
 
-/// Returns the id that a sender chose who may have to send the same again: then there is one silence, however often it is made.
+/// Returns the id that the sender chose, so that retries of the request create only one silence.
 fn given_id(headers: &HeaderMap) -> Option<SilenceId> {
     headers.get("idempotency-key")?.to_str().ok()?.parse().ok()
 }
@@ -116,7 +116,7 @@ fn read_draft(posted: &Value) -> Result<(String, SilenceDraft), ApiFault> {
         .map(|(index, matcher)| BodyObject::new(matcher, "silence", format!("matchers.{index}.")))
         .collect::<Result<_, _>>()?;
     let read = items.iter().map(read_matcher).collect::<Result<Vec<_>, _>>()?;
-    // Types are looked at first, then what is missing, in this order.
+    // Types are checked first, then missing fields, in this order.
     let comment = silence.require("comment", comment)?;
     let created_by = silence.require("createdBy", created_by)?;
     let ends_at = silence.require("endsAt", ends_at)?;
@@ -184,7 +184,7 @@ fn has_matchers(draft: &SilenceDraft, filter: &[AlertMatcher]) -> bool {
 
 fn shown(silence: &StoredSilence, now: TimestampMs) -> Value {
     let draft = &silence.draft;
-    // The API knows one set, and can make no silence with more.
+    // The API supports one matcher set, and cannot create a silence with more.
     let matchers = draft.matcher_sets.iter().take(1).flatten().map(|matcher| {
         json!({
             "isEqual": matches!(matcher.op, MatchOp::Equal | MatchOp::Regex),

@@ -1,4 +1,4 @@
-//! `/api/v2/status` and `/api/v2/receivers`.
+//! Handlers for `/api/v2/status` and `/api/v2/receivers`.
 
 use std::sync::Arc;
 

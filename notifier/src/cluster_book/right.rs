@@ -14,22 +14,22 @@ use tracing::{debug, info, warn};
 use super::ClusterBook;
 use crate::outage::PATIENCE_MS;
 
-/// The pause before the lease is tried again, and before a lost membership is looked at again.
+/// The pause before the lease is tried again, and before a lost membership is checked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How long nothing may change before it is looked again whether the lease is free.
+/// How long to wait without a change before checking again whether the lease is free.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a cluster that is founded takes to reach its level.
+/// How long a newly founded cluster may take to reach its level.
 const FOUNDING_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Whether this process may notify.
 #[derive(Debug, Default)]
 pub(super) enum NotifyRight {
-    /// Another one may, or nobody.
+    /// Another process has the right, or none does.
     #[default]
     None,
-    /// This one, while both stand.
+    /// This process has the right, while its lease and its membership are valid.
     Held(HeldLease),
-    /// This one was the last, and has not heard of the cluster since then.
+    /// This process had the right last, and has not heard from the cluster since this time.
     Lost(TimestampMs),
 }
 
@@ -38,7 +38,7 @@ impl NotifyRight {
         match self {
             Self::None => false,
             Self::Held(lease) => session.has_lease(lease),
-            // For the alert that says so: nobody else may be left to tell it.
+            // Needed for the outage alert: no other process may be left to send it.
             Self::Lost(since) => TimestampMs::now() - *since >= PATIENCE_MS,
         }
     }
@@ -65,7 +65,7 @@ impl ClusterBook {
             if let Some(lease) = self.take_right(&mut states).await {
                 info!("this process notifies");
                 *self.right.lock() = NotifyRight::Held(lease.clone());
-                // Whoever follows the view looks at once.
+                // Wakes the followers of the view at once.
                 self.view.send_modify(|_| {});
                 self.until_lost(&lease).await;
                 info!("this process no longer notifies");
@@ -75,7 +75,7 @@ impl ClusterBook {
         }
     }
 
-    /// Takes the lease if it is free, and waits until everything is seen that its last holder has committed.
+    /// Takes the lease if it is free, and waits until the view shows all commits of its last holder.
     async fn take_right(&self, states: &mut watch::Receiver<Arc<ControlState>>) -> Option<HeldLease> {
         let membership = self.session.membership()?;
         let is_open = {
@@ -94,13 +94,13 @@ impl ClusterBook {
                 return None;
             }
         };
-        // This comes behind all that others have committed while they had the right.
+        // This command follows everything that other processes committed while they had the right.
         let (_, is_shown) = self.change(&AlertmanagerCommand::Prune { at: TimestampMs::now() }).await.ok()?;
         is_shown.then_some(lease)
     }
 
-    /// Waits until another process may have the right. Without an answer of the cluster that is not known, and this one remembers that it
-    /// was the last.
+    /// Waits until another process may have the right. If the cluster does not answer, that is unknown, and this process
+    /// remembers that it was the last.
     async fn until_lost(&self, lease: &HeldLease) {
         if self.session.lease_lost(lease).await.is_some() {
             warn!("the control group does not answer: nobody is notified until it does");

@@ -1,4 +1,4 @@
-//! Makes alerts for notifiers of what the alert book has. Pure.
+//! Converts the contents of the alert book into alerts for notifiers. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use alertmanager::PostedAlert;
 use alerts::{AlertBookState, GroupBook, RuleBook};
 use model::TimestampMs;
 
-/// For how long an alert goes on whose rule nobody evaluates: as long as a ruler tells the last state while queries are not answered.
+/// How long an alert keeps firing when no ruler evaluates its rule: as long as a ruler resends the last state while queries get
+/// no answer.
 const FIRING_MS: i64 = 3_600_000;
 
 /// The alerts of the cluster's own rules.
@@ -21,7 +22,7 @@ pub(super) struct RuledAlerts {
     all: Arc<[Arc<PostedAlert>]>,
 }
 
-/// A rule group as the book has it, and what was made of it.
+/// A rule group from the book, and the alerts derived from it.
 struct RuledGroup {
     book: Arc<GroupBook>,
     /// With the address of its stored form in the book; `None` for a pending alert.
@@ -33,8 +34,8 @@ impl RuledAlerts {
         Self { since, external_labels: BTreeMap::new(), groups: BTreeMap::new(), all: Arc::default() }
     }
 
-    /// Returns all alerts that fire or are over: the same allocation as before when nothing has changed. Costs little when few groups
-    /// have changed.
+    /// Returns all alerts that are firing or resolved: the same allocation as before when nothing has changed. Costs little
+    /// when few groups have changed.
     pub(super) fn take_up(
         &mut self,
         book: &AlertBookState,
@@ -67,7 +68,7 @@ impl RuledAlerts {
     fn group(&self, book: &Arc<GroupBook>, before: Option<RuledGroup>) -> RuledGroup {
         let before = before.filter(|before| before.book.touched_ms() == book.touched_ms());
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
-        // The former book is still there, so what has the same address is the same.
+        // The former book is still allocated, so an equal address means an equal alert.
         let known: HashMap<usize, &Option<Arc<PostedAlert>>> = known.collect();
         let touched_at = book.touched_ms();
         let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
@@ -106,7 +107,7 @@ mod tests {
     const TIMES: AlertTimes =
         AlertTimes { lookback_ms: 300_000, outage_tolerance_ms: 0, grace_ms: 0, resend_delay_ms: 1000 };
 
-    /// Evaluates a rule that finds these jobs, and has the book remember it.
+    /// Evaluates a rule that finds these jobs, and records the result in the book.
     fn evaluate(book: &mut AlertBookState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
         let found = jobs.iter().map(|job| FoundAlert {
             labels: LabelSet::from_pairs([("alertname", "Down"), ("job", job)]),

@@ -1,4 +1,4 @@
-//! One alert on its way to an Alertmanager, and the body of a request (Alertmanager `api/v2/openapi.yaml`, `postableAlerts`).
+//! One alert to be sent to an Alertmanager, and the body of a request (Alertmanager `api/v2/openapi.yaml`, `postableAlerts`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 use session::{ClusterSession, LiveMembership};
 
-/// Why a process may speak of the alerts of a group: it was the one to evaluate it.
+/// The right to send a group's alerts: this process was the one that evaluated the group.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TellRight {
     pub(crate) membership: LiveMembership,
@@ -19,24 +19,24 @@ pub(crate) struct TellRight {
 }
 
 impl TellRight {
-    /// Returns whether it still is.
+    /// Returns whether this process still has that right.
     fn stands(&self, session: &ClusterSession) -> bool {
         session.membership() == Some(self.membership) && session.state().check(&self.lease).is_ok()
     }
 }
 
-/// An alert as it is told.
+/// An alert as it is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AlertMessage {
     pub(super) labels: LabelSet,
     pub(super) annotations: AlertAnnotations,
     pub(super) starts_at_ms: TimestampMs,
     pub(super) ends_at_ms: TimestampMs,
-    /// Where people see the rule's expression.
+    /// The link to the rule's expression.
     pub(super) generator_url: Arc<str>,
-    /// `None` for the last word of a process that has lost the cluster.
+    /// `None` for the last alerts of a process that has lost the cluster.
     pub(super) right: Option<Arc<TellRight>>,
-    /// Whether it is over, so that its end lies in the past.
+    /// Whether the alert is resolved, so that its end is in the past.
     pub(super) is_over: bool,
 }
 
@@ -54,7 +54,8 @@ impl AlertMessage {
         Self { labels, annotations, starts_at_ms, ends_at_ms, generator_url, right, is_over }
     }
 
-    /// Returns whether it may still be sent: by whoever evaluates the group, and before it would be taken for a resolution.
+    /// Returns whether the alert may still be sent: only by the ruler that evaluates the group, and before it would read as
+    /// resolved.
     pub(super) fn is_due(&self, session: &ClusterSession, now_ms: TimestampMs) -> bool {
         (self.is_over || self.ends_at_ms > now_ms)
             && self.right.as_ref().is_none_or(|right| right.stands(session))
@@ -85,7 +86,7 @@ struct PostableAlert<'a> {
     generator_url: &'a str,
 }
 
-/// Returns the body that tells of these alerts.
+/// Returns the request body for these alerts.
 pub(super) fn body(messages: &[AlertMessage]) -> Vec<u8> {
     let alerts: Vec<_> = messages
         .iter()
@@ -100,7 +101,7 @@ pub(super) fn body(messages: &[AlertMessage]) -> Vec<u8> {
     serde_json::to_vec(&alerts).expect("all keys are texts, and no serializer fails")
 }
 
-/// Returns a time as Go's `strfmt` writes it; one that no calendar has as the epoch.
+/// Formats a time as Go's `strfmt` does; a time outside the calendar's range becomes the epoch.
 fn time(ms: i64) -> String {
     let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH);
     DateTimePrinter::new().precision(Some(3)).timestamp_to_string(&time)

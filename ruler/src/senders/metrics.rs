@@ -1,4 +1,4 @@
-//! What senders count, with Prometheus's names (`notifier/metric.go`).
+//! The senders' metrics, with Prometheus's names (`notifier/metric.go`).
 
 use config::HttpUrl;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -17,7 +17,7 @@ struct AlertmanagerLabel {
     alertmanager: String,
 }
 
-/// What all senders count.
+/// The metrics of all senders.
 #[derive(Clone)]
 pub(crate) struct SendersMetrics {
     sent: Family<AlertmanagerLabel, Counter>,
@@ -85,7 +85,7 @@ impl SendersMetrics {
         metrics
     }
 
-    /// Counts alerts that were dropped before it was known whom to tell.
+    /// Counts alerts that were dropped before any Alertmanager was known.
     pub(super) fn count_dropped_early(&self, alerts: u64) {
         if alerts > 0 {
             self.dropped.get_or_create(&AlertmanagerLabel::default()).inc_by(alerts);
@@ -105,7 +105,7 @@ impl SendersMetrics {
         }
     }
 
-    /// Ends the series of an Alertmanager that is gone.
+    /// Removes the metrics of an Alertmanager that is gone.
     pub(super) fn forget(&self, url: &HttpUrl) {
         let label = AlertmanagerLabel { alertmanager: url.to_string() };
         for counts in [&self.sent, &self.errors, &self.dropped] {

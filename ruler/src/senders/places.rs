@@ -1,4 +1,4 @@
-//! Which Alertmanagers there are: from the configuration and what discovery found. Pure.
+//! Lists the Alertmanagers from the configuration and from discovery. Pure.
 //!
 //! Source: Prometheus `notifier/alertmanager.go`.
 
@@ -18,11 +18,11 @@ const PATH: &str = "__alerts_path__";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AlertmanagerEndpoint {
     pub(super) url: HttpUrl,
-    /// Which entry of the configuration found it, and what that says.
+    /// The configuration entry that found it, and that entry's settings.
     pub(super) entry: usize,
 }
 
-/// All of them.
+/// All configured and discovered Alertmanagers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct AlertmanagerEndpoints {
     /// Each URL once.
@@ -65,7 +65,7 @@ impl AlertmanagerEndpoints {
     }
 }
 
-/// Why a target is no Alertmanager.
+/// Why a target is not used as an Alertmanager.
 enum EndpointError {
     /// Relabeling dropped it; this would be its URL.
     Dropped(String),

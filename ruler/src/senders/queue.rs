@@ -1,4 +1,4 @@
-//! What waits for one Alertmanager: the newest state of each alert. Pure.
+//! The queue of one Alertmanager: the newest state of each alert. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -6,7 +6,7 @@ use model::LabelSet;
 
 use super::message::AlertMessage;
 
-/// One entry for each label set, told in the order in which the alerts came first.
+/// One entry per label set, sent in the order in which the alerts were first queued.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AlertQueue {
     by_labels: HashMap<LabelSet, QueueEntry>,
@@ -16,14 +16,14 @@ pub(super) struct AlertQueue {
 
 #[derive(Clone, Debug)]
 struct QueueEntry {
-    /// Its place in the order.
+    /// The entry's position in the queue.
     place: u64,
     /// Grows whenever the message is replaced.
     version: u64,
     message: AlertMessage,
 }
 
-/// Messages that are being sent, and are in the queue until that has worked.
+/// Messages in flight. They stay in the queue until the send has succeeded.
 #[derive(Debug, Default)]
 pub(super) struct SendingBatch {
     pub(super) messages: Vec<AlertMessage>,

@@ -1,6 +1,6 @@
-//! Tells one Alertmanager: takes batches from its queue, and tries again until they are taken.
+//! Sends alerts to one Alertmanager: takes batches from its queue, and retries until they are accepted.
 //!
-//! It fails and waits alone: nobody else waits for it.
+//! Its failures and retries do not delay other senders.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,16 +22,16 @@ use super::message::{AlertMessage, body};
 use super::metrics::SenderMetrics;
 use super::queue::{AlertQueue, SendingBatch};
 
-/// How many alerts one request tells of.
+/// The maximum number of alerts per request.
 const BATCH_MAX: usize = 256;
 /// The first pause after a failure; it doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause: a resend delay, after which there is news in any case.
+/// The longest pause: a resend delay, after which the alerts are sent again in any case.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The longest answer that is read, so that its connection can be kept.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// One Alertmanager with what waits for it.
+/// One Alertmanager with its queue.
 pub(super) struct AlertSender {
     pub(super) url: HttpUrl,
     pub(super) capacity: usize,
@@ -45,9 +45,9 @@ pub(super) struct AlertSender {
 /// What an answer means for the alerts.
 enum SendVerdict {
     Taken,
-    /// They never will be.
+    /// The alerts will never be accepted.
     Refused(String),
-    /// They may be later.
+    /// The alerts may be accepted later.
     Later(String),
 }
 
@@ -63,7 +63,7 @@ impl AlertSender {
         Self { url, capacity, metrics, queue: Mutex::default(), wake: Notify::new(), over }
     }
 
-    /// Takes alerts in; the oldest ones go when too many wait.
+    /// Queues alerts; drops the oldest when the queue is full.
     pub(super) fn put(&self, messages: impl IntoIterator<Item = AlertMessage>) {
         let mut queue = self.queue.lock();
         let dropped: usize = messages.into_iter().map(|message| queue.put(message, self.capacity)).sum();
@@ -73,12 +73,12 @@ impl AlertSender {
         self.wake.notify_one();
     }
 
-    /// Returns what waits, for another sender to the same Alertmanager.
+    /// Takes the queue, for another sender to the same Alertmanager.
     pub(super) fn take_queue(&self) -> AlertQueue {
         std::mem::take(&mut *self.queue.lock())
     }
 
-    /// Sends until the sender is over. Cancel-safe: what is under way may be told twice.
+    /// Sends until the sender is over. Cancel-safe: alerts in flight may be sent twice.
     pub(super) async fn run(
         self: Arc<Self>,
         session: Arc<ClusterSession>,
@@ -126,7 +126,7 @@ impl AlertSender {
         Ok(())
     }
 
-    /// Returns what is told next. Whoever lost a group in the meantime is silent about it.
+    /// Returns the next batch, without the alerts of groups that this ruler has lost in the meantime.
     fn next_batch(&self, session: &ClusterSession) -> SendingBatch {
         let now_ms = TimestampMs::now();
         let mut queue = self.queue.lock();

@@ -154,7 +154,7 @@ impl Catalogue {
     /// Returns the deletes requested since the job was claimed: they concern its outputs.
     ///
     /// # Errors
-    /// An explanation if one concerns only some of the inputs: their samples can no longer be told apart.
+    /// An explanation if one concerns only some of the inputs: their samples can no longer be distinguished.
     pub(crate) fn deletes_since(&self, job: &CompactionJob) -> Result<BTreeSet<DeleteId>, String> {
         let inputs: Vec<&Arc<BlockEntry>> =
             job.order.inputs.iter().filter_map(|id| self.blocks.get(id)).collect();

@@ -1,4 +1,4 @@
-//! What many groups cost while nothing happens, and how soon all have a leader again when the node that led them is gone.
+//! Measures the cost of many idle groups, and how soon all have a leader again after their leader's node is killed.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// Linux counts processor time in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Prints processor time a node, and the times until groups had a leader.
+/// Prints processor time per node, and the times until groups had a leader.
 pub(crate) async fn run(directory: &Path) {
     let mut nodes = nodes::start(&directory.join("nodes"), GROUPS).await;
     tokio::time::sleep(SETTLE).await;

@@ -86,7 +86,7 @@ async fn serve(service: RaftService, listener: TcpListener) {
 }
 
 impl BenchNode {
-    /// Ends the node without a word to the others.
+    /// Stops the node without notifying the others.
     pub(crate) async fn kill(self) {
         self.server.abort();
         self.host.stop().await;

@@ -1,4 +1,4 @@
-//! How fast entries are replicated, beside what the disk does for one writer that syncs each of them.
+//! Measures how fast entries are replicated, compared with one writer that syncs each entry to the disk.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,10 +12,10 @@ use crate::nodes;
 
 const ENTRY_BYTES: usize = 64 << 10;
 const CLIENTS: usize = 16;
-/// How long each side runs in a round; the sides take turns, since a shared disk has moods.
+/// How long each side runs in a round; the sides take turns, since the speed of a shared disk varies.
 const TURN: Duration = Duration::from_secs(3);
 const ROUNDS: usize = 5;
-/// The raw writer goes around in a file of this size, as the log does in its segments.
+/// The raw writer wraps around in a file of this size, as the log does in its segments.
 const RAW_FILE_BYTES: usize = 64 << 20;
 
 /// Prints rates, their ratio, and the latency of proposals.
@@ -83,7 +83,7 @@ fn raw_file(directory: &Path) -> File {
     file
 }
 
-/// Returns how many entries a second one writer makes durable.
+/// Returns how many entries per second one writer makes durable.
 fn write_and_sync(file: &File) -> f64 {
     let entry = vec![7; ENTRY_BYTES];
     let began = Instant::now();

@@ -7,10 +7,10 @@ use std::path::{Component, Path, PathBuf};
 
 use super::GlobError;
 
-/// Returns the files that a pattern names, sorted; none when nothing matches, also when a folder is not there.
+/// Returns the files that match a pattern, sorted; empty if nothing matches or a folder does not exist.
 ///
 /// # Errors
-/// When it is no pattern, and when a folder that is there cannot be read.
+/// When the pattern is invalid, or an existing folder cannot be read.
 pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
     let fault = |reason: &'static str| GlobError::Pattern { pattern: pattern.to_owned(), reason };
     let mut found = vec![PathBuf::new()];
@@ -24,7 +24,7 @@ pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
             found.iter_mut().for_each(|path| path.push(part));
             continue;
         }
-        // Matching once shows whether the pattern is one, also where there is nothing to match.
+        // Matching once validates the pattern, even if there is nothing to match.
         matches(part, "").ok_or_else(|| fault("syntax error in pattern"))?;
         let mut next = Vec::new();
         for dir in found {
@@ -40,7 +40,7 @@ pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
     Ok(found)
 }
 
-/// Returns the names in a folder; none when it is not there or is no folder.
+/// Returns the names in a folder; empty if it does not exist or is not a folder.
 fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(if dir.as_os_str().is_empty() { Path::new(".") } else { dir }) {
         Ok(entries) => entries,
