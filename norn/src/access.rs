@@ -1,7 +1,7 @@
-//! The cluster key and certificates: how this process gets them, and what it does with calls that have none.
+//! The cluster key and certificates: how this process loads them, and how it treats calls without them.
 //!
-//! [`open`] reads it for a process or a command, [`follow_rule`] learns from the control state whether others may come without it, and
-//! [`make`] makes a new one.
+//! [`open`] loads them for a process or a command, [`follow_rule`] learns from the control state whether calls without the key
+//! are accepted, and [`make`] creates a new key.
 
 use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
@@ -24,12 +24,12 @@ use tokio_util::sync::CancellationToken;
 use crate::fault::FatalError;
 use crate::settings;
 
-/// Where `norn cluster` leaves its key, seen from the directory that it was started in.
+/// Where `norn cluster` writes its key, relative to the directory that it was started in.
 const LOCAL_KEY: &str = "data/cluster/key";
 /// Names the configuration file of the cluster for commands, as the Helm chart does in its pods.
 const CONFIG_VARIABLE: &str = "NORN_CONFIG_FILE";
 
-/// Reads what a process shows others: key and certificates, as far as the cluster has them.
+/// Reads the credentials of a process: key and certificates, if the cluster uses them.
 ///
 /// # Errors
 /// One line that names the file.
@@ -49,7 +49,7 @@ pub(crate) fn open(norn: &NornConfig) -> Result<CallCredentials, FatalError> {
     Ok(CallCredentials { keys: keys.map(Arc::new), tls: tls.map(Arc::new) })
 }
 
-/// Has changes of the files take effect while the process runs.
+/// Reloads the files when they change.
 pub(crate) fn follow(credentials: &CallCredentials, context: &ServiceContext) {
     if let Some(keys) = credentials.keys.clone() {
         context.spawn("cluster key", keys.follow(context.shutdown()));
@@ -59,7 +59,7 @@ pub(crate) fn follow(credentials: &CallCredentials, context: &ServiceContext) {
     }
 }
 
-/// Reads what the listener for other clusters shows, and has changes of the files take effect while the process runs.
+/// Reads the certificates of the listener for other clusters, and reloads them when they change.
 ///
 /// # Errors
 /// One line that names the file.
@@ -80,7 +80,7 @@ pub(crate) fn for_other_clusters(
     Ok(Some(opened))
 }
 
-/// Reads what a command shows the cluster: the key of a flag, that of a configuration, or that of `norn cluster` in `./data`.
+/// Reads the credentials of a command: the key from a flag, from a configuration, or from `norn cluster` in `./data`.
 ///
 /// # Errors
 /// As [`open`].
@@ -99,7 +99,7 @@ pub(crate) fn config_of_environment() -> Option<PathBuf> {
 /// Has the guard treat calls without a key as the control state says, until shutdown.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub(crate) async fn follow_rule(
     mut states: watch::Receiver<Arc<ControlState>>,
     guard: Arc<CallGuard>,
@@ -120,7 +120,7 @@ pub(crate) async fn follow_rule(
     }
 }
 
-/// Writes a new key to a file that nobody else may read, unless there is one.
+/// Writes a new key to a file that only its owner may read, unless the file exists.
 pub(crate) fn make(file: &Path) -> io::Result<()> {
     match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
         Ok(mut file) => writeln!(file, "{}", new_key()?),

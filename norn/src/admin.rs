@@ -1,7 +1,7 @@
-//! `norn admin`, `norn top` and `norn drain`: who is there, who holds and leads what, and changing that.
+//! `norn admin`, `norn top` and `norn drain`: show and change the members, replicas and leaders of a cluster.
 //!
-//! It asks the ingesters, as the web page does through a querier, and changes nothing by itself: a change is a command to the
-//! control group, whose planner and leaders carry it out. What takes long shows how far it is.
+//! The commands query the ingesters, as the web page does through a querier, and change nothing themselves: a change is a
+//! command to the control group, whose planner and leaders carry it out. Long operations show their progress.
 
 mod tables;
 mod top;
@@ -23,7 +23,7 @@ use crate::contact::ClusterContact;
 use crate::fault::FatalError;
 use crate::tools::{EarlyStop, print};
 
-/// How often a change under way is looked at.
+/// How often the progress of a change is polled.
 const ROUND: Duration = Duration::from_millis(500);
 /// How long a shard may take to get the leader asked for.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ const LEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs `norn admin`.
 ///
 /// # Errors
-/// One line: nobody answers, there is no such node or shard, or replicas differ.
+/// One line: no ingester answers, there is no such node or shard, or replicas differ.
 pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
     print(async |out| {
         let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
@@ -52,7 +52,7 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
 /// Runs `norn top`.
 ///
 /// # Errors
-/// One line when nobody answers.
+/// One line when no ingester answers.
 pub(crate) fn top(flags: &TopFlags) -> Result<(), FatalError> {
     print(async |out| {
         let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
@@ -161,7 +161,7 @@ impl AdminClient<'_> {
         Ok(())
     }
 
-    /// Waits until a node holds no replica, and says at each change how many are left.
+    /// Waits until a node holds no replica, and prints the remaining number at each change.
     async fn wait_until_empty(
         &self,
         member: &ClusterMember,

@@ -1,7 +1,6 @@
-//! `norn check`: whether files are what they should be, with promtool's exit codes and, where it has them, its words.
+//! `norn check`: validates files, with promtool's exit codes and, where it has them, its messages.
 //!
-//! 0 for nothing to complain of, 1 for what cannot be read, 2 for a wrong command line, 3 for what can be read and is invalid
-//! practice.
+//! Exit codes: 0 for no findings, 1 for invalid input, 2 for a wrong command line, 3 for valid input with problems of style.
 
 mod files;
 
@@ -23,7 +22,7 @@ const INPUT_BYTES_MAX: u64 = 1 << 30;
 /// Runs `norn check`.
 ///
 /// # Errors
-/// What is wrong. Problems of style are printed, one a line, before it.
+/// The first fatal error. Problems of style are printed before it, one per line.
 pub(crate) fn run(command: &CheckCommand) -> Result<(), FatalError> {
     match command {
         CheckCommand::Config(flags) => files::config(flags),
@@ -37,14 +36,14 @@ pub(crate) fn run(command: &CheckCommand) -> Result<(), FatalError> {
     }
 }
 
-/// Asks a server how it is, and prints what it says.
+/// Requests a server's status, and prints the response.
 fn server(flags: &CheckServerFlags, path: &str) -> Result<(), FatalError> {
     let server = ServerAddress::new(&flags.url, &flags.http)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
     let answer = runtime.block_on(server.get(path, &[]))?;
-    // A reader that left early needs no more.
+    // The reader may have closed the pipe.
     let _ = std::io::stdout().lock().write_all(&answer);
     Ok(())
 }
@@ -64,13 +63,13 @@ fn metrics(flags: &CheckMetricsFlags) -> Result<(), FatalError> {
         return Err(FatalError::told(PROBLEMS));
     }
     if flags.extended {
-        // A reader that left early needs no more.
+        // The reader may have closed the pipe.
         let _ = std::io::stdout().lock().write_all(exposition.cardinality().as_bytes());
     }
     Ok(())
 }
 
-/// Prints what is found for a job, as JSON.
+/// Prints the targets discovered for a job, as JSON.
 fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
     // The log says why nothing is found.
     service::logs::init("warn", "logfmt").map_err(FatalError::usage)?;
@@ -97,7 +96,7 @@ fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
         object
     };
     let found: Vec<Value> = found.iter().map(print).collect();
-    // A reader that left early needs no more.
+    // The reader may have closed the pipe.
     let _ = writeln!(std::io::stdout().lock(), "{:#}", Value::Array(found));
     Ok(())
 }

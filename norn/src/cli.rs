@@ -1,6 +1,6 @@
 //! The command line: Prometheus's flags where Prometheus has one, and faults in one line.
 //!
-//! The structs of flags are in [`flags`]; here is which command takes which, and what a wrong command line prints.
+//! The structs of flags are in [`flags`]; this module assigns them to commands, and formats usage errors.
 
 mod admin;
 mod flags;
@@ -128,7 +128,7 @@ enum RawImport {
     Tsdb(ImportFlags),
 }
 
-/// What the process shall do.
+/// The command to run.
 #[derive(Debug)]
 pub(crate) enum CliCommand {
     /// All roles in one process.
@@ -137,31 +137,31 @@ pub(crate) enum CliCommand {
     Cluster(ClusterFlags),
     /// Shows or changes a running cluster.
     Admin(AdminFlags),
-    /// Shows a running cluster again and again.
+    /// Shows a running cluster, refreshed continuously.
     Top(TopFlags),
     /// Evaluates an expression.
     Query(EvaluateFlags),
     /// Moves all replicas off an ingester.
     Drain(DrainFlags),
-    /// Rebuilds what lost its majority.
+    /// Rebuilds groups that lost their majority.
     Recover(RecoverFlags),
     /// Checks files or a server.
     Check(CheckCommand),
     /// Runs unit tests of rules.
     Test(TestFlags),
-    /// `norn import tsdb`.
+    /// Imports blocks: `norn import tsdb`.
     Import(ImportFlags),
     /// Makes a cluster key.
     Key(KeyFlags),
-    /// `norn export openmetrics`.
+    /// Exports text: `norn export openmetrics`.
     ExportText(ExportTextFlags),
-    /// `norn export tsdb`.
+    /// Exports blocks: `norn export tsdb`.
     ExportBlocks(ExportBlocksFlags),
     /// Runs one role in this process.
     Role(MemberRole, RoleFlags),
     /// Lists or verifies blocks in an object store.
     Bucket(BucketFlags),
-    /// Looks into one block.
+    /// Inspects one block.
     Block(BlockFlags),
 }
 
@@ -174,12 +174,12 @@ pub(crate) enum NoCommand {
 }
 
 impl NoCommand {
-    /// Prints it and returns the exit code.
+    /// Prints the fault or the help, and returns the exit code.
     pub(crate) fn print(&self) -> ExitCode {
         match self {
             Self::Fault(fault) => fault.print(),
             Self::Text(text) => {
-                // Nobody is left to tell when standard output is closed.
+                // If standard output is closed, the error cannot be reported either.
                 let _ = text.print();
                 ExitCode::SUCCESS
             }

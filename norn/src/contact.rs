@@ -1,4 +1,4 @@
-//! How commands that run no role ask a cluster: for its control state, and for changes of it.
+//! The client by which commands that run no role read and change a cluster's control state.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{access, settings};
 /// How long an ingester may take to hand over the control state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an ingester is by default.
+/// The default address of an ingester.
 const ADDRESS: &str = "127.0.0.1:9095";
 
 /// A cluster, known by the gRPC addresses of some of its ingesters.
@@ -33,7 +33,7 @@ impl ClusterContact {
         Self { addresses, connector, client }
     }
 
-    /// Takes the cluster that flags name.
+    /// Returns the cluster that the flags name.
     ///
     /// # Errors
     /// One line when a file that they name cannot be read.
@@ -51,7 +51,7 @@ impl ClusterContact {
         Ok(Self::new(addresses, credentials))
     }
 
-    /// Returns the control state as the first ingester that answers has it.
+    /// Returns the control state of the first ingester that answers.
     ///
     /// # Errors
     /// One line that says what each of them answered.
@@ -86,10 +86,10 @@ impl ClusterContact {
         Ok(state)
     }
 
-    /// Keeps the cluster's level as it is, or has it raised as soon as all members read a higher one.
+    /// Holds the cluster's level, or has it raised as soon as all members read a higher one.
     ///
     /// # Errors
-    /// One line that says why it did not.
+    /// One line that says why it failed.
     pub(crate) async fn hold_level(&self, state: &ControlState, hold: bool) -> Result<(), FatalError> {
         self.client.hold_level(state, hold).await.map_err(|error| FatalError::failed(service::chain(&error)))
     }
@@ -97,7 +97,7 @@ impl ClusterContact {
     /// Has the control group carry out a command.
     ///
     /// # Errors
-    /// One line that says why it did not.
+    /// One line that says why it failed.
     pub(crate) async fn propose(
         &self,
         state: &ControlState,

@@ -1,4 +1,4 @@
-//! The data directory: made when missing, tried for writing, held by one process at a time.
+//! The data directory: created if missing, checked for write access, held by one process at a time.
 //!
 //! The lock is the operating system's (`flock`) on the file `lock`, so it ends with the process, however that ends.
 

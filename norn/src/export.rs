@@ -1,8 +1,8 @@
-//! `norn export`: samples that a querier answers with, as OpenMetrics text or as blocks of Prometheus.
+//! `norn export`: exports a querier's samples, as OpenMetrics text or as blocks of Prometheus.
 //!
-//! 1. The names of the metrics are asked for; then each metric, window after window, by remote read ([`remote`]), so that what
-//!    is held is one metric in one window.
-//! 2. [`openmetrics`] writes lines; or one block a window is written (crate `tsdb`).
+//! 1. Requests the metric names; then each metric, window after window, by remote read ([`remote`]), so that only one window of
+//!    one metric is in memory.
+//! 2. [`openmetrics`] writes lines; or one block per window is written (crate `tsdb`).
 //!
 //! Any server that speaks Prometheus's remote read can be exported from. Series without a metric name are left out.
 
@@ -23,12 +23,12 @@ use crate::server::ServerAddress;
 use openmetrics::WrittenCounts;
 use remote::{ReadError, RemoteWriteServer};
 
-/// Windows of text are asked for by this length, ms; a server that finds one too much is asked for halves.
+/// The length of the windows requested for text, ms; a window that is too large for the server is halved.
 const TEXT_WINDOW_MS: i64 = 24 * 3_600_000;
 /// A shorter window is not halved any more.
 const WINDOW_MS_MIN: i64 = 60_000;
 
-/// One export under way.
+/// One export in progress.
 struct RunningExport {
     server: RemoteWriteServer,
     selectors: Vec<Vec<Matcher>>,
@@ -124,7 +124,7 @@ fn windows(range: TimeRange, window_ms: i64) -> impl Iterator<Item = TimeRange> 
     })
 }
 
-/// Makes the name of a block that no other has: its time, and random bits.
+/// Makes a unique block name from the block's time and random bits.
 fn random_id(range: BlockRange) -> io::Result<BlockId> {
     let mut bits = [0; 16];
     File::open("/dev/urandom")?.read_exact(&mut bits[6..])?;
@@ -165,7 +165,7 @@ impl RunningExport {
         openmetrics::end(out).map_err(cannot)
     }
 
-    /// Returns the series of a metric that any of the selectors means, each once, by labels.
+    /// Returns the series of a metric that any of the selectors matches, each once, by labels.
     async fn metric(&mut self, name: &str, range: TimeRange) -> Result<Vec<(LabelSet, Samples)>, FatalError> {
         let mut found: BTreeMap<LabelSet, Samples> = BTreeMap::new();
         let own = Matcher::new(MatchOp::Equal, labels::METRIC_NAME, name).expect("no pattern to compile");

@@ -4,12 +4,12 @@ use std::error::Error;
 use std::fmt::Display;
 use std::process::ExitCode;
 
-/// Exit code for what a person gave: flags, files, addresses, directories.
+/// Exit code for invalid user input: flags, files, addresses, directories.
 const USAGE: u8 = 2;
-/// Exit code for what went wrong afterwards.
+/// Exit code for failures at run time.
 const FAILED: u8 = 1;
 
-/// A reason to end.
+/// An error that ends the process.
 #[derive(Debug)]
 pub(crate) struct FatalError {
     line: String,
@@ -17,22 +17,22 @@ pub(crate) struct FatalError {
 }
 
 impl FatalError {
-    /// Creates a fault of what a person gave.
+    /// Creates an error for invalid user input.
     pub(crate) fn usage(line: impl Display) -> Self {
         Self { line: line.to_string(), code: USAGE }
     }
 
-    /// Creates a fault of what happened afterwards.
+    /// Creates an error for a failure at run time.
     pub(crate) fn failed(line: impl Display) -> Self {
         Self { line: line.to_string(), code: FAILED }
     }
 
-    /// Creates a fault of an error with everything that caused it, in one line.
+    /// Creates a one-line message from an error and all its causes.
     pub(crate) fn of(what: &str, error: &dyn Error) -> Self {
         Self::failed(format!("{what}: {}", service::chain(error)))
     }
 
-    /// Creates a fault of which everything has been said already.
+    /// Creates an error whose details have been printed already.
     pub(crate) fn told(code: u8) -> Self {
         Self { line: String::new(), code }
     }

@@ -32,7 +32,7 @@ const EFFECTIVE: [&str; 9] = [
     ZSTD_SCRAPE,
 ];
 
-/// Names that Prometheus knows or knew; Norn either does always what they ask for, or does not do it at all.
+/// Names that Prometheus knows or knew; Norn either always does what they ask for, or does not do it at all.
 const WITHOUT_EFFECT: [&str; 32] = [
     "agent",
     "auto-gomaxprocs",
@@ -73,13 +73,13 @@ const WITHOUT_EFFECT: [&str; 32] = [
 pub(crate) struct FeatureFlags(Vec<String>);
 
 impl FeatureFlags {
-    /// Reads what the flags say.
+    /// Parses the values of the flags.
     pub(crate) fn new(options: &[String]) -> Self {
         let names = options.iter().flat_map(|option| option.split(',')).filter(|name| !name.is_empty());
         Self(names.map(str::to_owned).collect())
     }
 
-    /// Says in the log which names change nothing, or are not known at all.
+    /// Logs the names that have no effect or are unknown.
     pub(crate) fn report(&self) {
         for option in self.0.iter().filter(|option| !EFFECTIVE.contains(&option.as_str())) {
             if WITHOUT_EFFECT.contains(&option.as_str()) {
@@ -90,7 +90,7 @@ impl FeatureFlags {
         }
     }
 
-    /// Returns which parts of PromQL are open.
+    /// Returns which optional parts of PromQL are enabled.
     pub(crate) fn parser(&self) -> ParserOptions {
         let gate = |name| if self.has(name) { FeatureGate::Open } else { FeatureGate::Closed };
         ParserOptions {
@@ -100,17 +100,17 @@ impl FeatureFlags {
         }
     }
 
-    /// Returns whether rates heed since when samples have been counting.
+    /// Returns whether rate functions use the start timestamps of samples.
     pub(crate) fn use_start_timestamps(&self) -> bool {
         self.has(START_TIMESTAMPS)
     }
 
-    /// Returns whether the configuration file is looked at for changes.
+    /// Returns whether the configuration file is checked for changes.
     pub(crate) fn auto_reload(&self) -> bool {
         self.has(AUTO_RELOAD)
     }
 
-    /// Returns whether statistics may tell the samples of each step.
+    /// Returns whether statistics may include the samples of each step.
     pub(crate) fn per_step_stats(&self) -> bool {
         self.has(PER_STEP_STATS)
     }
@@ -120,7 +120,7 @@ impl FeatureFlags {
         self.has(DELAYED_NAME_REMOVAL)
     }
 
-    /// Returns what a configuration lets each query cost: nothing is limited by it unless that is switched on.
+    /// Returns the configured cost limits per query; they apply only if that feature is enabled.
     pub(crate) fn cost_limits(&self, global: &ScrapeDefaults) -> CostLimits {
         if !self.has(QUERY_COST) {
             return CostLimits::default();

@@ -1,7 +1,7 @@
-//! What web pages may have a browser do: it sends a person's credentials with whatever a page asks for.
+//! Protects against cross-site requests: a browser sends the user's credentials with any request that a page makes.
 //!
-//! Pages of other sites may ask, as with Prometheus, and change nothing, unless `--web.cors.origin` names them. A route that the
-//! table does not have is not served: nobody can forget to say who may call it.
+//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. A route that is
+//! not in the table is not served, so no route can be left without a rule.
 
 mod routes;
 
@@ -18,19 +18,19 @@ use model::Matcher;
 use crate::settings::ProcessSettings;
 use routes::{ROUTES, RouteRule};
 
-/// Says from where a browser's request comes (W3C, Fetch Metadata).
+/// The header that says where a browser's request comes from (W3C, Fetch Metadata).
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// Which pages are the process's own.
+/// The origins that count as the process's own.
 #[derive(Clone, Default)]
 struct OwnPages {
-    /// The URL under which clients reach the process; empty when nobody said.
+    /// The URL under which clients reach the process; empty if not configured.
     external_url: String,
-    /// A matcher of further origins; `None` when nobody named any.
+    /// A matcher of further origins; `None` if none are configured.
     origins: Option<Arc<Matcher>>,
 }
 
-/// Puts the rules before all routes.
+/// Applies the rules to all routes.
 pub(crate) fn protect(router: Router, settings: &ProcessSettings) -> Router {
     let own = OwnPages { external_url: settings.external_url.clone(), origins: settings.cors_origin.clone() };
     router.layer(middleware::from_fn_with_state(own, guard))
@@ -42,7 +42,7 @@ async fn guard(
     request: Request,
     next: Next,
 ) -> Response {
-    // What no route has is answered behind.
+    // The inner router answers requests that match no route.
     let Some(path) = path else { return next.run(request).await };
     let Some((_, rule)) = ROUTES.iter().find(|(route, _)| *route == path.as_str()) else {
         tracing::error!(route = path.as_str(), "a route without a rule is not served");
@@ -70,7 +70,7 @@ impl OwnPages {
         if let Some(site) = text(FETCH_SITE) {
             return matches!(site, "same-origin" | "none");
         }
-        // Browsers do not say it without TLS.
+        // Browsers do not send that header without TLS.
         let Some(origin) = origin else { return true };
         let host = origin.split_once("://").map(|(_, host)| host);
         let external = self.external_url.strip_prefix(origin);
@@ -94,7 +94,7 @@ mod tests {
         let origins = Matcher::new(MatchOp::Regex, "origin", "https://tools\\..*").expect("a pattern");
         let named = OwnPages { external_url: String::new(), origins: Some(Arc::new(origins)) };
         for (own, site, origin, expected) in [
-            // Programs say nothing of the kind.
+            // Clients other than browsers send neither header.
             (&open, "", "", true),
             (&open, "same-origin", "https://norn.example", true),
             (&open, "none", "", true),

@@ -1,12 +1,12 @@
 //! `norn import tsdb`: blocks of Prometheus or Thanos become blocks of a running cluster.
 //!
-//! 1. [`source`] finds blocks, [`plan`] cuts them at the cluster's windows into units and leaves out what is in others.
+//! 1. [`source`] finds blocks, [`plan`] cuts them at the cluster's windows into units and leaves out blocks that others contain.
 //! 2. [`control`] makes this process the one importer of the cluster.
-//! 3. For each unit: claim it; [`make`] one block a shard; upload them; commit them all in one command.
+//! 3. For each unit: claim it; [`make`] one block per shard; upload them; commit them all in one command.
 //!
-//! The catalogue notes for ever which units are done, so an import may be killed anywhere and repeated: what was done is
-//! passed over, what was begun is done again under other names. A block that cannot be read stops no other. What was
-//! decided about labels, the seam and samples that are there twice stands in `docs/decisions/0018-import-and-export.md`.
+//! The catalogue records permanently which units are done, so an import may be killed at any point and repeated: finished units
+//! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other. The decisions
+//! about labels, the seam and duplicate samples are in `docs/decisions/0018-import-and-export.md`.
 
 mod control;
 mod make;
@@ -93,7 +93,7 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     }
 }
 
-/// Where to import to.
+/// The destination of an import.
 struct ImportTarget {
     cluster: ImportCluster,
     objects: Arc<dyn ObjectStore>,
@@ -129,7 +129,7 @@ impl ImportTarget {
         })
     }
 
-    /// Looks for an object that the cluster says is there: in another bucket nobody would find what is imported.
+    /// Checks that an object of the cluster is in the bucket: the cluster would not find blocks imported into another bucket.
     async fn check_bucket(&self, state: &ControlState) -> Result<(), FatalError> {
         let Some(newest) = state.catalogue.active().max_by_key(|meta| meta.id) else { return Ok(()) };
         let key = object_store::path::Path::from(newest.series_object.key.as_str());
@@ -144,14 +144,14 @@ impl ImportTarget {
     }
 }
 
-/// A foreign block and what of it is to be done.
+/// A foreign block with the parts that are still to be imported.
 struct PlannedBlock {
     found: ForeignBlock,
     units: Vec<ImportUnit>,
     done: usize,
 }
 
-/// All that is to be done.
+/// All work of an import.
 struct ImportWork {
     blocks: Vec<PlannedBlock>,
     superseded: BTreeMap<String, String>,
@@ -211,7 +211,7 @@ fn stop(what: &str, error: &dyn std::error::Error) -> ImportError {
     )))
 }
 
-/// An import under way.
+/// An import in progress.
 struct ImportRun {
     importer: ImportSession,
     objects: Arc<dyn ObjectStore>,
@@ -264,7 +264,7 @@ impl ImportRun {
         });
         let (block, division): (Arc<TsdbBlock>, Arc<ShardSeries>) = divided.await?;
         for unit in &planned.units {
-            // A part lies within one window, and slots change hands between two.
+            // A part falls within one window, and slots move between shards only at window borders.
             let division = &Arc::new(make::division_at(&division, &state.shard_map, unit.range.start));
             let job = ImportJob { unit, block: &block, division, added: &added, settings: &settings };
             let samples = self.unit(job).await?;
@@ -331,7 +331,7 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| ImportError::Block(format!("reading it ended: {error}")))?.map_err(ImportError::from)
 }
 
-/// What an import came to.
+/// The totals of an import.
 #[derive(Clone, Copy, Debug, Default)]
 struct ImportTally {
     sources: u64,
@@ -362,7 +362,7 @@ impl ImportTally {
         );
         let samples = self.samples as f64 / seconds.max(1e-3);
         let bytes = self.bytes_before as f64 / seconds.max(1e-3);
-        // Writing to a text does not fail.
+        // Writing to a `String` does not fail.
         let _ = write!(text, " ({} samples/s, {:.1} MB/s)", short(samples), bytes / 1e6);
         text
     }

@@ -16,7 +16,7 @@ const ENTRY: &str = "key";
 /// Runs `norn key`.
 ///
 /// # Errors
-/// One line, when there is no place for the key.
+/// One line, when the key cannot be stored.
 pub(crate) fn run(flags: &KeyFlags) -> Result<(), FatalError> {
     let key = access::new_key().map_err(|error| FatalError::failed(format!("no random bytes: {error}")))?;
     let Some(name) = &flags.secret else {

@@ -1,12 +1,12 @@
 //! `norn cluster`: a local cluster of separate processes of this executable, for trying out what happens when one dies.
 //!
 //! 1. [`plan`] decides names, ports, directories and configuration files: a pure function of the flags.
-//! 2. Every port is tried, and the plan is written down as `<data dir>/cluster/<name>/norn.yml`, with a cluster key beside.
-//! 3. Each process is started with its log in a file; [`table`] prints who is where.
-//! 4. The launcher polls `/-/ready` of all; a process that ends before ends the start.
-//! 5. Afterwards it only watches: one line for each process that ends, nothing is restarted. SIGHUP goes on to all of them.
-//! 6. SIGINT or SIGTERM stops all, readers and writers before ingesters; who does not stop in time is killed. What a person started
-//!    again by the printed command ([`restarted`]) gets the same signals.
+//! 2. Every port is checked, and the plan is written as `<data dir>/cluster/<name>/norn.yml`, with a cluster key beside.
+//! 3. Each process is started with its log in a file; [`table`] prints the processes with their addresses.
+//! 4. The launcher polls `/-/ready` of all; if a process exits before that, the start fails.
+//! 5. Afterwards it only watches: one line for each process that ends, nothing is restarted. SIGHUP is forwarded to all of them.
+//! 6. SIGINT or SIGTERM stops all, readers and writers before ingesters; a process that does not stop in time is killed. A
+//!    process that the user restarted with the printed command ([`restarted`]) gets the same signals.
 //!
 //! Children die with the launcher, also by `kill -9`: each asks the kernel for SIGKILL when its parent thread ends, which
 //! is why everything here runs on the main thread.
@@ -41,7 +41,7 @@ use restarted::RestartedProcesses;
 
 /// How long one stage of the stop may take before its processes are killed; longer than a process gives itself.
 const STAGE_DEADLINE: Duration = Duration::from_secs(15);
-/// How often it is said whom the start waits for.
+/// How often the launcher prints which processes it is waiting for.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// Runs a local cluster until SIGINT or SIGTERM, or until its last process ended.
@@ -126,7 +126,7 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
     Ok(())
 }
 
-/// Holds the base port of a cluster's first start: its processes find one another where they were.
+/// Keeps the base port of a cluster's first start, so that its processes find one another at the same addresses.
 fn keep_ports(base_port: u16, data_dir: &Path) -> Result<(), FatalError> {
     let file = data_dir.join(plan::DIRECTORY).join("base-port");
     match fs::read_to_string(&file) {
@@ -183,11 +183,11 @@ async fn start(
     }
 }
 
-/// How a cluster came to its end.
+/// How a cluster ended.
 enum ClusterEnd {
     /// By a signal: whatever still runs is to be stopped.
     Stopped,
-    /// All processes have ended. What a person starts again from now on is no business of the launcher.
+    /// All processes have ended. The launcher does not manage processes that the user restarts from now on.
     Ended,
 }
 

@@ -4,16 +4,16 @@
 //! 2. [`process`] makes the service context, binds the listeners, builds the roles, serves until SIGTERM or SIGINT, and
 //!    stops gracefully within a deadline; a fault on the way is one line and exit code 1.
 //! 3. [`launcher`] is `norn cluster`: it runs no role itself, it starts this executable once for each.
-//! 4. [`tools`] are the commands that look at blocks and end.
+//! 4. [`tools`] are the commands that inspect blocks and exit.
 //! 5. [`import`] brings the samples of other databases into a running cluster; it runs no role.
 //! 6. [`admin`] shows the members, replicas and leaders of a running cluster, and changes them.
-//! 7. [`recover`] rebuilds groups that lost their majority for good; it works on what lies on disks and in buckets.
-//! 8. [`export`] writes what a querier answers with as text, or as blocks of Prometheus.
+//! 7. [`recover`] rebuilds groups that lost their majority for good; it works on the data on disks and in buckets.
+//! 8. [`export`] writes a querier's samples as text, or as blocks of Prometheus.
 //! 9. [`reload`] applies changes of the configuration file while the process runs.
 //! 10. [`query`] has a server evaluate an expression and prints the result.
-//! 11. [`check`] says whether files are what they should be, and [`test_rules`] whether rules do what they should.
-//! 12. [`access`] reads the cluster key, which processes and commands show one another; [`key`] makes one.
-//! 13. [`web_access`] says who may ask over HTTP, and [`guard`] which pages may have a browser change something.
+//! 11. [`check`] validates files, and [`test_rules`] runs unit tests of rules.
+//! 12. [`access`] reads the cluster key, which processes and commands present to one another; [`key`] makes one.
+//! 13. [`web_access`] controls access over HTTP, and [`guard`] which pages may have a browser change something.
 //!
 //! Not here: what the roles do.
 
@@ -53,9 +53,9 @@ use crate::fault::FatalError;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// How jemalloc is set up, read by it at the start. A query's memory is taken and given back by threads of three pools: with
-/// four arenas a CPU, as is its default, each keeps pages of its own that no query uses any more. Few arenas share them, and
-/// pages that nobody takes within a second go back to the system.
+/// jemalloc's settings, which it reads at the start. Threads of three pools allocate and free a query's memory: with the
+/// default of four arenas per CPU, each arena keeps pages that no query uses any more. With few arenas the threads share them,
+/// and pages that stay unused for a second go back to the system.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub(crate) static MALLOC_CONF: &[u8; 47] = b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 

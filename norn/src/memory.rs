@@ -1,39 +1,39 @@
-//! How much memory this process may use: what the machine has, or less where a control group says so.
+//! How much memory this process may use: what the machine has, or less where a control group sets a limit.
 //!
 //! Source: proc_meminfo(5), cgroups(7), and the kernel's documents of `memory.max` (v2) and `memory.limit_in_bytes` (v1).
 
 use std::fs;
 
-/// What queries may hold together when nobody says: this part, in percent, of what the process may use.
+/// The default memory limit of all queries together, in percent of what the process may use.
 const QUERIES_PERCENT: u64 = 40;
-/// What heads may hold when nobody says: with that of queries it leaves a tenth for everything else.
+/// The default memory limit of heads, in percent: together with that of queries it leaves a tenth for everything else.
 const HEADS_PERCENT: u64 = 50;
-/// What the series that a scraper remembers may take when nobody says: as many as the heads hold take a quarter, where all run in one
-/// process.
+/// The default memory limit of a scraper's series cache, in percent: if all roles run in one process, caching as many series as
+/// the heads hold takes a quarter.
 const SCRAPED_SERIES_PERCENT: u64 = 25;
-/// What the process may use where the system does not tell.
+/// The assumed memory limit if the system reports none.
 const UNKNOWN_BYTES: u64 = 8 << 30;
 
-/// Returns what all queries together may hold by default.
+/// Returns the default memory limit of all queries together.
 pub(crate) fn for_queries_bytes() -> u64 {
     let read = |path: &str| fs::read_to_string(path).ok();
     usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * QUERIES_PERCENT
 }
 
-/// Returns what the heads of an ingester may hold by default.
+/// Returns the default memory limit of an ingester's heads.
 pub(crate) fn for_heads_bytes() -> u64 {
     let read = |path: &str| fs::read_to_string(path).ok();
     usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * HEADS_PERCENT
 }
 
-/// Returns what the series that a scraper remembers may take.
+/// Returns the memory limit of a scraper's series cache.
 pub(crate) fn for_scraped_series_bytes(is_alone: bool) -> u64 {
     let read = |path: &str| fs::read_to_string(path).ok();
     let percent = if is_alone { HEADS_PERCENT } else { SCRAPED_SERIES_PERCENT };
     usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * percent
 }
 
-/// Returns what this process may use, `None` where the system does not tell.
+/// Returns the memory that this process may use; `None` if the system does not report it.
 fn usable_bytes(read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
     let machine = read("/proc/meminfo").and_then(|text| total_bytes(&text));
     let groups = read("/proc/self/cgroup").unwrap_or_default();
@@ -58,7 +58,7 @@ fn limit_files(line: &str) -> Vec<String> {
         }
         _ => return Vec::new(),
     };
-    // Within a container the path is often the host's, and the container's own group lies at the root.
+    // Within a container the path is often the host's, and the container's own group is at the root.
     let above = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path.trim_end_matches('/')]);
     above.map(|path| format!("{root}{path}/{name}")).collect()
 }

@@ -1,7 +1,7 @@
 //! The life of a process that runs roles.
 //!
-//! 1. Logs, the data directory's lock, the listening sockets: what a person can get wrong, as one line each.
-//! 2. [`roles::build`] makes the roles; recovery of logs happens here, and HTTP says meanwhile that the process lives.
+//! 1. Logs, the data directory's lock, the listening sockets: each user error is reported in one line.
+//! 2. [`roles::build`] makes the roles; recovery of logs happens here, and HTTP reports meanwhile that the process is alive.
 //! 3. HTTP and gRPC are served, the roles' workers start, and the process becomes ready when every gate is open.
 //! 4. SIGTERM or SIGINT: not ready, no new requests, workers end within a deadline, the Raft log is closed.
 //!
@@ -41,7 +41,7 @@ use crate::{access, guard, listen, reload, roles};
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
 /// The pause after a probe of the object store that failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(60);
-/// How often readiness is looked at to tell a person about it.
+/// How often readiness is polled in order to announce it.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs roles until a signal, after a warning for flags without effect.
@@ -133,7 +133,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     Ok(())
 }
 
-/// Returns why this node cannot go on, if that happens.
+/// Returns why this node cannot continue, if that happens.
 async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
     tokio::select! {
         reason = log_failed(ingester) => {
@@ -147,7 +147,7 @@ async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
     }
 }
 
-/// Where the queriers of other clusters ask.
+/// The listener for the queriers of other clusters.
 struct ClustersListener {
     socket: TcpListener,
     tls: Option<Arc<FollowedValue<Acceptor>>>,
@@ -185,7 +185,7 @@ fn answer_calls(
     }
 }
 
-/// Answers health, readiness and metrics, and 503 to everything else, until what it returns is dropped: while a log is
+/// Answers health, readiness and metrics, and 503 to everything else, until the returned guard is dropped: while a log is
 /// recovered the process must not look dead.
 ///
 /// A second handle of the same socket is used, so no connection is lost when the full server takes over.
@@ -227,7 +227,7 @@ async fn log_failed(ingester: Option<&ingester::IngesterRole>) -> String {
     }
 }
 
-/// Says once that the process is ready; never returns.
+/// Announces once that the process is ready; never returns.
 async fn until_stopped(
     context: &ServiceContext,
     settings: &ProcessSettings,
@@ -271,7 +271,7 @@ fn open_objects(
     let Some(config) = &settings.objects else { return Ok(None) };
     let ObjectStoreConfig::S3(s3) = config else { return block::open_store(config).map(Some).map_err(fault) };
     let bucket = block::open_bucket(s3).map_err(fault)?;
-    // Others only read.
+    // Other roles only read.
     if matches!(
         settings.mode,
         ProcessMode::Standalone | ProcessMode::Role(MemberRole::Ingester | MemberRole::Compactor)
@@ -282,7 +282,7 @@ fn open_objects(
     Ok(Some(bucket))
 }
 
-/// Tries out what the store can do, as soon as it answers, and says what is missing.
+/// Probes the object store's capabilities as soon as it answers, and logs those that are missing.
 async fn probe(
     bucket: Arc<ObjectBucket>,
     owner: String,

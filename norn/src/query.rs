@@ -1,7 +1,7 @@
 //! `norn query`: an expression, evaluated by a querier or any other server that speaks Prometheus's API, in the terminal.
 //!
-//! An instant is a table. A range is drawn ([`plot`]) where a person looks, and is a table elsewhere. `--watch` does so again and again
-//! in place. An empty result is explained where the server can.
+//! An instant query prints a table. A range is drawn ([`plot`]) on a terminal, and is a table elsewhere. `--watch` redraws the
+//! result in place. An empty result is explained if the server supports that.
 
 mod answer;
 mod plot;
@@ -19,7 +19,7 @@ use answer::QueryAnswer;
 use model::TimestampMs;
 use plot::PlotFrame;
 
-/// How many steps a range has when nobody says; as fine as a wide terminal shows.
+/// The default number of steps of a range; as fine as a wide terminal shows.
 const STEPS: i64 = 240;
 
 /// Runs the command.
@@ -103,7 +103,7 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
     }
 }
 
-/// Asks why there is no result; other servers than Norn do not say.
+/// Asks why the result is empty; only Norn servers support that.
 async fn hints(flags: &EvaluateFlags, server: &ServerAddress, end: &str) -> Vec<String> {
     let body = server.ask("/api/v1/query_hints", &[("query", &flags.query), ("time", end)]).await;
     let told: serde_json::Value =

@@ -1,5 +1,5 @@
-//! `norn recover`: what a person decides when a majority is lost for good. Nothing here happens by itself, and each command first
-//! says what is lost.
+//! `norn recover`: manual recovery after a majority is lost for good. Nothing here happens automatically, and each command
+//! first prints what is lost.
 
 mod bucket;
 mod disk;

@@ -1,9 +1,9 @@
-//! Reads the configuration file again: at SIGHUP, at `POST /-/reload`, and by itself when it looks different.
+//! Reloads the configuration file: on SIGHUP, on `POST /-/reload`, and automatically when it changes.
 //!
-//! A file that is not valid changes nothing: what was in force stays, and two metrics say so. What is applied are the jobs of
-//! the scraper in this process, its ingester's limits of series, whom it sends samples and spans to, the rules of its ruler and whom that tells of alerts, whom its
-//! querier reads from, where it writes down queries and what they may cost, and the log's level; everything else is read at the
-//! start alone. The Alertmanager of this process has a file of its own, which is read again at the same moments.
+//! An invalid file changes nothing: the current configuration stays, and two metrics report the failure. A reload applies the
+//! scraper's jobs, the ingester's series limits, the receivers of samples and spans, the ruler's rules and Alertmanagers, the
+//! querier's remote sources, query log and cost limits, and the log level. Everything else is read only at the start. The
+//! Alertmanager of this process has a file of its own, which is reloaded at the same times.
 
 mod alertmanager;
 
@@ -44,7 +44,7 @@ use crate::settings::{self, ProcessSettings};
 /// How many requests to reload may wait.
 const REQUESTS_MAX: usize = 16;
 
-/// What became of a reload: the fault, if there is one.
+/// The result of a reload: the fault, if there is one.
 type ReloadResult = Result<(), String>;
 
 /// Whether the last reload worked, under Prometheus's names.
@@ -81,7 +81,7 @@ impl ReloadMetrics {
 pub(crate) struct ConfigReloader {
     /// `None` when there is no file.
     file: Option<PathBuf>,
-    /// Has the limits of series where the other file has none.
+    /// The file with the series limits, if the other file has none.
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
     alertmanager: Option<AlertmanagerFile>,
@@ -101,19 +101,19 @@ pub(crate) struct ConfigReloader {
     context: service::ServiceContext,
     /// Roles that receive a new configuration.
     roles: ReloadableRoles,
-    /// What the flags say to the ruler.
+    /// The ruler's settings from the flags.
     ruler: RulerConfig,
-    /// How often the file is looked at; `None` for never.
+    /// How often the file is checked; `None` for never.
     interval: Option<Duration>,
     /// The last fault, which is logged once.
     fault: Option<String>,
     metrics: ReloadMetrics,
-    /// What the API shows.
+    /// The configuration that the API shows.
     shown: Arc<RwLock<ShownConfig>>,
     requests: mpsc::Receiver<oneshot::Sender<ReloadResult>>,
 }
 
-/// Makes the reloader, and the routes by which it is asked.
+/// Makes the reloader, and the routes that trigger it.
 pub(crate) fn prepare(
     settings: &ProcessSettings,
     roles: ReloadableRoles,
@@ -175,7 +175,7 @@ async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult
     }
 }
 
-/// Makes a configuration the one that is shown as being in force.
+/// Publishes a configuration as the one in force.
 fn show(shown: &RwLock<ShownConfig>, config: &Config) {
     let RedactedConfig { yaml, jobs } = config.in_force();
     *shown.write() = ShownConfig { yaml, jobs, loaded_ms: TimestampMs::now(), is_outdated: false };
@@ -198,17 +198,17 @@ impl ConfigReloader {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = next_look => self.look(),
-                // Whoever asked hears of a fault by the log.
+                // After a SIGHUP, a fault is reported only in the log.
                 Some(()) = hangups.recv() => drop(self.reload()),
                 Some(done) = self.requests.recv() => {
-                    // Who left does not want to know.
+                    // The client may have disconnected.
                     let _ = done.send(self.reload());
                 }
             }
         }
     }
 
-    /// Reloads if the files say something else than what is in force. A fault that stays is logged once.
+    /// Reloads if the files differ from the configuration in force. A persistent fault is logged once.
     fn look(&mut self) {
         if let Some(alertmanager) = &mut self.alertmanager {
             // Its fault is in the log.
@@ -234,13 +234,13 @@ impl ConfigReloader {
         let alertmanager = self.alertmanager.as_mut().map(|file| file.reload(true));
         match alertmanager {
             Some(outcome) if self.file.is_none() => outcome,
-            // Each file is taken up if it is valid, whatever the other one is.
+            // Each file is applied if it is valid, even if the other one is not.
             outcome => self.reload_own().and(outcome.unwrap_or(Ok(()))),
         }
     }
 
     fn reload_own(&mut self) -> ReloadResult {
-        // A fault is told again to whoever asks again.
+        // An explicit reload reports a fault again.
         self.fault = None;
         match self.read() {
             Ok((config, rules)) => self.apply(config, rules),
@@ -248,7 +248,7 @@ impl ConfigReloader {
         }
     }
 
-    /// Reads the configuration file, and the rule files where somebody evaluates them.
+    /// Reads the configuration file, and the rule files if this process has a ruler.
     fn read(&self) -> Result<(Config, Option<RuleFiles>), String> {
         let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
         let mut config = settings::read(file).map_err(|fault| fault.to_string())?;

@@ -1,4 +1,4 @@
-//! Puts the roles of this process together: one session a role, one writer a process, one connector for all calls.
+//! Assembles the roles of this process: one session per role, one writer per process, one connector for all calls.
 //!
 //! In standalone the roles call one another through the same generated clients and servers as in a cluster, without a
 //! socket: each role's services are registered with the connector under an address of its own, which no socket has.
@@ -41,7 +41,7 @@ use crate::settings::{ProcessMode, ProcessSettings, STANDALONE};
 /// Where this process is reached, and what it was given.
 pub(crate) struct ProcessContext {
     pub(crate) http_address: String,
-    /// `None` when nobody calls it over a socket.
+    /// `None` if this process serves no gRPC socket.
     pub(crate) grpc_address: Option<String>,
     /// A second handle of the socket for gRPC, for what a role must answer before it is built.
     pub(crate) early_grpc: Option<TcpListener>,
@@ -51,40 +51,40 @@ pub(crate) struct ProcessContext {
 
 /// The roles of this process, built and not started.
 pub(crate) struct BuiltRoles {
-    /// What all of them serve over HTTP.
+    /// The HTTP routes of all roles.
     pub(crate) http: Router,
-    /// What the role of this process that others call serves over gRPC, where there is a socket.
+    /// The gRPC services that other processes call, if there is a socket.
     pub(crate) grpc: Option<Routes>,
-    /// Decides who may call that.
+    /// Decides which callers may use those services.
     pub(crate) guard: Arc<CallGuard>,
-    /// What the querier of this process serves to those of other clusters.
+    /// The querier's services for the queriers of other clusters.
     pub(crate) clusters: Option<Routes>,
     roles: Vec<Box<dyn StartRole>>,
     /// To be stopped after the workers.
     pub(crate) ingester: Option<Arc<IngesterRole>>,
-    /// Who is told of a changed configuration.
+    /// The roles that receive a changed configuration.
     pub(crate) reloaded: ReloadableRoles,
 }
 
-/// The roles of this process that take up a changed configuration while they run.
+/// The roles of this process that apply a changed configuration while they run.
 #[derive(Clone, Default)]
 pub(crate) struct ReloadableRoles {
     pub(crate) scraper: Option<Arc<Scraper>>,
     pub(crate) ruler: Option<Arc<RulerRole>>,
-    /// Whose limits of series may change.
+    /// The ingester, whose series limits may change.
     pub(crate) ingester: Option<Arc<IngesterRole>>,
     pub(crate) query_log: Option<Arc<QueryLog>>,
-    /// Whose limits of cost may change.
+    /// The engine, whose cost limits may change.
     pub(crate) engine: Option<Engine>,
-    /// Whom the querier reads from.
+    /// The querier's remote read endpoints.
     pub(crate) remote_reads: Option<Arc<RemoteReads>>,
-    /// Whom scraper and ruler send to.
+    /// The remote write receivers of scraper and ruler.
     pub(crate) remotes: Option<Arc<RemoteReceivers>>,
-    /// Who reads a configuration file of its own.
+    /// The notifier, which reads a configuration file of its own.
     pub(crate) notifier: Option<Arc<NotifierRole>>,
 }
 
-/// What each role can: spawn its workers. They run as long as the role is kept.
+/// Spawns the workers of a role. They run as long as the role is kept.
 trait StartRole: Send {
     fn start(&self);
 }
@@ -130,7 +130,7 @@ struct BuiltRole {
 /// Builds the roles that the settings name.
 ///
 /// # Errors
-/// One line, when a role cannot be.
+/// One line, when a role cannot be built.
 pub(crate) async fn build(
     settings: &ProcessSettings,
     mut place: ProcessContext,
@@ -191,7 +191,7 @@ pub(crate) async fn build(
                     builder.connector.serve_in_process(&in_process_address(role), routes.clone());
                 }
                 if role == MemberRole::Ingester {
-                    // What a tool asks of a cluster, it asks of its ingesters.
+                    // Command-line tools call the ingester's services.
                     built.grpc = part.grpc.clone();
                 }
                 built.take(part);
@@ -240,7 +240,7 @@ struct RoleBuilder<'a> {
     /// For all roles of this process that look for targets or resources.
     clusters: OnceLock<KubernetesClusters>,
     reloaded: Mutex<ReloadableRoles>,
-    /// Evaluates for all roles of this process, within one memory.
+    /// Evaluates for all roles of this process, within one memory limit.
     engine: Engine,
 }
 
@@ -257,7 +257,7 @@ impl RoleBuilder<'_> {
         }
     }
 
-    /// Answers gRPC calls by these routes, where there is a socket, until what it returns is dropped.
+    /// Answers gRPC calls by these routes, where there is a socket, until the returned guard is dropped.
     fn serve_early(&self, routes: Routes) -> Option<DropGuard> {
         let listener = self.early_grpc.lock().expect("no code panics under this lock").take()?;
         let over = CancellationToken::new();
@@ -267,7 +267,7 @@ impl RoleBuilder<'_> {
         Some(over.drop_guard())
     }
 
-    /// Returns who this process is as a role, as far as its settings say.
+    /// Returns the identity of this process in a role, as far as the settings determine it.
     fn session_config(&self, role: MemberRole) -> SessionConfig {
         let settings = self.settings;
         let grpc_address = match settings.mode {
@@ -288,13 +288,13 @@ impl RoleBuilder<'_> {
         }
     }
 
-    /// Returns the API servers that this process asks.
+    /// Returns the Kubernetes API servers that this process uses.
     fn clusters(&self) -> KubernetesClusters {
         let make = || self.context.metrics().register(KubernetesClusters::register);
         self.clusters.get_or_init(make).clone()
     }
 
-    /// Returns the other systems that get what this process writes.
+    /// Returns the remote write receivers of this process.
     fn remotes(&self) -> Result<Arc<RemoteReceivers>, FatalError> {
         if let Some(known) = &self.reloaded().remotes {
             return Ok(Arc::clone(known));
@@ -362,7 +362,7 @@ impl RoleBuilder<'_> {
         self.writer.get_or_init(make).clone()
     }
 
-    /// Returns the object store; settings see to it that roles that need one have one.
+    /// Returns the object store; settings ensure that roles that need one have one.
     fn objects(&self) -> Arc<dyn ObjectStore> {
         self.place.objects.clone().expect("the settings of this role name an object store")
     }

@@ -1,4 +1,4 @@
-//! A server that speaks Prometheus's HTTP API, as commands ask it.
+//! The client by which commands call a server with Prometheus's HTTP API.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::fault::FatalError;
 
 /// The largest answer that is read.
 const ANSWER_BYTES_MAX: usize = 2 << 30;
-/// How much of an answer is shown that is an error.
+/// How much of an error response is shown.
 const SHOWN_MAX: usize = 500;
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Clone, Debug)]
 pub(crate) struct ServerAddress {
-    /// Its path is what stands before `/api/v1`, without a slash at the end.
+    /// Its path is the prefix of `/api/v1`, without a trailing slash.
     url: HttpUrl,
     client: Arc<HttpClientSettings>,
 }
@@ -43,7 +43,7 @@ impl From<ServerError> for FatalError {
 }
 
 impl ServerAddress {
-    /// Takes a URL, `http` or `https`, with or without a path, and how it is asked.
+    /// Parses a URL, `http` or `https`, with or without a path, and applies the HTTP flags.
     ///
     /// # Errors
     /// One line that names the flag to correct.
@@ -52,7 +52,7 @@ impl ServerAddress {
         Self::with_client(url, client).map_err(|reason| FatalError::usage(format!("--url {url}: {reason}")))
     }
 
-    /// Takes a URL and a client.
+    /// Creates the address from a URL and a client.
     ///
     /// # Errors
     /// What is wrong with the URL.
@@ -62,18 +62,18 @@ impl ServerAddress {
         Ok(Self { url, client })
     }
 
-    /// Asks with parameters in the address, which must be short, and returns the body of the answer.
+    /// Sends a request with parameters in the URL, which must be short, and returns the body of the answer.
     pub(crate) async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         self.call(Method::GET, &format!("{path}?{}", form(parameters)), &[], Vec::new()).await
     }
 
-    /// Asks with parameters as a form.
+    /// Sends a request with parameters as a form.
     pub(crate) async fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         let headers = [(CONTENT_TYPE, "application/x-www-form-urlencoded")];
         self.post(path, &headers, form(parameters).into_bytes()).await
     }
 
-    /// Sends a body and returns that of the answer.
+    /// Posts a body and returns the body of the response.
     pub(crate) async fn post(
         &self,
         path: &str,
@@ -124,7 +124,7 @@ pub(crate) fn read_http_config(file: Option<&Path>) -> Result<HttpClient, FatalE
     config::parse_http_client(&text, sources).map_err(|error| fault(&error))
 }
 
-/// Returns what an answer says: the error of Prometheus's envelope, or its beginning.
+/// Returns the reason in a response: the error in Prometheus's envelope, or the start of the body.
 fn reason(body: &[u8]) -> String {
     let envelope: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let error = envelope.as_ref().and_then(|envelope| envelope["error"].as_str()).map(str::to_owned);
@@ -132,7 +132,7 @@ fn reason(body: &[u8]) -> String {
     error.unwrap_or_else(shown)
 }
 
-/// Writes parameters as addresses and forms have them.
+/// Encodes parameters for a URL or a form.
 fn form(parameters: &[(&str, &str)]) -> String {
     let pairs =
         parameters.iter().map(|(name, value)| format!("{}={}", escape_query(name), escape_query(value)));

@@ -1,7 +1,6 @@
-//! What this process shall be: the command line and the files it names, checked and merged.
+//! The settings of this process: the command line and the files it names, checked and merged.
 //!
-//! A flag wins over the file. Nothing is opened here but the configuration files; what a role cannot do without is asked
-//! for by the name of its key.
+//! A flag overrides the file. Nothing is opened here but the configuration files; the error for a missing setting names its key.
 
 mod in_force;
 pub(crate) mod launcher_jobs;
@@ -34,8 +33,8 @@ pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 
 /// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
-/// The out-of-order allowance when nobody says, as a part of a window: writers whose clocks or queues lag a little must
-/// not lose samples whenever a window is cut.
+/// The default out-of-order allowance, as a fraction of a window: writers whose clocks or queues lag a little must not lose
+/// samples whenever a window is cut.
 const OUT_OF_ORDER_PART: u64 = 4;
 /// How many exemplars a cluster keeps, as with Prometheus.
 const EXEMPLARS_MAX: u32 = 100_000;
@@ -45,7 +44,7 @@ const SHARDS: u32 = 4;
 const REPLICAS: u32 = 3;
 /// The name of a cluster by default.
 pub(crate) const CLUSTER_NAME: &str = "norn";
-/// Where a standalone process keeps its objects when nobody says, below its data directory.
+/// Where a standalone process keeps its objects by default, below its data directory.
 pub(crate) const OBJECTS_DIR: &str = "objects";
 /// The name of the one process of a standalone cluster, and its address in place of a socket's.
 pub(crate) const STANDALONE: &str = "standalone";
@@ -53,7 +52,7 @@ pub(crate) const STANDALONE: &str = "standalone";
 /// Which roles run in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessMode {
-    /// All of them.
+    /// All roles.
     Standalone,
     /// One role of a cluster.
     Role(MemberRole),
@@ -69,12 +68,12 @@ impl ProcessMode {
     }
 }
 
-/// What one process shall be.
+/// The settings of one process.
 pub(crate) struct ProcessSettings {
     pub(crate) mode: ProcessMode,
     /// The Prometheus part of the configuration.
     pub(crate) config: Config,
-    /// What of the configuration is shown.
+    /// The configuration that the API shows.
     pub(crate) shown: Arc<RwLock<ShownConfig>>,
     /// Whether there is no configuration file, and the process scrapes itself.
     pub(crate) scrapes_itself: bool,
@@ -84,11 +83,11 @@ pub(crate) struct ProcessSettings {
     pub(crate) node: NodeSettings,
     pub(crate) web: WebPaths,
     pub(crate) access: AccessFlags,
-    /// How a querier asks ingesters over HTTP.
+    /// The client by which a querier calls ingesters over HTTP.
     pub(crate) http_client: HttpClient,
-    /// The URL under which clients reach this process, without a slash at the end; empty when nobody said.
+    /// The URL under which clients reach this process, without a slash at the end; empty if not configured.
     pub(crate) external_url: String,
-    /// A matcher of origins whose web pages may ask; `None` for all.
+    /// A matcher of origins whose web pages may send requests; `None` for all.
     pub(crate) cors_origin: Option<Arc<Matcher>>,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
@@ -100,39 +99,39 @@ pub(crate) struct ProcessSettings {
     pub(crate) query: QueryFlags,
     pub(crate) alerts: AlertFlags,
     pub(crate) features: FeatureFlags,
-    /// How much is logged where the configuration does not say it.
+    /// The log level if the configuration sets none.
     pub(crate) log_level: LogLevel,
     /// Whether series may be deleted over HTTP.
     pub(crate) admin_api: bool,
-    /// Whether the process may be told over HTTP to read its configuration again.
+    /// Whether a reload may be requested over HTTP.
     pub(crate) lifecycle_api: bool,
     /// The file with the jobs.
     pub(crate) scrape_file: Option<PathBuf>,
-    /// The file with the section `norn` where that is another one; limits of series in it are followed, too.
+    /// The file with the section `norn`, if that is a separate file; its series limits are reloaded too.
     pub(crate) node_file: Option<PathBuf>,
     /// File in which `norn cluster` notes its jobs; see [`launcher_jobs`].
     pub(crate) launcher_jobs: Option<PathBuf>,
-    /// How often that file is looked at for changes; `None` for never.
+    /// How often that file is checked for changes; `None` for never.
     pub(crate) reload_interval: Option<Duration>,
     /// The command line, to be shown.
     pub(crate) flags: BTreeMap<String, String>,
 }
 
 impl ProcessSettings {
-    /// Returns where the queriers of other clusters are answered, if this process has a querier that shall.
+    /// Returns the listen address for the queriers of other clusters, if this process has a querier that serves them.
     pub(crate) fn cluster_listen_address(&self) -> Option<&str> {
         let has_querier =
             matches!(self.mode, ProcessMode::Standalone | ProcessMode::Role(MemberRole::Querier));
         self.config.norn.global.listen_address.as_deref().filter(|_| has_querier)
     }
 
-    /// Returns the configuration file of the built-in Alertmanager, if there shall be one.
+    /// Returns the configuration file of the built-in Alertmanager, if it is enabled.
     pub(crate) fn alertmanager_file(&self) -> Option<&Path> {
         self.alerts.alertmanager_file.as_deref().or(self.config.norn.alertmanager_file.as_deref())
     }
 }
 
-/// What the cluster is founded with.
+/// The settings for founding the cluster.
 pub(crate) struct ClusterSettings {
     pub(crate) name: String,
     pub(crate) shards: u32,
@@ -141,11 +140,11 @@ pub(crate) struct ClusterSettings {
     pub(crate) out_of_order_window_ms: u64,
     pub(crate) exemplars_max: u32,
     pub(crate) first_ingesters: Vec<FirstIngester>,
-    /// How long an ingester may be away before its replicas are made anew on others.
+    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
     pub(crate) replace_after: Duration,
     /// How long all members must read a higher cluster level before it is raised.
     pub(crate) raise_level_after: Duration,
-    /// Above how many series a shard is split; 0 for never.
+    /// The number of series above which a shard is split; 0 for never.
     pub(crate) split_series: u64,
     /// How long a stop of this ingester waits for others to take over its replicas.
     pub(crate) drain_on_stop: Duration,
@@ -156,7 +155,7 @@ pub(crate) struct ClusterSettings {
 /// Reads a configuration file, and those with further jobs that it names.
 ///
 /// # Errors
-/// The file's name, the place and the fault.
+/// The file's name, the position and the fault.
 pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
     let text = config::read_text(file).map_err(|error| {
         FatalError::usage(format!(
@@ -183,14 +182,14 @@ pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
     Ok(config)
 }
 
-/// Says in the log what in a configuration has no effect.
+/// Logs the settings of a configuration that have no effect.
 pub(crate) fn report(config: &Config) {
     for warning in &config.warnings {
         warn!(warning, "configuration");
     }
 }
 
-/// Has the process log as much as its configuration says, or else as its command line does.
+/// Sets the log level from the configuration, or else from the command line.
 pub(crate) fn set_log_level(configured: Option<config::LogLevel>, usual: LogLevel) {
     let level = configured.map_or(usual.as_str(), config::LogLevel::as_str);
     service::logs::set_level(level).expect("both name levels that there are");
@@ -382,7 +381,7 @@ fn raise_level_after(norn: &NornConfig) -> Duration {
     given.map_or(ingester::IngesterConfig::RAISE_LEVEL_AFTER, Duration::from_millis)
 }
 
-/// Reads where objects are: the flag's file, else the configuration's own settings or file.
+/// Reads the object store's settings: from the flag's file, else from the configuration or the file that it names.
 pub(crate) fn objstore(
     flag: Option<&Path>,
     norn: &NornConfig,

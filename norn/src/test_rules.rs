@@ -1,7 +1,7 @@
-//! `norn test rules`: unit tests of rules, in promtool's files and with its words and exit codes.
+//! `norn test rules`: unit tests of rules, in promtool's files and with its messages and exit codes.
 //!
-//! [`case`] runs one test; [`shown`] and [`diff`] say what was expected and what came; [`junit`] says it to other programs.
-//! Source: Prometheus `cmd/promtool/unittest.go`.
+//! [`case`] runs one test; [`shown`] and [`diff`] print the expected and the actual results; [`junit`] writes them for other
+//! programs. Source: Prometheus `cmd/promtool/unittest.go`.
 
 mod case;
 mod diff;
@@ -29,11 +29,11 @@ use junit::{JunitReport, JunitSuite};
 /// Exit code when a test fails.
 const FAILED: u8 = 1;
 
-/// What holds for all files.
+/// Options for all test files.
 struct TestOptions<'a> {
     flags: &'a TestRulesFlags,
     features: FeatureFlags,
-    /// Matches the names of tests that are meant.
+    /// Matches the names of the tests to run.
     run: Option<Matcher>,
 }
 

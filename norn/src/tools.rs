@@ -1,7 +1,7 @@
-//! Commands that look at blocks: they read, and change nothing.
+//! Commands that inspect blocks: they read, and change nothing.
 //!
-//! Each is a function from flags to text on standard output, or a fault in one line. They may list the bucket, which nothing
-//! that serves ever does.
+//! Each is a function from flags to text on standard output, or a fault in one line. They may list the bucket, which the
+//! serving path never does.
 
 mod dump;
 mod inspect;
@@ -68,7 +68,7 @@ impl From<block::BlockError> for EarlyStop {
     }
 }
 
-/// Runs a command with standard output. That its reader left early, as `head` does, is no fault.
+/// Runs a command with standard output. It is not an error if the reader closes the pipe early, as `head` does.
 pub(crate) fn print(
     command: impl AsyncFnOnce(&mut dyn Write) -> Result<(), EarlyStop>,
 ) -> Result<(), FatalError> {

@@ -1,4 +1,4 @@
-//! Who may ask this process over HTTP: the file of `--web.config.file`, followed while the process runs.
+//! HTTP access control of this process: the file of `--web.config.file`, reloaded while the process runs.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -21,11 +21,11 @@ use crate::fault::FatalError;
 const HTTP_2_SUITES: [&str; 2] =
     ["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"];
 
-/// The doors of this process.
+/// The HTTP access rules of this process.
 #[derive(Default)]
 pub(crate) struct WebAccess {
     pub(crate) access: HttpAccess,
-    /// How the process asks itself; `None` where everybody may.
+    /// The credentials with which the process calls itself; `None` if access is open.
     own: Option<OwnClient>,
 }
 
@@ -61,15 +61,15 @@ impl WebAccess {
         Ok(Self { access: HttpAccess::new(rules, Some(&token)), own: Some(OwnClient { token, has_tls }) })
     }
 
-    /// Returns how URLs of this process begin.
+    /// Returns the scheme of this process's URLs.
     pub(crate) fn scheme(&self) -> &'static str {
         if self.own.as_ref().is_some_and(|own| own.has_tls) { "https" } else { "http" }
     }
 
-    /// Creates a configuration that scrapes this process at `address`, whose routes lie below `route_prefix`.
+    /// Creates a configuration that scrapes this process at `address`, whose routes are under `route_prefix`.
     pub(crate) fn scrape_itself(&self, address: &str, route_prefix: &str) -> Config {
         let credentials = self.own.as_ref().map(|own| {
-            // It asks its own socket, whose certificate is made for other names.
+            // The process calls its own socket, whose certificate is made for other names.
             let tls = "    scheme: https\n    tls_config: {insecure_skip_verify: true}\n";
             let tls = if own.has_tls { tls } else { "" };
             format!("{tls}    authorization: {{credentials: {}}}\n", own.token)
@@ -85,14 +85,14 @@ impl WebAccess {
     }
 }
 
-/// Creates a text that nobody can guess.
+/// Creates an unguessable token.
 pub(crate) fn new_token() -> io::Result<String> {
     let mut bits = [0; 32];
     File::open("/dev/urandom")?.read_exact(&mut bits)?;
     Ok(bits.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Reads the file and those that it names. Returns what it demands, and what to tell the person who wrote it.
+/// Reads the file and those that it names. Returns the access rules, and warnings for the file's author.
 ///
 /// # Errors
 /// What is wrong, with the file.
@@ -157,7 +157,7 @@ fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result
     Ok(server)
 }
 
-/// Returns which certificates of clients are good. Whoever shows none is left to the routes: probes need none.
+/// Returns the rules for client certificates. A client without one is checked per route: probes need none.
 fn client_certificates(tls: &TlsServer, files: &mut FollowedFiles) -> Result<ClientCertificates, String> {
     let is_verified = matches!(tls.client_auth, ClientAuth::Verified | ClientAuth::VerifiedIfGiven);
     let authorities = match &tls.client_authorities {

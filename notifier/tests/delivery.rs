@@ -19,10 +19,10 @@ use tower::ServiceExt;
 /// Far above what a notification takes here, for busy machines.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a receiver got: the idempotency key, and the message.
+/// What a receiver received: the idempotency key, and the message.
 type Got = (String, Value);
 
-/// Serves a webhook that fails as often as told before it takes anything.
+/// Serves a webhook that fails `failures` times before it accepts anything.
 async fn receiver(failures: u32) -> (String, mpsc::UnboundedReceiver<Got>) {
     let (sender, got) = mpsc::unbounded_channel();
     let left = Arc::new(AtomicU32::new(failures));

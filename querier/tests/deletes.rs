@@ -1,4 +1,4 @@
-//! A delete of series in a cluster in this process: who takes it, in which order, and when it is acknowledged.
+//! A delete of series in a cluster in this process: which peers receive it, in which order, and when it is acknowledged.
 
 #[allow(dead_code, reason = "this test uses a part of the cluster")]
 mod support;
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 const DELETE: &str = "admin/tsdb/delete_series?match[]=up&start=1&end=90";
 
-/// Takes deletes, or names another leader.
+/// Accepts deletes, or names another leader.
 #[derive(Default)]
 struct TestIngester {
     taken: Mutex<Vec<(u32, DeleteOrder)>>,

@@ -1,5 +1,5 @@
-//! The querier against a cluster in this process: who is asked for what, what becomes of the answers, and what is said
-//! when somebody does not answer.
+//! The querier against a cluster in this process: which peers are asked for what, how the answers are merged, and what is
+//! reported when a peer does not answer.
 
 #[allow(dead_code, reason = "this test uses a part of the cluster")]
 #[path = "fan_out/overview.rs"]
@@ -70,7 +70,7 @@ async fn the_seam_between_head_and_block_does_not_show() {
     asked.sort();
     assert_eq!(asked, [format!("shard 1 from {}", 100_000), format!("shard 2 from {}", i64::MIN)]);
     assert_eq!(gateway.take_asked(), ["blocks 1"]);
-    // Nothing of this range lies in the first shard's head.
+    // Nothing of this range is in the first shard's head.
     cluster.data("query?query=up[5s]&time=90").await;
     assert_eq!(ingester.take_asked(), [format!("shard 2 from {}", i64::MIN)]);
 }
@@ -114,7 +114,7 @@ async fn leaders_are_followed_and_remembered() {
     cluster.serve("ingester-2", &leader);
     cluster.settle().await;
     follower.fail_once(not_leader(Some("ingester-2")));
-    // One that knows no leader: the next replica is asked.
+    // A replica that knows no leader: the next replica is asked.
     follower.fail_once(not_leader(None));
     assert_eq!(
         cluster.data("query?query=sum(up)&time=1&pushdown=false").await["result"][0]["value"],
@@ -262,7 +262,7 @@ async fn series_are_counted_over_all_who_evaluate() {
             let part = PeerPart::of(&[(shard_label, samples)]);
             ingester.shards.lock().get_mut(&shard).unwrap().series.extend(part.series);
         }
-        // Two series of `up`, one of which lies on both sides of a seam; three of `two`, two of them in one place.
+        // Two series of `up`, one of which has samples on both sides of a seam; three of `two`, two of them in one place.
         for (query, series, times) in [
             ("sum(last_over_time(up[5s]))", 2, "start=110&end=112&step=1"),
             ("sum(up)", 2, "start=80&end=120&step=4"),
@@ -296,7 +296,7 @@ async fn peers_stop_when_the_caller_goes_away() {
     let (sender, mut events) = tokio::sync::mpsc::unbounded_channel();
     *ingester.endless.lock() = Some(sender);
     let cluster = Arc::new(cluster);
-    // One is read here, as it lies across a seam, one is evaluated over there; one is of a rule.
+    // One is read here, since it spans a seam; one is pushed down; one comes from a rule.
     for (query, of_a_rule) in [("up", false), ("sum(last_over_time(up[5s]))", false), ("up", true)] {
         let asking = Arc::clone(&cluster);
         let mut client = client.clone();
@@ -549,7 +549,7 @@ async fn heads_that_kept_the_end_of_a_window_evaluate_the_first_steps_after_it()
         ["blocks 1"],
         "it evaluates what lies before, and is asked for no samples"
     );
-    // A head that has dropped more than it said is not taken for a view that is too old.
+    // A head that has dropped more than it said is not mistaken for a view that is too old.
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(100_000);
     assert_eq!(cluster.data(path).await, central);
     assert_eq!(gateway.take_asked().len(), 2);

@@ -22,7 +22,7 @@ use tonic::Status;
 const QUERIES: [&str; 2] =
     ["query?query=sum(up)&time=1&stats=true", "query?query=up&time=1&stats=true&pushdown=false"];
 
-/// Two shards with a leader that is down and a follower that stands as told; the first has a series.
+/// Two shards with a leader that is down and a follower in the given state; the first has a series.
 async fn without_leader(
     standing: ReplicaStanding,
     config: QuerierConfig,
@@ -92,7 +92,7 @@ async fn without_a_leader_recent_data_comes_with_a_warning() {
     }
     let (status, body) = cluster.fetch("labels").await;
     assert_eq!((status, body["warnings"].as_array().map(Vec::len)), (200, Some(2)), "{body}");
-    // What cannot carry a warning is exact or refused; so are rules.
+    // Responses that cannot carry a warning are exact or refused; so are queries of rules.
     assert_eq!(cluster.fetch("metadata").await.0, 503);
     cluster.connector.serve_in_process("querier-0", cluster.querier.grpc_routes().expect("a service"));
     let mut client = QueryClient::new(cluster.connector.channel("querier-0").expect("it is served"));
@@ -122,7 +122,7 @@ async fn beyond_the_bound_the_shard_is_missing() {
 async fn a_query_waits_for_an_election_before_it_takes_stale_data() {
     let (cluster, _, follower) = without_leader(stale(100), QuerierConfig::default()).await;
     let elected = Arc::clone(&follower);
-    // By the third question it has been elected.
+    // By the third request it has been elected.
     follower.faults.lock().extend([
         Box::new(|| None) as Box<_>,
         Box::new(|| None) as Box<_>,

@@ -301,7 +301,7 @@ impl World {
 
     /// Asks a query with and without earlier results.
     async fn check(&mut self, seed: u64) {
-        // Few at a time, so that they meet results of before.
+        // Few at a time, so that they hit earlier results.
         let query = QUERIES[(3 * seed + self.below(3)) as usize % QUERIES.len()];
         let escapes = [(' ', "%20"), ('"', "%22"), ('{', "%7B"), ('}', "%7D"), ('=', "%3D")];
         let escaped = escapes.iter().fold(query.to_owned(), |query, (c, escaped)| query.replace(*c, escaped));

@@ -13,7 +13,7 @@ use querier::QuerierConfig;
 use support::peer::{PeerPart, TestPeer};
 use support::{TestCluster, block};
 
-/// Samples lie between 0 and this, one each five seconds.
+/// Samples range from 0 to this time, one every five seconds.
 const END_MS: i64 = 300_000;
 const SERIES: usize = 24;
 

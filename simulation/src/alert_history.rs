@@ -1,4 +1,4 @@
-//! Records what rulers committed, stored and told, and checks that alerts survive every change of rulers.
+//! Records what rulers committed, stored and sent, and checks that alerts survive every change of rulers.
 //!
 //! The alert book is followed on each ingester, through the service that notifiers use. An ingester confirms a command at the
 //! moment it has applied it, so whatever a ruler may know to be committed is recorded before the ruler hears of it.
@@ -21,13 +21,13 @@ use crate::signals::burns;
 
 /// Pause before a broken stream is opened again.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
-/// End of an alert that is not over.
+/// End time of an alert that is still firing.
 const NO_END: i64 = i64::MAX;
 
-/// A process of a ruler: its machine, and how often that had started.
+/// A process of a ruler: its machine, and how many times that machine had started.
 pub(crate) type RulerProcess = (MachineNumber, u64);
 
-/// What somebody can be told of an alert: its labels, when it began to fire, and its end.
+/// The content of a notice: an alert's labels, when it began to fire, and its end.
 type AlertNews = (LabelSet, i64, i64);
 
 /// Everything that was observed of alerts.
@@ -38,7 +38,7 @@ pub(crate) struct AlertHistory {
     committed: BTreeSet<AlertNews>,
     /// Holders of rule groups.
     holders: BTreeSet<(String, Epoch)>,
-    /// Who evaluated a rule at a slot.
+    /// The ruler that evaluated each rule at each slot.
     slots: BTreeMap<(String, i64), RulerProcess>,
     notices: u64,
 }
@@ -70,7 +70,7 @@ impl AlertHistory {
         Ok(())
     }
 
-    /// Records what may be told from now on.
+    /// Records which notices may be sent from now on.
     fn commit(&mut self, group: &GroupBook) {
         let alerts = group.rules().values().flat_map(|rule| &rule.alerts);
         let notices =
@@ -88,7 +88,7 @@ impl AlertHistory {
         if first == hash { Ok(()) } else { Err(format!("two copies differ at entry {index}")) }
     }
 
-    /// Checks what an Alertmanager is told: that an alert fires, or that it was over at `ends_at_ms`.
+    /// Checks a notice that an Alertmanager received: that an alert fires, or that it ended at `ends_at_ms`.
     pub(crate) fn hear(
         &mut self,
         labels: LabelSet,
@@ -162,7 +162,7 @@ async fn follow_once(
                 environment.violations.record("an alert that goes on keeps its start", &how);
             }
         }
-        // Entry 1 also stands for an unknown place in the log.
+        // Entry 1 also stands for an unknown position in the log.
         if event.index > 1
             && let Err(how) = history.compare(event.index, &copy)
         {

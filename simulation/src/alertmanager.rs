@@ -1,4 +1,4 @@
-//! The Alertmanager that rulers tell: it speaks as much HTTP as that takes, and has every notice checked at once.
+//! The Alertmanager to which rulers send alerts: it implements just enough HTTP, and checks every notice at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ const STREAM_BYTES: usize = 64 << 10;
 const LENGTH_HEADER: &str = "content-length:";
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
-/// An alert as Alertmanagers are told of it.
+/// An alert as it is posted to Alertmanagers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PostedAlert {
@@ -28,7 +28,7 @@ struct PostedAlert {
 pub(crate) fn connect(environment: SimulationEnvironment) -> DuplexStream {
     let (client, server) = tokio::io::duplex(STREAM_BYTES);
     tokio::spawn(async move {
-        // It ends with the connection.
+        // The task ends with the connection.
         drop(serve(&environment, BufReader::new(server)).await);
     });
     client

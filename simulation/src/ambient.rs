@@ -74,7 +74,7 @@ pub(crate) fn real_time() -> Duration {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::timespec) -> c_int {
     if !SIMULATES.try_with(Cell::get).unwrap_or(false) {
-        // SAFETY: handed on as it came.
+        // SAFETY: the arguments are passed on unchanged.
         let answer = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) };
         return c_int::try_from(answer).unwrap_or(-1);
     }
@@ -85,7 +85,7 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::times
     };
     let now_ns = start_ns + elapsed_ns;
     let time = libc::timespec { tv_sec: now_ns / 1_000_000_000, tv_nsec: now_ns % 1_000_000_000 };
-    // SAFETY: the caller gave a place for it.
+    // SAFETY: the caller guarantees that `out` is writable.
     unsafe { out.write(time) };
     0
 }
@@ -97,13 +97,13 @@ unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::times
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> libc::ssize_t {
     if !SIMULATES.try_with(Cell::get).unwrap_or(false) {
-        // SAFETY: handed on as it came.
+        // SAFETY: the arguments are passed on unchanged.
         let answer = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
         return libc::ssize_t::try_from(answer).unwrap_or(-1);
     }
     if length > 0 {
         let mut random = SplitMix::new(RANDOM.get(), "bytes");
-        // SAFETY: the caller gave a place for that many bytes.
+        // SAFETY: the caller guarantees that this many bytes are writable.
         let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
         bytes.iter_mut().for_each(|byte| *byte = random.next().to_le_bytes()[0]);
         RANDOM.set(random.next());

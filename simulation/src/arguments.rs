@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// What there is to say.
+/// The usage text.
 pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken]
                   | --seed S [--trace] [--logs] | --named
   --seeds N    runs N seeds that nobody chose, or those from --from S on

@@ -358,7 +358,7 @@ pub(crate) fn decode<'a>(chunks: impl Iterator<Item = &'a [u8]>) -> Result<Vec<(
         chunk::decode(chunk, &mut decoded).map_err(|error| error.to_string())?;
         samples.extend(decoded.timestamps.iter().map(|time| time.0).zip(decoded.floats.iter().copied()));
     }
-    // Late samples lie in chunks of their own.
+    // Late samples are stored in separate chunks.
     samples.sort_by_key(|(time_ms, _)| *time_ms);
     Ok(samples)
 }

@@ -21,7 +21,7 @@ use crate::network::MachineNumber;
 
 /// Maximum time by which a sample may be ahead of the leader's clock.
 const FUTURE_MS_MAX: i64 = 5_000;
-/// How long an ingester may be away before it is replaced.
+/// How long an ingester may be unreachable before it is replaced.
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// How long all members must support a higher level before it is raised.
 const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
-//! Rulers: the role as the binary runs it, on machines of their own. What it asks is answered by [`crate::signals`]; what it
-//! stores and tells is checked by [`crate::alert_history`].
+//! Rulers: the role as the binary runs it, on machines of their own. Its queries are answered by [`crate::signals`]; what it
+//! stores and sends is checked by [`crate::alert_history`].
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,7 @@ fn leases_of(state: &ControlState, node: NodeId) -> BTreeMap<String, Epoch> {
     own.map(|(name, lease)| (name.clone(), lease.epoch)).collect()
 }
 
-/// Takes the series that a ruler stores.
+/// Receives the series that a ruler stores.
 struct ResultStore {
     environment: SimulationEnvironment,
     process: RulerProcess,

@@ -78,7 +78,7 @@ pub(crate) fn draw(
     let mut at = from;
     // At most one disk is lost: the majority of every shard must keep theirs.
     let mut disks_to_lose = random.below(2);
-    // If one ingester is draining and another is away for long, only two voters remain, and no disk may be lost.
+    // If one ingester is draining and another is down for long, only two voters remain, and no disk may be lost.
     let drains = disks_to_lose == 0;
     while at < until {
         let mut fault = fault(&mut random, ingesters, machines);

@@ -9,7 +9,7 @@ use crate::random::SplitMix;
 
 /// Number of series that may be there.
 const SIGNALS: u64 = 4;
-/// How long a series at least stays there, or away.
+/// The minimum time that a series stays present, or absent.
 const PHASE_MS: i64 = 2_500;
 /// Label with the number of a series.
 const SIGNAL_LABEL: &str = "signal";

@@ -1,4 +1,4 @@
-//! One alert, whoever sent it, and how an older message about it is joined with a newer one.
+//! One alert from any sender, and how an older message about it is merged with a newer one.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -8,10 +8,10 @@ use std::sync::Arc;
 use alerts::AlertNotice;
 use model::{LabelSet, TimestampMs};
 
-/// The most bytes that all texts of one posted alert may have.
+/// The maximum size of all texts of one posted alert.
 const ALERT_BYTES_MAX: usize = 64 << 10;
 
-/// Texts for whoever is told, by name. A text may be empty.
+/// Texts for notifications, by name. A text may be empty.
 pub type AlertAnnotations = Arc<BTreeMap<String, String>>;
 
 /// Names a label set as Alertmanager does: FNV-1a with 64 bits over each name and value, each with a byte 0xff after it.
@@ -47,7 +47,7 @@ impl fmt::Display for AlertFingerprint {
 pub struct PostedAlert {
     /// Labels, which identify the alert.
     pub labels: LabelSet,
-    /// Texts for whoever is told.
+    /// Texts for notifications.
     pub annotations: AlertAnnotations,
     /// Since when it fires.
     pub starts_at: TimestampMs,
@@ -55,7 +55,7 @@ pub struct PostedAlert {
     pub ends_at: TimestampMs,
     /// Whether the sender named no end, so that `ends_at` follows from `resolve_timeout`.
     pub has_default_end: bool,
-    /// Where it comes from; may be empty.
+    /// Link to the alert's source; may be empty.
     pub generator_url: String,
     /// Time at which the alert was first received.
     pub received_at: TimestampMs,
@@ -66,8 +66,8 @@ pub struct PostedAlert {
 }
 
 impl PostedAlert {
-    /// Creates an alert of what a ruler says about one of its own. `source` is where people see the rule's expression, and
-    /// `external_labels` are those of the cluster, which its alerts have unless they say otherwise.
+    /// Creates an alert from a ruler's notice. `source` links to the rule's expression, and `external_labels` are those of the
+    /// cluster, which its alerts have unless they override them.
     pub fn of_rule(
         notice: AlertNotice,
         source: &str,
@@ -88,22 +88,22 @@ impl PostedAlert {
             ends_at: notice.ends_at_ms,
             has_default_end: false,
             generator_url: source.to_owned(),
-            // All notifiers must see the same, so it counts when it happened and not when it was heard of.
+            // All notifiers must agree, so this is when the alert started, not when it was received.
             received_at: starts_at,
             updated_at,
             end_known_at: None,
         }
     }
 
-    /// Returns the alert as it is when nobody says more about it: it is over from now on.
+    /// Returns the alert as resolved from now on, for when no further updates come.
     pub fn ended(&self, now: TimestampMs) -> Self {
         Self { ends_at: now, updated_at: now, end_known_at: Some(now), ..self.clone() }
     }
 
-    /// Checks what somebody posted.
+    /// Validates a posted alert.
     ///
     /// # Errors
-    /// A sentence, in Alertmanager's words where it has some.
+    /// A message, in Alertmanager's words where it has some.
     pub fn check(&self) -> Result<(), String> {
         if self.ends_at < self.starts_at {
             return Err("start time must be before end time".to_owned());
@@ -126,20 +126,20 @@ impl PostedAlert {
         self.labels.as_bytes().len() + annotations.sum::<usize>() + self.generator_url.len()
     }
 
-    /// Returns whether it is over at a time.
+    /// Returns whether the alert is resolved at a time.
     pub fn is_resolved(&self, at: TimestampMs) -> bool {
         self.ends_at <= at
     }
 
-    /// Returns from what time everybody who looks knows that it is over.
+    /// Returns the time from which every planner sees the alert as resolved.
     ///
-    /// That is later than `ends_at` when a message about the end took its time. Plans are made for times in the past, and must
+    /// That is later than `ends_at` when a message about the end arrived late. Plans are made for times in the past, and must
     /// not change afterwards.
     pub fn known_end(&self) -> TimestampMs {
         self.end_known_at.map_or(self.ends_at, |known_at| known_at.max(self.ends_at))
     }
 
-    /// Returns what is known after a newer message.
+    /// Returns the alert merged with a newer message.
     pub(crate) fn joined_with(&self, newer: &Self) -> Self {
         let now = newer.updated_at;
         let overlaps = (newer.ends_at > self.starts_at && newer.ends_at < self.ends_at)
@@ -147,7 +147,7 @@ impl PostedAlert {
         let mut joined = newer.clone();
         let was_resolved = self.is_resolved(now);
         if was_resolved && newer.is_resolved(now) {
-            // What is over stays as it was told.
+            // A resolved alert stays as it was notified.
             joined.starts_at = self.starts_at;
             joined.ends_at = self.ends_at;
         } else if overlaps {
@@ -157,7 +157,7 @@ impl PostedAlert {
                 joined.ends_at = self.ends_at.max(newer.ends_at);
             }
         }
-        // As long as the old one is remembered, its group waits for nothing anew.
+        // As long as the old alert is stored, its group does not wait again.
         joined.received_at = self.received_at;
         joined.end_known_at = match (joined.is_resolved(now), was_resolved) {
             (false, _) => None,
@@ -167,8 +167,8 @@ impl PostedAlert {
         joined
     }
 
-    /// Returns whether a newer message says something that must be remembered. An end that only moves is remembered when half of
-    /// the time to the known one is used up, so that most repetitions cost nothing.
+    /// Returns whether a newer message must be stored. An end time that only moves is stored once half of the time until the
+    /// known end has passed, so that most repetitions cost nothing.
     pub(crate) fn is_changed_by(&self, newer: &Self) -> bool {
         let now = newer.updated_at;
         let joined = self.joined_with(newer);
@@ -181,8 +181,8 @@ impl PostedAlert {
     }
 }
 
-/// Where an alert stands in messages: by job, instance, the number of labels, then label by label. Alerts without a job or an instance
-/// come behind the others.
+/// The sort key of an alert in messages: job, instance, the number of labels, then label by label. Alerts without a job or an
+/// instance come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MessagePlace<'a> {
     job: (bool, &'a str),
@@ -221,7 +221,7 @@ pub(crate) fn compare_labels(left: &LabelSet, right: &LabelSet) -> Ordering {
         return by_count;
     }
     for ((name, value), (other_name, other_value)) in left.iter().zip(right.iter()) {
-        // Whoever lacks the first of two names comes first.
+        // The set that lacks the first of two names comes first.
         let order = other_name.cmp(name).then_with(|| value.cmp(other_value));
         if order.is_ne() {
             return order;
@@ -272,7 +272,7 @@ mod tests {
         let again = ended.joined_with(&alert(100, 290, 400));
         assert_eq!((again.ends_at.0, again.known_end().0), (290, 300));
         assert!(!ended.is_changed_by(&alert(100, 290, 400)));
-        // It fires anew before everybody was told of its end.
+        // It fires again before all receivers were notified of its end.
         let anew = again.joined_with(&alert(500, 900, 510));
         assert_eq!((anew.starts_at.0, anew.received_at.0, anew.end_known_at), (500, 110, None));
     }

@@ -1,4 +1,4 @@
-//! What came of a command, as bytes for whoever proposed it from another process. They are not stored.
+//! The result of a command, encoded for a proposer in another process. These bytes are not stored.
 
 use model::varint::{ByteCursor, ReadError, push_bytes, push_unsigned};
 
@@ -14,7 +14,7 @@ const FULL: u8 = 3;
 /// Encodes what [`crate::AlertmanagerState::apply`] returned.
 ///
 /// # Panics
-/// With an error of reading a command: no state returns it.
+/// If given a decoding error, which no state returns.
 pub fn encode(answer: &Result<CommandResult, StateError>) -> Vec<u8> {
     let with_id = |kind: u8, id: &SilenceId| [&[kind], &id.0[..]].concat();
     match answer {
@@ -33,10 +33,10 @@ pub fn encode(answer: &Result<CommandResult, StateError>) -> Vec<u8> {
     }
 }
 
-/// Reads it.
+/// Decodes the result of a command.
 ///
 /// # Errors
-/// When the bytes are no answer.
+/// When the bytes are malformed.
 pub fn decode(bytes: &[u8]) -> Result<Result<CommandResult, StateError>, ReadError> {
     let mut cursor = ByteCursor::new(bytes);
     let id = |cursor: &mut ByteCursor<'_>| {

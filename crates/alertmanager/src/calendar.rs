@@ -1,4 +1,4 @@
-//! Returns whether a time lies within intervals of the calendar, each in its own time zone.
+//! Checks whether a time falls within calendar intervals, each in its own time zone.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub fn is_within(interval: &TimeInterval, at: TimestampMs) -> bool {
             || interval.days_of_month.iter().any(|range| has_day(*range, local)))
 }
 
-/// Returns the names of those intervals that a time lies within.
+/// Returns the names of the intervals that contain a time.
 pub fn muting_intervals<'a>(
     names: &'a [String],
     intervals: &BTreeMap<String, Vec<TimeInterval>>,
@@ -82,7 +82,7 @@ mod tests {
             &["2026-01-01T08:59:59Z", "2026-01-01T17:00:00Z"],
         );
         let berlin = TimeInterval { location: Some("Europe/Berlin".to_owned()), ..utc };
-        // An hour before UTC in winter, two in summer.
+        // An hour ahead of UTC in winter, two in summer.
         check(
             &berlin,
             &["2026-01-01T08:00:00Z", "2026-07-01T07:00:00Z"],

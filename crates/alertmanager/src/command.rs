@@ -8,9 +8,10 @@ use crate::error::StateError;
 use crate::log::{LogEntry, LogKey};
 use crate::silence::{SilenceDraft, SilenceId, StoredSilence};
 
-/// The version of the encoding, the first byte of each command. Its high bit tells them from commands of others in the same log.
+/// The version of the encoding, the first byte of each command. Its high bit distinguishes them from other commands in the same
+/// log.
 pub const VERSION: u8 = 0x81;
-/// The most bytes of one command: a longer one would hold up what else is committed.
+/// The maximum size of a command: a longer one would delay other commits.
 pub const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// A snapshot and split commands have parts of about this size.
 pub(crate) const PART_BYTES: usize = COMMAND_BYTES_MAX / 4;
@@ -20,20 +21,20 @@ const LOGGED_ALERTS_MAX: usize = PART_BYTES / 8;
 /// A change of the state. Applied again, it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlertmanagerCommand {
-    /// Joins alerts that were posted with what is known of them.
+    /// Merges posted alerts with the stored ones.
     PutAlerts(Vec<PostedAlert>),
-    /// Forgets alerts that everybody was told the end of.
+    /// Forgets alerts whose resolution all receivers were notified of.
     ForgetAlerts {
         /// Labels of the alerts.
         labels: Vec<LabelSet>,
-        /// The time of the plan that says so; what fires again since then stays.
+        /// The time of the plan that decided this; alerts that have fired again since then stay.
         at: TimestampMs,
     },
     /// Creates a silence, or changes one.
     PutSilence {
         /// Silence to replace; `None` for a new one.
         edited: Option<SilenceId>,
-        /// What a new one is called, also when it replaces a changed one.
+        /// The id of a new silence, also when it replaces an edited one.
         new_id: SilenceId,
         /// Matchers, times and comment of the silence.
         draft: SilenceDraft,
@@ -47,20 +48,20 @@ pub enum AlertmanagerCommand {
         /// The proposer's clock.
         at: TimestampMs,
     },
-    /// Notes what was told.
+    /// Records sent notifications.
     Log(Vec<(LogKey, LogEntry)>),
-    /// Adds alerts to an entry that is too long for one command. Until it comes, they count as not told.
+    /// Adds alerts to an entry that is too long for one command. Until this is applied, they count as not notified.
     LogMore {
         /// Key of the entry.
         key: LogKey,
-        /// More alerts that were told to fire.
+        /// More alerts that were notified as firing.
         firing: Vec<AlertFingerprint>,
-        /// More alerts that were told to be over.
+        /// More alerts that were notified as resolved.
         resolved: Vec<AlertFingerprint>,
     },
     /// Puts a silence as it is; for snapshots.
     Restore(StoredSilence),
-    /// Removes what nobody needs any more.
+    /// Removes expired data.
     Prune {
         /// The proposer's clock.
         at: TimestampMs,
@@ -90,7 +91,7 @@ impl AlertmanagerCommand {
         parts(alerts, encoding::alert_bytes).map(Self::PutAlerts).collect()
     }
 
-    /// The same for entries of the log; a long one is split.
+    /// Returns commands that each hold some of the log entries; a long entry is split.
     pub fn log(entries: Vec<(LogKey, LogEntry)>) -> Vec<Self> {
         let mut begun = Vec::new();
         let mut more = Vec::new();

@@ -9,10 +9,10 @@ use crate::silence::SilenceId;
 /// An error of this crate. After a refusal nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// Bytes that are no command.
+    /// The bytes are not a valid command.
     #[error("not a command of the Alertmanager: {0}")]
     Malformed(#[from] ReadError),
-    /// A newer release wrote it.
+    /// A newer release wrote the command.
     #[error("commands of the Alertmanager of version {0} are not known")]
     Version(u8),
     /// No silence has this id.
@@ -21,9 +21,9 @@ pub enum StateError {
     /// A limit was reached.
     #[error("{what} would exceed the limit of {limit}")]
     Full {
-        /// What there would be too many of.
+        /// The kind of item whose limit was reached.
         what: Cow<'static, str>,
-        /// How many there may be.
+        /// The maximum number of such items.
         limit: usize,
     },
 }

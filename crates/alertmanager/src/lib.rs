@@ -1,11 +1,11 @@
-//! The built-in Alertmanager as pure functions: what it remembers, whom it tells when, and with which words.
+//! The built-in Alertmanager as pure functions: what it stores, which receiver it notifies when, and with which text.
 //!
 //! 1. [`AlertmanagerState`] holds the alerts that others posted, the silences, and the log of notifications. It is a function of the
 //!    [`AlertmanagerCommand`]s applied to it, so it can be replicated; its bytes are specified in `docs/formats/alertmanager-state.md`.
 //! 2. [`RoutingTree`] says which groups an alert belongs to, [`SilenceIndex`] and [`InhibitionIndex`] what hides it.
 //! 3. [`plan`] takes all of that and a time, and returns the notifications that are due, the reason for each alert, and when to
-//!    look again. The same state and time give the same plan, whoever asks.
-//! 4. [`receivers`] makes requests and mails of a notification.
+//!    plan again. The same state and time give the same plan on every replica.
+//! 4. [`receivers`] builds requests and mails from a notification.
 //!
 //! No I/O, no clock, no async: times come with the calls. `alertmanager.yml` is read by `config::alertmanager`.
 

@@ -1,10 +1,10 @@
-//! The log of notifications: what each receiver was told last of each group.
+//! The notification log: the last notification sent to each receiver for each group.
 
 use model::TimestampMs;
 
 use crate::alert::AlertFingerprint;
 
-/// Names what one integration of a receiver was told of one group.
+/// Identifies the log entry of one integration of a receiver for one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogKey {
     /// The group's key, such as `{}/{team="a"}:{alertname="x"}`.
@@ -17,26 +17,26 @@ pub struct LogKey {
     pub index: u32,
 }
 
-/// What was told, with the alerts in order.
+/// The contents of the last notification, with the alerts in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Which alerts were told to fire.
+    /// The alerts that were notified as firing.
     pub firing: Vec<AlertFingerprint>,
-    /// Which alerts were told to be over.
+    /// The alerts that were notified as resolved.
     pub resolved: Vec<AlertFingerprint>,
-    /// For which time the group was looked at: the next look is `group_interval` later.
+    /// The time for which the group was flushed: the next flush is `group_interval` later.
     pub flushed_at: TimestampMs,
-    /// When nobody needs the entry any more.
+    /// When the entry expires.
     pub expires_at: TimestampMs,
 }
 
 impl LogEntry {
-    /// Returns whether all of some alerts were told to fire.
+    /// Returns whether all of these alerts were notified as firing.
     pub(crate) fn has_all_firing(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.firing.binary_search(alert).is_ok())
     }
 
-    /// Returns whether all of some alerts were told to be over.
+    /// Returns whether all of these alerts were notified as resolved.
     pub(crate) fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
         alerts.iter().all(|alert| self.resolved.binary_search(alert).is_ok())
     }

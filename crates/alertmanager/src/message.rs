@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::alert::{AlertFingerprint, PostedAlert};
 use crate::planner::{AlertGroup, DueNotification, NotificationPlan, PlannerInput};
 
-/// What Go writes for no time.
+/// Go's text for an unset time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
 /// The version of the message that webhooks get.
 const WEBHOOK_VERSION: &str = "4";
@@ -42,7 +42,7 @@ pub struct NotificationMessage {
     /// The labels of the route, rendered.
     #[serde(rename = "routeLabels")]
     pub route_labels: TextMap,
-    /// Where people reach the page.
+    /// The external URL of the web page.
     #[serde(rename = "externalURL")]
     pub external_url: String,
 }
@@ -69,7 +69,7 @@ pub struct MessageAlert {
     pub fingerprint: String,
 }
 
-/// What a webhook gets: the message, and where it belongs.
+/// The body of a webhook: the message, and the group that it belongs to.
 #[derive(Serialize)]
 pub(crate) struct WebhookMessage<'a> {
     #[serde(flatten)]
@@ -96,7 +96,7 @@ impl NotificationMessage {
         Self::build(look, group, alerts, at, notification.reason.as_str(), external_url)
     }
 
-    /// Returns the data of a group as it is, without a reason to tell it.
+    /// Returns the data of a group as it is, without a notification reason.
     pub fn of_group(look: &PlannerInput<'_>, group: &AlertGroup, external_url: &str) -> Self {
         let alerts = group.alerts.iter().map(|grouped| look.alerts[grouped.alert]);
         Self::build(look, group, alerts, look.now, "unknown", external_url)
@@ -151,7 +151,7 @@ impl NotificationMessage {
         self.alerts.iter().any(|alert| alert.status == FIRING)
     }
 
-    /// Sets what follows from the alerts.
+    /// Recomputes the fields that are derived from the alerts.
     fn update(&mut self) {
         self.status = if self.is_firing() { FIRING } else { RESOLVED };
         self.common_labels = common(self.alerts.iter().map(|alert| &alert.labels));
@@ -186,7 +186,7 @@ pub fn format_time(time: Option<TimestampMs>) -> String {
 /// Writes a value as Go writes JSON, which escapes what HTML would understand; with a line feed at the end.
 pub fn to_json(value: &impl Serialize) -> Vec<u8> {
     let json = serde_json::to_string(value).expect("maps have texts as keys, so all of it is JSON");
-    // These characters stand only in texts.
+    // These characters occur only inside strings.
     let escaped = json
         .replace('<', "\\u003c")
         .replace('>', "\\u003e")
@@ -216,7 +216,7 @@ fn common<'a>(mut all: impl Iterator<Item = &'a TextMap>) -> TextMap {
     common
 }
 
-/// Escapes what has a meaning in patterns, as Go's `regexp.QuoteMeta`.
+/// Escapes the metacharacters of patterns, as Go's `regexp.QuoteMeta`.
 fn escape_pattern(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

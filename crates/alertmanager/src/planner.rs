@@ -1,10 +1,10 @@
-//! Says who has to be told what at a time, and why the others are not.
+//! Plans which notifications are due at a time, and explains why other alerts are not notified.
 //!
-//! A group is looked at in steps: first `group_wait` after its first alert, then each `group_interval` after its last notification.
-//! What is due follows from how things stood at the last step, so the same plan comes out until the log says that it was done:
-//! whoever asks, and however often. A notification that failed is therefore due until the next step makes another one of it.
-//! Of an alert that ended and fires again it is not known how it stood before, so whoever notifies remembers in [`LastSteps`] what is
-//! done. Without that memory, after a fail-over, such an alert may be told before the next step.
+//! A group is flushed in steps: first `group_wait` after its first alert, then each `group_interval` after its last
+//! notification. What is due follows from the state at the last step, so every replica gets the same plan, however often it
+//! plans, until the log records the notification. A failed notification therefore stays due until the next step replaces it.
+//! The earlier state of an alert that ended and fires again is not known, so the active notifier remembers finished steps in
+//! [`LastSteps`]. Without that memory, after a fail-over, such an alert may be notified before the next step.
 //!
 //! The order is Alertmanager's: routes, groups, inhibition, time intervals, silences, and the log last.
 
@@ -27,10 +27,10 @@ use crate::silence::SilenceId;
 use crate::silence_index::SilenceIndex;
 use crate::state::AlertmanagerState;
 
-/// What a plan is made of.
+/// The inputs of a plan.
 #[derive(Clone, Copy, Debug)]
 pub struct PlannerInput<'a> {
-    /// Who can be told, and what hides alerts.
+    /// The receivers, and the rules that hide alerts.
     pub config: &'a AlertmanagerConfig,
     /// The routes of that configuration.
     pub routes: &'a RoutingTree,
@@ -38,9 +38,9 @@ pub struct PlannerInput<'a> {
     pub state: &'a AlertmanagerState,
     /// The silences of that state.
     pub silences: &'a SilenceIndex,
-    /// All alerts, whoever sent them; their labels are unique.
+    /// All alerts, from any sender; their labels are unique.
     pub alerts: &'a [&'a PostedAlert],
-    /// What was looked at before, as far as the caller knows.
+    /// The steps that are already done, as far as the caller knows.
     pub steps: &'a LastSteps,
     /// Time for which to plan.
     pub now: TimestampMs,
@@ -51,20 +51,20 @@ pub struct PlannerInput<'a> {
 pub struct NotificationPlan {
     /// All groups, ordered by their labels and receivers.
     pub groups: Vec<AlertGroup>,
-    /// Whom to tell what.
+    /// The notifications that are due.
     pub notifications: Vec<DueNotification>,
-    /// What the log has to say although nobody is told. To be committed before `finished`.
+    /// Log entries to write without sending a notification. To be committed before `finished`.
     pub log: Vec<(LogKey, LogEntry)>,
-    /// Places of alerts that are over, and that nobody needs to be told of any more.
+    /// Indexes of resolved alerts that need no further notification.
     pub finished: Vec<usize>,
     /// When something may be due next, unless the state changes; `None` without alerts.
     pub next_look: Option<TimestampMs>,
 }
 
-/// Alerts that are told together.
+/// Alerts that are notified together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertGroup {
-    /// The place of its route.
+    /// The index of its route.
     pub route: usize,
     /// The labels that its alerts share and are grouped by.
     pub labels: LabelSet,
@@ -72,11 +72,11 @@ pub struct AlertGroup {
     pub key: String,
     /// Its alerts, in the order of messages.
     pub alerts: Vec<GroupedAlert>,
-    /// The time intervals because of which nobody is told.
+    /// The time intervals that mute the group.
     pub muted_by: Vec<String>,
-    /// When it was looked at last.
+    /// When the group was last flushed.
     pub flushed_at: Option<TimestampMs>,
-    /// When it is looked at next.
+    /// When the group is flushed next.
     pub next_flush: TimestampMs,
     /// Whether nothing is left to do until then.
     pub is_done: bool,
@@ -85,16 +85,16 @@ pub struct AlertGroup {
 /// An alert in a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupedAlert {
-    /// Its place among all alerts.
+    /// Its index among all alerts.
     pub alert: usize,
-    /// Whether somebody knows, or why not.
+    /// Whether the alert was notified, or why not.
     pub fate: AlertStatus,
 }
 
-/// Whether somebody was told of an alert, or why not.
+/// Whether an alert was notified, or why not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlertStatus {
-    /// Its receiver knows.
+    /// Its receiver was notified.
     Notified,
     /// These silences hide it.
     Silenced(Vec<SilenceId>),
@@ -102,7 +102,7 @@ pub enum AlertStatus {
     Inhibited(AlertFingerprint),
     /// The route is muted at this time.
     Muted,
-    /// Its receiver is told when the group is looked at next, or as soon as it answers.
+    /// Its receiver is notified at the group's next flush, or as soon as it answers.
     Waiting,
     /// Its receiver has no integration.
     NobodyToTell,
@@ -111,15 +111,15 @@ pub enum AlertStatus {
 /// Reason for a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotificationReason {
-    /// Nobody was told of the group, or that was over.
+    /// The group was never notified, or everything notified before is resolved.
     First,
     /// Further alerts fire.
     NewAlerts,
-    /// Some alerts are over.
+    /// Some alerts are resolved.
     SomeResolved,
-    /// All alerts are over.
+    /// All alerts are resolved.
     AllResolved,
-    /// Nothing has changed for long.
+    /// Nothing has changed for the repeat interval.
     Repeated,
 }
 
@@ -136,24 +136,24 @@ impl NotificationReason {
     }
 }
 
-/// Something to tell one integration of a receiver.
+/// A notification for one integration of a receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueNotification {
-    /// The place of its group in the plan.
+    /// The index of its group in the plan.
     pub group: usize,
-    /// The place of the receiver in the configuration.
+    /// The index of the receiver in the configuration.
     pub receiver: usize,
-    /// The place of the integration in the receiver.
+    /// The index of the integration in the receiver.
     pub integration: usize,
     /// Reason for the notification.
     pub reason: NotificationReason,
-    /// Places of the alerts that the message names, in its order. One is over when its end was known at `entry.flushed_at`.
+    /// Indexes of the alerts in the message, in its order. An alert is resolved if its end was known at `entry.flushed_at`.
     pub alerts: Vec<usize>,
-    /// Where the log notes that it was told.
+    /// The key under which the log records the notification.
     pub key: LogKey,
-    /// What the log then says.
+    /// The log entry to write once it is sent.
     pub entry: LogEntry,
-    /// The same for whoever sends this again because no answer came.
+    /// Stays the same if any notifier sends this again because no answer came.
     pub idempotency_key: String,
 }
 
@@ -182,7 +182,7 @@ pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
             draft.group.flushed_at.is_some() && told.notifications.is_empty() && told.log.is_empty();
         let open = draft.open_alerts(look, !told.notifications.is_empty(), was_done);
         open.for_each(|place| is_open[place] = true);
-        // Routes that are written alike have groups with equal keys: one of them speaks, as there is one entry in the log.
+        // Identical routes have groups with equal keys: only one of them notifies, since they share one log entry.
         plan.notifications.extend(told.notifications.into_iter().filter(|due| keys.insert(due.key.clone())));
         plan.log.extend(told.log.into_iter().filter(|(key, _)| keys.insert(key.clone())));
         let next = draft.group.next_flush;

@@ -1,4 +1,4 @@
-//! Makes requests and mails of a notification, and says what an answer means.
+//! Builds requests and mails from a notification, and interprets the responses.
 //!
 //! Everything here is pure: templates are rendered by a [`TemplateRenderer`], and files with secrets were read before ([`sources`]).
 
@@ -29,37 +29,37 @@ pub trait TemplateRenderer {
     /// Renders a template as plain text.
     ///
     /// # Errors
-    /// A message that names the place in the template.
+    /// A message that names the position in the template.
     fn text(&self, template: &str) -> Result<String, String>;
 
     /// Renders a template as HTML, in which values are escaped.
     ///
     /// # Errors
-    /// A message that names the place in the template.
+    /// A message that names the position in the template.
     fn html(&self, template: &str) -> Result<String, String>;
 }
 
-/// What a request or mail is made of.
+/// The inputs of a request or mail.
 #[derive(Clone, Copy)]
 pub struct ReceiverInput<'a> {
     /// Notification to deliver.
     pub message: &'a NotificationMessage,
     /// The group's key.
     pub group_key: &'a str,
-    /// The same for whoever sends this again.
+    /// Stays the same if any notifier sends this again.
     pub idempotency_key: &'a str,
     /// The time, for the date of mails.
     pub sent_at: TimestampMs,
-    /// Renders what people configured for this message.
+    /// Renders the user's templates for this message.
     pub renderer: &'a dyn TemplateRenderer,
-    /// The texts of [`sources`], which are read anew for each notification.
+    /// The texts of [`sources`], which are read again for each notification.
     pub secrets: &'a HashMap<SecretSource, String>,
 }
 
-/// What is to be sent.
+/// The requests or the mail to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutgoingMessage {
-    /// Requests, one after another; the next only when the one before was taken.
+    /// Requests, sent in order; each only after the previous one was accepted.
     Http(Vec<HttpMessage>),
     /// Sent as a mail.
     Mail(Box<EmailMessage>),
@@ -70,7 +70,7 @@ pub enum OutgoingMessage {
 pub struct HttpMessage {
     /// `POST` or `PUT`.
     pub method: &'static str,
-    /// Whom to ask.
+    /// URL of the request.
     pub url: HttpUrl,
     /// Headers by name.
     pub headers: Vec<(&'static str, String)>,
@@ -96,7 +96,7 @@ pub fn sources(integration: &IntegrationConfig) -> Vec<&SecretSource> {
     }
 }
 
-/// Makes what is to be sent.
+/// Builds the requests or the mail to send.
 ///
 /// # Errors
 /// A message when a template fails, or leaves something empty that must not be: sending it again would not help.
@@ -131,7 +131,7 @@ impl ReceiverInput<'_> {
         }
     }
 
-    /// Returns the hash of the group's key, by which PagerDuty and Opsgenie know an incident.
+    /// Returns the hash of the group's key, by which PagerDuty and Opsgenie identify an incident.
     fn incident_key(&self) -> String {
         Sha256::digest(self.group_key).iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -181,7 +181,7 @@ fn percent_decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Shortens a text to a number of characters; what is cut off leaves an ellipsis.
+/// Shortens a text to a number of characters; an ellipsis marks the cut.
 fn shortened(text: &str, characters_max: usize) -> String {
     if text.chars().count() <= characters_max {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! Which groups an alert belongs to: the tree of routes, each with what it takes from the one above.
+//! Which groups an alert belongs to: the tree of routes, each with the settings that it inherits from its parent.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -13,12 +13,12 @@ const GROUP_INTERVAL_MS: u64 = 5 * 60_000;
 /// After how long a notification is repeated, unless configured.
 const REPEAT_INTERVAL_MS: u64 = 4 * 3_600_000;
 
-/// One route, with everything that holds for its alerts.
+/// One route, with all settings that apply to its alerts.
 #[derive(Clone, Debug)]
 pub struct CompiledRoute {
-    /// Who is told: a place in the configuration's receivers.
+    /// The index of its receiver in the configuration.
     pub receiver: usize,
-    /// What the keys of its groups begin with, such as `{}/{team="a"}`.
+    /// The prefix of its groups' keys, such as `{}/{team="a"}`.
     pub key: String,
     /// How long a new group waits for more alerts.
     pub group_wait_ms: i64,
@@ -26,23 +26,23 @@ pub struct CompiledRoute {
     pub group_interval_ms: i64,
     /// After how long a notification is repeated.
     pub repeat_interval_ms: i64,
-    /// While one of these intervals lasts, nobody is told.
+    /// No notifications are sent during these intervals.
     pub mute_time_intervals: Vec<String>,
-    /// Unless empty, somebody is told only while one of these lasts.
+    /// Unless empty, notifications are sent only during these intervals.
     pub active_time_intervals: Vec<String>,
-    /// Templates by label, those of the routes above among them.
+    /// Templates by label, including those of its parent routes.
     pub labels: BTreeMap<String, String>,
     group_by: GroupBy,
     matchers: Vec<AlertMatcher>,
     continues: bool,
-    /// Places of the routes below.
+    /// Indexes of the child routes.
     below: Vec<usize>,
 }
 
 /// The whole tree.
 #[derive(Clone, Debug)]
 pub struct RoutingTree {
-    /// A route stands behind those below it; the root is the last.
+    /// Each route comes after its children; the root is the last.
     routes: Vec<CompiledRoute>,
 }
 
@@ -68,19 +68,19 @@ impl RoutingTree {
         Self { routes }
     }
 
-    /// Returns a route by its place.
+    /// Returns a route by its index.
     pub fn route(&self, place: usize) -> &CompiledRoute {
         &self.routes[place]
     }
 
-    /// Returns the places of the routes that take an alert, in the order of the file. There is one at least.
+    /// Returns the indexes of the routes that match an alert, in the order of the file. There is at least one.
     pub fn of_alert(&self, labels: &LabelSet) -> Vec<usize> {
         let mut found = Vec::new();
         self.find(self.routes.len() - 1, labels, &mut found);
         found
     }
 
-    /// Adds the routes that take an alert; returns whether there is one.
+    /// Adds the routes that match an alert; returns whether there is one.
     fn find(&self, place: usize, labels: &LabelSet, found: &mut Vec<usize>) -> bool {
         let route = &self.routes[place];
         if !AlertMatcher::all_match(&route.matchers, labels) {
@@ -99,7 +99,7 @@ impl RoutingTree {
     }
 }
 
-/// Adds a route behind those below it, and returns its place.
+/// Adds a route after its children, and returns its index.
 fn add(
     routes: &mut Vec<CompiledRoute>,
     config: &AlertmanagerConfig,

@@ -1,4 +1,4 @@
-//! Silences: conditions on alerts that nobody is told of for a time.
+//! Silences: matchers that suppress notifications for a time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use config::alertmanager::AlertMatcher;
 use model::labels::quote;
 use model::{MatchOp, TimestampMs};
 
-/// The most bytes of one silence, all texts together.
+/// The maximum size of all texts of one silence.
 pub(crate) const SILENCE_BYTES_MAX: usize = 16 << 10;
 /// How much memory the patterns of a set of matchers may take: they stay compiled for as long as the silence lasts.
 const PATTERNS_BYTES_MAX: usize = 4 << 20;
@@ -18,7 +18,7 @@ const PATTERNS_BYTES_MAX: usize = 4 << 20;
 pub struct SilenceId(pub [u8; 16]);
 
 impl SilenceId {
-    /// Creates an id of random bytes.
+    /// Creates an id from random bytes.
     pub fn from_random(mut bytes: [u8; 16]) -> Self {
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
@@ -53,7 +53,7 @@ impl FromStr for SilenceId {
     }
 }
 
-/// A condition as it is stored: the pattern is compiled by whoever looks for matches.
+/// A matcher in stored form; its pattern is compiled only for matching.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SilenceMatcher {
     /// The label's name.
@@ -64,20 +64,20 @@ pub struct SilenceMatcher {
     pub value: String,
 }
 
-/// What somebody asked for.
+/// A silence as its author requested it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SilenceDraft {
-    /// Which alerts: one of the sets must match, with all of its matchers.
+    /// The silence applies to an alert if all matchers of one of these sets match.
     pub matcher_sets: Vec<Vec<SilenceMatcher>>,
-    /// From what time.
+    /// Start of the silence.
     pub starts_at: TimestampMs,
-    /// Until when, exclusive.
+    /// End of the silence, exclusive.
     pub ends_at: TimestampMs,
     /// Author of the silence.
     pub created_by: String,
     /// Comment of the author.
     pub comment: String,
-    /// More about it, by name.
+    /// Annotations of the silence, by name.
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -92,14 +92,14 @@ pub struct StoredSilence {
     pub updated_at: TimestampMs,
 }
 
-/// Where a silence stands.
+/// The state of a silence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SilenceState {
     /// The silence applies now.
     Active,
-    /// It will hold.
+    /// The silence applies in the future.
     Pending,
-    /// It is over.
+    /// The silence has ended.
     Expired,
 }
 
@@ -129,7 +129,7 @@ impl SilenceDraft {
     /// Checks what does not depend on other silences.
     ///
     /// # Errors
-    /// A sentence, in Alertmanager's words where it has some.
+    /// A message, in Alertmanager's words where it has some.
     pub fn check(&self) -> Result<(), String> {
         if self.matcher_sets.is_empty() {
             return Err("at least one matcher set required".to_owned());
@@ -157,8 +157,8 @@ impl SilenceDraft {
         self.created_by.len() + self.comment.len() + matchers.chain(annotations).sum::<usize>()
     }
 
-    /// Returns whether a silence may be changed to another one while it keeps its id, so that what it hid can still be told
-    /// from its history.
+    /// Returns whether a silence may be changed to another one while it keeps its id, so that its history still shows what it
+    /// hid.
     pub(crate) fn can_become(&self, other: &Self, now: TimestampMs) -> bool {
         let is_same_second = self.starts_at.whole_seconds() == other.starts_at.whole_seconds();
         self.matcher_sets == other.matcher_sets
@@ -169,7 +169,7 @@ impl SilenceDraft {
             }
     }
 
-    /// Returns the silence as it is when somebody ends it.
+    /// Returns the silence as expired now.
     pub(crate) fn ended(&self, now: TimestampMs) -> Self {
         Self { starts_at: self.starts_at.min(now), ends_at: self.ends_at.min(now), ..self.clone() }
     }

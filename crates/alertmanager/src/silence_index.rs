@@ -1,6 +1,6 @@
-//! Finds the silences that match an alert, without asking each.
+//! Finds the silences that match an alert, without testing each.
 //!
-//! Most silences name a value of a label, so they are looked up by it; the others are asked one by one. Patterns are compiled
+//! Most silences name a value of a label, so they are looked up by it; the others are tested one by one. Patterns are compiled
 //! once and kept.
 
 use std::collections::{BTreeMap, HashMap};
@@ -75,7 +75,7 @@ impl SilenceIndex {
     }
 }
 
-/// Compiles a set. One whose pattern this release cannot read matches nothing, so that nobody is left untold.
+/// Compiles a set. One whose pattern this release cannot read matches nothing, so that no notification is lost.
 fn compile(set: &[crate::silence::SilenceMatcher]) -> Option<CompiledSet> {
     let compile = |matcher: &crate::silence::SilenceMatcher| {
         AlertMatcher::new(matcher.op, matcher.name.as_str(), matcher.value.as_str()).ok()

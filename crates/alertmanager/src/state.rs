@@ -1,7 +1,8 @@
-//! What must outlive whoever notifies: posted alerts, silences, and the log of notifications.
+//! The state that must outlive any notifier: posted alerts, silences, and the notification log.
 //!
 //! The state is a function of the commands applied to it: times and random ids come with them. A clone shares everything, so a
-//! snapshot can be written while the state changes. Each limit has a name, and what would exceed it is refused by that name.
+//! snapshot can be written while the state changes. Each limit has a name, and a command that would exceed it is refused with
+//! that name.
 
 mod snapshot;
 
@@ -18,31 +19,31 @@ use crate::error::StateError;
 use crate::log::{LogEntry, LogKey};
 use crate::silence::{SilenceDraft, SilenceId, SilenceState, StoredSilence};
 
-/// The most posted alerts, those that are over and not told yet among them.
+/// The maximum number of posted alerts, including resolved ones that are not notified yet.
 const ALERTS_MAX: usize = 100_000;
-/// The most bytes of labels, annotations and URLs of posted alerts.
+/// The maximum bytes of labels, annotations and URLs of all posted alerts.
 const ALERT_BYTES_MAX: usize = 128 << 20;
-/// The most silences, those that are over among them.
+/// The maximum number of silences, including expired ones.
 const SILENCES_MAX: usize = 10_000;
-/// The most entries of the log.
+/// The maximum number of log entries.
 const LOG_ENTRIES_MAX: usize = 200_000;
-/// The most alerts that all entries of the log name together.
+/// The maximum number of alerts in all log entries together.
 const LOGGED_ALERTS_MAX: usize = 4_000_000;
 /// How long a silence is shown after it ended.
 const SILENCE_KEPT_MS: i64 = 120 * 3_600_000;
-/// How long an alert is kept after its end when nobody can be told of it.
+/// How long a resolved alert is kept if it cannot be notified.
 const RESOLVED_KEPT_MS: i64 = 24 * 3_600_000;
 
-/// What came of a command that was applied.
+/// The result of an applied command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandResult {
-    /// It was done, or had been already.
+    /// The command took effect, now or earlier.
     Done,
     /// The silence that holds now: an edited one may have a new id.
     Silence(SilenceId),
 }
 
-/// Everything that is remembered.
+/// The replicated state of the Alertmanager.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertmanagerState {
     alerts: BTreeMap<LabelSet, Arc<PostedAlert>>,
@@ -114,7 +115,7 @@ impl AlertmanagerState {
         self.silences.get(&id)
     }
 
-    /// Returns what one integration was told last of a group.
+    /// Returns the last notification of a group to one integration.
     pub fn logged(&self, key: &LogKey) -> Option<&Arc<LogEntry>> {
         self.log.get(key)
     }
@@ -124,11 +125,11 @@ impl AlertmanagerState {
         self.log.iter()
     }
 
-    /// Returns those of some posted alerts that say something new: only they have to be committed.
+    /// Returns the posted alerts that change the state: only they have to be committed.
     pub fn news(&self, posted: Vec<PostedAlert>) -> Vec<PostedAlert> {
         let is_new = |alert: &PostedAlert| match self.alerts.get(&alert.labels) {
             Some(known) => known.is_changed_by(alert),
-            // Whoever did not know that it fires need not know that it is over.
+            // An alert that was never known to fire need not be stored as resolved.
             None => !alert.is_resolved(alert.updated_at),
         };
         posted.into_iter().filter(is_new).collect()
@@ -147,7 +148,7 @@ impl AlertmanagerState {
         if self.alerts.len() + new.len() > ALERTS_MAX {
             return Err(StateError::Full { what: "the number of posted alerts".into(), limit: ALERTS_MAX });
         }
-        // What is replaced frees its room only afterwards, so this may be too much, by one command.
+        // Replaced alerts free their room only afterwards, so this may overestimate by one command.
         if self.alert_bytes + alerts.iter().map(PostedAlert::size_bytes).sum::<usize>() > ALERT_BYTES_MAX {
             return Err(StateError::Full {
                 what: "the bytes of posted alerts".into(),
@@ -165,7 +166,7 @@ impl AlertmanagerState {
     }
 
     fn forget(&mut self, labels: &LabelSet, at: TimestampMs) {
-        // It may fire again since whoever asks has looked.
+        // The alert may have fired again since the proposer's plan.
         if self.alerts.get(labels).is_some_and(|alert| alert.known_end() <= at)
             && let Some(alert) = self.alerts.remove(labels)
         {
@@ -189,7 +190,7 @@ impl AlertmanagerState {
             self.silences.insert(id, Arc::new(StoredSilence { id, draft, updated_at: at }));
             return Ok(CommandResult::Silence(id));
         }
-        // The same command again: its silence is there.
+        // A repeated command: its silence already exists.
         if self.silences.contains_key(&new_id) {
             return Ok(CommandResult::Silence(new_id));
         }

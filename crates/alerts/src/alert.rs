@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
 use model::{LabelSet, TimestampMs};
 
-/// Texts for whoever is told, by name. A text may be empty.
+/// Texts for notifications, by name. A text may be empty.
 pub type AlertAnnotations = Arc<BTreeMap<String, String>>;
 
 /// An alert of more bytes is stored without its annotations, which the next evaluation makes again.
@@ -15,14 +15,14 @@ const FIRED: u8 = 1;
 const KEPT_FIRING: u8 = 2;
 const RESOLVED: u8 = 4;
 
-/// How far an alert has come.
+/// The state of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlertState {
-    /// It was firing and is over.
+    /// The alert was firing and has ended.
     Resolved,
-    /// Its series is there, for less than the rule's `for`.
+    /// Its series has been present for less than the rule's `for`.
     Pending,
-    /// It is told.
+    /// The alert is sent to Alertmanagers.
     Firing,
 }
 
@@ -37,10 +37,10 @@ impl AlertState {
     }
 }
 
-/// When an alert came how far: what must outlive the ruler that saw it. Each time is that of a slot.
+/// The times of an alert's state changes, which must outlive the ruler that saw them. Each time is that of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlertStage {
-    /// Since when its series is there. Later than that after an outage, which does not count towards `for`.
+    /// Since when its series has been present. Moved forward after an outage, which does not count towards `for`.
     pub active_at_ms: TimestampMs,
     /// When it began to fire.
     pub fired_at_ms: Option<TimestampMs>,
@@ -51,7 +51,7 @@ pub struct AlertStage {
 }
 
 impl AlertStage {
-    /// Returns the stage of an alert whose series has just come.
+    /// Returns the stage of an alert whose series has just appeared.
     pub fn begun(at_ms: TimestampMs) -> Self {
         Self { active_at_ms: at_ms, fired_at_ms: None, kept_since_ms: None, resolved_at_ms: None }
     }
@@ -69,11 +69,11 @@ impl AlertStage {
 /// One alert of a rule. Its labels are its identity, and are kept beside it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleAlert {
-    /// When it came how far.
+    /// The times of its state changes.
     pub stage: AlertStage,
     /// The last value of its series.
     pub value: f64,
-    /// As of that value.
+    /// The annotations, expanded for that value.
     pub annotations: AlertAnnotations,
     /// When it was last given to the senders; `None` when this process has not done that.
     pub sent_at_ms: Option<TimestampMs>,

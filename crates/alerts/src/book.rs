@@ -1,7 +1,7 @@
 //! The book: the alerts of all groups, as a pure function of the commands applied to it.
 //!
-//! Its snapshot is a list of commands that make an equal book of an empty one. A clone shares everything, so a snapshot is written
-//! while the book changes: what changes then is copied first, of one group.
+//! Its snapshot is a list of commands that rebuild the book from an empty one. A clone shares everything, so a snapshot can be
+//! written while the book changes: a group is copied before it changes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -11,21 +11,21 @@ use model::{Epoch, LabelSet, TimestampMs};
 
 use crate::command::{BookCommand, GroupRight, PART_BYTES, RuleChange, RuleId, put_bytes};
 
-/// The most alerts of all groups together.
+/// The maximum number of alerts in all groups together.
 const ALERTS_MAX: usize = 100_000;
-/// The most bytes of all groups and alerts together, with what they take beside their contents.
+/// The maximum bytes of all groups and alerts together, including their overhead.
 const BYTES_MAX: usize = 128 << 20;
-/// What an alert takes beside its labels and its stored form: two shared allocations and its place in a map.
+/// The overhead of an alert beyond its labels and stored form: two shared allocations and its map entry.
 const ALERT_OVERHEAD_BYTES: usize = 96;
-/// What a group takes beside its name and its alerts.
+/// The overhead of a group beyond its name and its alerts.
 const GROUP_OVERHEAD_BYTES: usize = 256;
-/// When room is needed, groups go that nobody has had for this long: their rules are gone.
+/// When room is needed, groups that no ruler has held for this long are dropped: their rules are gone.
 const ABANDONED_MS: i64 = 24 * 3_600_000;
 
-/// Why a command was not done. Nothing was changed, but for abandoned groups that may be gone.
+/// Why a command was refused. Nothing was changed, except that abandoned groups may have been dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BookError {
-    /// Somebody else has the group, or nobody took it.
+    /// Another ruler has the group, or no ruler has taken it.
     #[error("alerts of {group:?} are not held with epoch {epoch}")]
     Fenced {
         /// Name of the group.
@@ -50,9 +50,9 @@ pub struct AlertBookState {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupBook {
     epoch: Epoch,
-    /// The newest time that a command of the group told.
+    /// The newest time in any command of the group.
     touched_ms: TimestampMs,
-    /// Those with alerts.
+    /// The rules that have alerts.
     rules: BTreeMap<RuleId, RuleBook>,
 }
 
@@ -63,7 +63,7 @@ pub struct RuleBook {
     pub evaluated_ms: TimestampMs,
     /// Slot of the last change; see [`RuleChange::settled_ms`].
     pub settled_ms: TimestampMs,
-    /// Where people see the rule's expression; empty when nobody said.
+    /// The link to the rule's expression; empty if unknown.
     pub source: Arc<str>,
     /// By their labels, in their stored form.
     pub alerts: BTreeMap<LabelSet, Arc<[u8]>>,
@@ -97,7 +97,7 @@ impl AlertBookState {
         self.groups.iter().map(|(name, group)| (name.as_str(), group))
     }
 
-    /// Returns whether nobody ever took a group, or all were dropped.
+    /// Returns whether no ruler ever took a group, or all were dropped.
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
@@ -133,7 +133,7 @@ impl AlertBookState {
             change.put.iter().filter(|(labels, _)| is_new(labels)).count()
         };
         let alerts = changes.iter().map(new).sum();
-        // What is replaced frees its room only afterwards, so this may be too much, by one command.
+        // Replaced alerts free their room only afterwards, so this may overestimate by one command.
         let put = changes.iter().flat_map(|change| &change.put);
         let sources: usize = changes.iter().map(|change| change.source.len()).sum();
         let bytes = sources + put.map(|(labels, alert)| alert_bytes(labels, alert)).sum::<usize>();
@@ -178,7 +178,7 @@ impl AlertBookState {
         group.map(|group| &**group).ok_or_else(|| fenced(right))
     }
 
-    /// Makes sure that more fits in; drops abandoned groups if that is needed.
+    /// Checks that more fits in, and drops abandoned groups if needed.
     fn make_room(
         &mut self,
         alerts: usize,
@@ -199,7 +199,7 @@ impl AlertBookState {
         if fits(self) { Ok(()) } else { Err(BookError::Full) }
     }
 
-    /// Takes a group that is gone off the sums.
+    /// Subtracts a removed group from the totals.
     fn discount(&mut self, name: &str, gone: Option<Arc<GroupBook>>) {
         let Some(gone) = gone else { return };
         self.bytes -= name.len() + GROUP_OVERHEAD_BYTES;
@@ -217,13 +217,13 @@ impl GroupBook {
         &self.rules
     }
 
-    /// Returns the newest time that a command of the group told: whoever has the group tells one at least each minute while it has
+    /// Returns the newest time in any command of the group. The group's ruler sends one at least every minute while it has
     /// alerts.
     pub fn touched_ms(&self) -> TimestampMs {
         self.touched_ms
     }
 
-    /// Returns the command that follows `last` among those that make an equal group in a book without it; the first one for
+    /// Returns the command that follows `last` among those that rebuild the group in a book without it; the first one for
     /// `None`. Each is far below the longest command, so a large group can be sent and stored bit by bit.
     pub fn command_after(&self, name: &str, last: Option<&BookCommand>) -> Option<BookCommand> {
         let right = GroupRight { group: name.to_owned(), epoch: self.epoch };
@@ -309,7 +309,7 @@ mod tests {
             .try_for_each(|part| book.apply(BookCommand::Change { right: right.clone(), rules: vec![part] }))
     }
 
-    /// Makes an equal book by the commands of the snapshot.
+    /// Rebuilds a book from the commands of its snapshot.
     fn copy(book: &AlertBookState) -> AlertBookState {
         let mut copy = AlertBookState::default();
         for (name, group) in book.groups() {

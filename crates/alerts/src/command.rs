@@ -1,7 +1,7 @@
 //! The commands of the book, with their one encoding.
 //!
-//! Binary, unlike the other commands of the control group, because a storm of alerts is many of them. The first byte tells them
-//! apart: it is this format's version, and JSON begins with a printable character.
+//! Binary, unlike the other commands of the control group, because a storm of alerts is many of them. The first byte
+//! distinguishes them: it is this format's version, and JSON begins with a printable character.
 
 use std::sync::Arc;
 
@@ -16,21 +16,21 @@ pub const VERSION: u8 = 1;
 pub const COMMAND_BYTES_MAX: usize = 256 << 10;
 /// Many alerts are cut into commands of about this size: leases wait behind each.
 pub(crate) const PART_BYTES: usize = COMMAND_BYTES_MAX / 4;
-/// What a command takes beside the alerts of one rule, but for the group's name.
+/// The overhead of a command beyond the alerts of one rule and the group's name.
 const OVERHEAD_BYTES_MAX: usize = 64;
 
 const TAKE: u8 = 1;
 const CHANGE: u8 = 2;
 const DROP: u8 = 3;
 
-/// Names a rule within its group, across reloads: a hash of its name, its labels, and how many equal ones stand before it.
+/// Names a rule within its group, across reloads: a hash of its name, its labels, and how many equal ones precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleId(u64);
 
 impl RuleId {
     /// Names the rule that is the `nth` (from 0) in its group with this name and these labels.
     pub fn new<'a>(name: &str, labels: impl IntoIterator<Item = (&'a str, &'a str)>, nth: usize) -> Self {
-        // No label is called so.
+        // No label has such a name.
         let own = [("\0alert", name.to_owned()), ("\0nth", nth.to_string())];
         let labels = labels.into_iter().map(|(name, value)| (name, value.to_owned()));
         Self(LabelSet::from_pairs(own.into_iter().chain(labels)).stable_hash())
@@ -46,7 +46,7 @@ pub struct GroupRight {
     pub epoch: Epoch,
 }
 
-/// What became of one rule's alerts.
+/// The changes to one rule's alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleChange {
     /// Id of the rule.
@@ -55,11 +55,11 @@ pub struct RuleChange {
     pub evaluated_ms: TimestampMs,
     /// Until which slot an alert whose series is absent stays as it is, since there was an outage.
     pub settled_ms: TimestampMs,
-    /// Where people see the rule's expression; empty: as before.
+    /// The link to the rule's expression; empty if unchanged.
     pub source: Arc<str>,
     /// Alerts that are forgotten.
     pub removed: Vec<LabelSet>,
-    /// Alerts that are new or came further, in their stored form.
+    /// Alerts that are new or changed state, in their stored form.
     pub put: Vec<(LabelSet, Arc<[u8]>)>,
 }
 
@@ -121,7 +121,7 @@ impl RuleChange {
         for _ in 0..cursor.count(2)? {
             let labels = read_labels(cursor)?;
             let alert = cursor.bytes()?;
-            // The book keeps bytes, and whoever takes the group over relies on them.
+            // The book keeps bytes, and a ruler that takes the group over relies on them.
             RuleAlert::decode(alert).map_err(|_| cursor.malformed("an alert is malformed"))?;
             put.push((labels, Arc::from(alert)));
         }
@@ -129,12 +129,12 @@ impl RuleChange {
     }
 }
 
-/// Returns what a removed alert takes in a command, at most.
+/// Returns the maximum size of a removed alert in a command.
 fn removed_bytes(labels: &LabelSet) -> usize {
     labels.as_bytes().len() + 5
 }
 
-/// Returns what an alert takes in a command, at most.
+/// Returns the maximum size of an alert in a command.
 pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
     labels.as_bytes().len() + alert.len() + 10
 }
@@ -142,23 +142,23 @@ pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
 /// A change of the book.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BookCommand {
-    /// Takes a group over: whoever had it before can change nothing any more. Again, it changes nothing.
+    /// Takes a group over: its previous holder can no longer change it. Idempotent.
     Take {
-        /// Which, and under which lease.
+        /// The group, and the epoch of its lease.
         right: GroupRight,
         /// The proposer's wall clock.
         at_ms: TimestampMs,
     },
-    /// Changes alerts of a group that was taken. Again, it changes nothing.
+    /// Changes alerts of a group that was taken. Idempotent.
     Change {
-        /// Which, and under which lease.
+        /// The group, and the epoch of its lease.
         right: GroupRight,
         /// Changes, by rule.
         rules: Vec<RuleChange>,
     },
     /// Forgets a group with its alerts: its rules are gone.
     Drop {
-        /// Which, and under which lease.
+        /// The group, and the epoch of its lease.
         right: GroupRight,
     },
 }

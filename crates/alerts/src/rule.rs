@@ -1,8 +1,8 @@
-//! One alerting rule's alerts, and what the result of its query makes of them.
+//! One alerting rule's alerts, and how the result of its query changes them.
 //!
 //! At each slot of its group: [`RuleMemory::evaluate`] with the result; [`RuleMemory::changes`] are committed to the book;
-//! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] go to whoever is told. Source of the states: Prometheus
-//! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was away: see `docs/alerts.md`.
+//! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] are sent to Alertmanagers. Source of the states: Prometheus
+//! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,28 +15,28 @@ use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 use crate::book::RuleBook;
 use crate::command::{RuleChange, RuleId};
 
-/// For how long it is told that an alert is over, as Prometheus does. The last time is before its end, as the compliance
-/// specification of alert generators has it.
+/// How long a resolved alert keeps being sent, as in Prometheus. It is last sent before that period ends, as the compliance
+/// specification of alert generators requires.
 const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 /// An alert with longer labels is not put into the book.
 const LABELS_BYTES_MAX: usize = 64 << 10;
-/// The label of `ALERTS` that tells the state.
+/// The label of `ALERTS` that holds the state.
 const STATE_LABEL: &str = "alertstate";
 
-/// What holds for all alerting rules.
+/// The delays and intervals that apply to all alerting rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlertTimes {
-    /// How long the time between two evaluations may be until data may be missing: how far back queries look.
+    /// The longest gap between two evaluations before data may be missing: the query lookback.
     pub lookback_ms: i64,
-    /// How long an outage may be until pending alerts are forgotten.
+    /// The longest outage that pending alerts survive.
     pub outage_tolerance_ms: i64,
-    /// How long an alert at least stays pending after an outage, if its rule's `for` is as long.
+    /// The minimum time that an alert stays pending after an outage, if its rule's `for` is at least as long.
     pub grace_ms: i64,
-    /// How often whoever is told hears of an alert again.
+    /// How often an alert is sent again.
     pub resend_delay_ms: i64,
 }
 
-/// What a rule and its group say.
+/// The settings of a rule and its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleTerms {
     /// Duration of `for`.
@@ -63,7 +63,7 @@ pub struct FoundAlert {
 /// Why a result made no alerts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// Two series of the result are one alert. Nothing changed.
+    /// Two series of the result map to the same alert. Nothing changed.
     #[error("vector contains metrics with the same labelset after applying alert labels")]
     SameLabelset,
     /// More alerts than the group's limit. All of the rule's alerts are forgotten.
@@ -76,16 +76,16 @@ pub enum RuleError {
     },
 }
 
-/// What somebody is told of an alert.
+/// An alert as it is sent to Alertmanagers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlertNotice {
     /// Labels of the alert.
     pub labels: LabelSet,
-    /// As of its last value.
+    /// The annotations, expanded for its last value.
     pub annotations: AlertAnnotations,
     /// When it began to fire.
     pub starts_at_ms: TimestampMs,
-    /// When it was over, or will be unless something else is said before.
+    /// When it ended, or will end unless it is updated before.
     pub ends_at_ms: TimestampMs,
 }
 
@@ -98,9 +98,9 @@ pub struct RuleMemory {
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
     settled_ms: TimestampMs,
     in_book: BTreeMap<LabelSet, BookedAlert>,
-    /// Where people see the rule's expression, as the book has it.
+    /// The link to the rule's expression, as the book has it.
     source: Arc<str>,
-    /// Whether nobody is told of what the book does not have.
+    /// Whether changes are withheld from notices until the book has them.
     withholds_news: bool,
 }
 
@@ -118,7 +118,7 @@ impl From<&RuleAlert> for BookedAlert {
 }
 
 impl RuleMemory {
-    /// Takes a rule's alerts from the book.
+    /// Loads a rule's alerts from the book.
     pub fn from_book(book: &RuleBook) -> Self {
         let alert = |(labels, bytes): (&LabelSet, &Arc<[u8]>)| {
             let alert = RuleAlert::decode(bytes).expect("the book holds only alerts that were decoded once");
@@ -133,10 +133,10 @@ impl RuleMemory {
         Self { alerts, evaluated_ms, settled_ms, in_book, source, withholds_news: false }
     }
 
-    /// Takes in the result of the rule's query at a slot.
+    /// Applies the result of the rule's query at a slot.
     ///
     /// # Errors
-    /// [`RuleError`]; then there is nothing to store and nobody to tell.
+    /// [`RuleError`]; then there is nothing to store or send.
     pub fn evaluate(
         &mut self,
         found: Vec<FoundAlert>,
@@ -185,7 +185,7 @@ impl RuleMemory {
         Ok(())
     }
 
-    /// Sees to it that the time since the last answer does not count when it was so long that data may be missing.
+    /// Discounts the time since the last answer if it was so long that data may be missing.
     fn mind_outage(&mut self, slot_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) {
         let Some(evaluated_ms) = self.evaluated_ms.filter(|_| !self.alerts.is_empty()) else { return };
         let away_ms = slot_ms - evaluated_ms - terms.interval_ms;
@@ -209,8 +209,7 @@ impl RuleMemory {
         self.changes_if(rule, |known, alert| known.stage != alert.stage)
     }
 
-    /// As [`RuleMemory::changes`], with the annotations of firing alerts that read differently now: whoever notifies takes them from
-    /// the book.
+    /// As [`RuleMemory::changes`], with the annotations of firing alerts that have changed: notifiers read them from the book.
     pub fn changes_and_annotations(&self, rule: RuleId) -> Option<RuleChange> {
         self.changes_if(rule, |known, alert| {
             let is_firing = alert.stage.state() == AlertState::Firing;
@@ -235,7 +234,7 @@ impl RuleMemory {
         is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
     }
 
-    /// Returns the change that tells the book of the last slot alone; without it a successor would take the time since then for an
+    /// Returns a change that records only the last slot; without it a successor would mistake the time since then for an
     /// outage. `None` when the book has no alerts of the rule.
     pub fn last_slot(&self, rule: RuleId) -> Option<RuleChange> {
         (!self.in_book.is_empty()).then(|| self.progress(rule))
@@ -285,12 +284,12 @@ impl RuleMemory {
         left.filter_map(notice).collect()
     }
 
-    /// Returns where people see the rule's expression, as the book has it; empty when nobody said.
+    /// Returns the link to the rule's expression, as the book has it; empty if unknown.
     pub fn source(&self) -> &str {
         &self.source
     }
 
-    /// Forgets all alerts: their rule is gone. The book still has to be told.
+    /// Forgets all alerts: their rule is gone. The book still has to be updated.
     pub fn clear(&mut self) {
         self.alerts.clear();
     }
@@ -300,7 +299,7 @@ impl RuleMemory {
         self.alerts.iter().filter(|(_, alert)| alert.stage.state() != AlertState::Resolved)
     }
 
-    /// Returns the series that tell of pending and firing alerts, with their values.
+    /// Returns the series that describe pending and firing alerts, with their values.
     pub fn series(&self) -> Vec<(LabelSet, f64)> {
         let both = |(labels, alert): (&LabelSet, &RuleAlert)| {
             let mut named = labels.to_builder();
@@ -312,18 +311,18 @@ impl RuleMemory {
         self.active().flat_map(both).collect()
     }
 
-    /// Has nobody told of what the book does not have, until [`RuleMemory::release_news`]: it is about to be committed, and that may
-    /// fail.
+    /// Withholds from notices what the book does not have yet, until [`RuleMemory::release_news`]: it is about to be committed,
+    /// and that may fail.
     pub fn withhold_news(&mut self) {
         self.withholds_news = true;
     }
 
-    /// Lets everything be told: what the book takes is committed.
+    /// Stops withholding changes: everything that the book accepts is committed.
     pub fn release_news(&mut self) {
         self.withholds_news = false;
     }
 
-    /// Returns what is to be told at a time, and takes it as told.
+    /// Returns the notices that are due at a time, and marks them as sent.
     pub fn notices(&mut self, at_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) -> Vec<AlertNotice> {
         let ends_at_ms = at_ms + 4 * terms.interval_ms.max(times.resend_delay_ms);
         let mut notices = Vec::new();
@@ -343,7 +342,7 @@ impl RuleMemory {
         notices
     }
 
-    /// Returns what is told while the query is not answered: the last state, for as long as an outage may be.
+    /// Returns the notices to send while the query gets no answer: the last state, for as long as an outage is tolerated.
     pub fn notices_unanswered(
         &mut self,
         at_ms: TimestampMs,
@@ -357,7 +356,7 @@ impl RuleMemory {
         Vec::new()
     }
 
-    /// Returns the firing alerts for whoever will hear nothing more from here until `ends_at_ms`.
+    /// Returns the firing alerts for receivers that will get no further update from here until `ends_at_ms`.
     pub fn last_notices(&self, ends_at_ms: TimestampMs) -> Vec<AlertNotice> {
         let in_book = self.withholds_news.then_some(&self.in_book);
         let firing = self.active().filter(|(labels, alert)| may_tell(in_book, labels, alert));
@@ -366,15 +365,15 @@ impl RuleMemory {
 }
 
 impl RuleBook {
-    /// Returns what there is to tell of one of the rule's alerts, as the book has it; `None` of a pending one. One that fires ends at
-    /// `ends_at_ms`, unless something else is said before.
+    /// Returns the notice for one of the rule's alerts, as the book has it; `None` for a pending one. A firing one ends at
+    /// `ends_at_ms`, unless it is updated before.
     pub fn notice(labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
         let alert = RuleAlert::decode(stored).expect("the book holds only alerts that were decoded once");
         notice(labels, &alert, ends_at_ms)
     }
 }
 
-/// Returns whether an alert has come as far in the book, where that matters.
+/// Returns whether an alert has reached the same state in the book, if that is required.
 fn may_tell(in_book: Option<&BTreeMap<LabelSet, BookedAlert>>, labels: &LabelSet, alert: &RuleAlert) -> bool {
     in_book.is_none_or(|book| book.get(labels).is_some_and(|known| known.stage == alert.stage))
 }
@@ -405,7 +404,7 @@ fn continues_absent(
     }
 }
 
-/// Lets an alert whose series is there go on.
+/// Advances an alert whose series is present.
 fn advance_present(stage: &mut AlertStage, slot_ms: TimestampMs, for_ms: i64) {
     stage.kept_since_ms = None;
     let is_due = slot_ms - stage.active_at_ms >= for_ms;
@@ -417,7 +416,7 @@ fn advance_present(stage: &mut AlertStage, slot_ms: TimestampMs, for_ms: i64) {
     }
 }
 
-/// Returns what is told of an alert; `None` of a pending one.
+/// Returns the notice for an alert; `None` for a pending one.
 fn notice(labels: &LabelSet, alert: &RuleAlert, ends_at_ms: TimestampMs) -> Option<AlertNotice> {
     Some(AlertNotice {
         labels: labels.clone(),

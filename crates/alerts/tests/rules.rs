@@ -37,8 +37,8 @@ fn labels(name: &str) -> LabelSet {
     LabelSet::from_pairs([("alertname", "A"), ("i", name)])
 }
 
-/// Evaluates at slot after slot: `x` the series is there, `_` it is not, `?` nobody evaluates, `e` the query is not answered.
-/// Returns the states: `p` pending, `f` firing, `r` resolved, `.` none; in upper case where somebody was told.
+/// Evaluates at slot after slot: `x` the series is there, `_` it is not, `?` no ruler evaluates, `e` the query is not answered.
+/// Returns the states: `p` pending, `f` firing, `r` resolved, `.` none; in upper case where a notice was sent.
 fn states(script: &str, terms: RuleTerms) -> String {
     let mut memory = RuleMemory::default();
     let slot = |(minute, now): (i64, char)| {
@@ -311,7 +311,7 @@ impl TestRuler {
         Self { memory, right, rule }
     }
 
-    /// Evaluates, commits through the encoding, and returns what is stored and when each alert that is told began.
+    /// Evaluates, commits through the encoding, and returns what is stored and when each alert that is sent began.
     fn step(
         &mut self,
         book: &mut AlertBookState,
@@ -340,7 +340,7 @@ impl TestRuler {
 type Seen = (Vec<(LabelSet, alerts::AlertStage)>, Vec<(LabelSet, i64)>, Vec<(LabelSet, f64)>);
 
 proptest! {
-    /// Whenever a ruler is replaced by another one, everything goes on as if it had not been.
+    /// Whenever a ruler is replaced by another one, everything continues as if it had not been.
     #[test]
     fn a_hand_over_changes_nothing(
         slots in prop::collection::vec((prop::collection::btree_set(0u8..4, 0..4), any::<bool>()), 1..40),

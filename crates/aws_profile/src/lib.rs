@@ -9,14 +9,14 @@ use std::path::PathBuf;
 const OTHER_SOURCES: [&str; 3] =
     ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
 
-/// What the files say of a profile.
+/// The settings of a profile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwsProfile {
     settings: BTreeMap<String, String>,
 }
 
 impl AwsProfile {
-    /// Reads the profile that is meant where nobody names one; `None` also when the environment has credentials itself.
+    /// Reads the profile to use when the configuration names none; `None` also when the environment has credentials itself.
     ///
     /// # Errors
     /// As [`AwsProfile::read`].
@@ -27,7 +27,7 @@ impl AwsProfile {
         Self::read(None, variable).map_err(|reason| format!("AWS_PROFILE: {reason}"))
     }
 
-    /// Reads a profile: the one that is named, else the one in `AWS_PROFILE`, else `default`. `None` when nobody names one and the
+    /// Reads a profile: the one that is named, else the one in `AWS_PROFILE`, else `default`. `None` when none is named and the
     /// default one has no keys.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 /// A cluster whose groups carry out changes at once.
 struct PlannedCluster {
     state: ControlState,
-    /// Ingesters that were away longer than the grace time.
+    /// Ingesters that were unreachable longer than the grace time.
     lost: BTreeSet<NodeId>,
     /// Voters of each group, according to Raft.
     voters: BTreeMap<GroupName, Vec<NodeId>>,

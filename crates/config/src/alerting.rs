@@ -20,7 +20,7 @@ const API_VERSION: &str = "v2";
 /// The section `alerting`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AlertingConfig {
-    /// Applied to each alert before it is sent to anybody.
+    /// Applied to each alert before it is sent to any Alertmanager.
     pub alert_relabel: Vec<RelabelRule>,
     /// In the order of the file.
     pub alertmanagers: Vec<AlertmanagersConfig>,
@@ -29,9 +29,9 @@ pub struct AlertingConfig {
 /// Alertmanagers that are discovered and contacted in the same way, validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertmanagersConfig {
-    /// How they are spoken to, unless relabeling says otherwise.
+    /// The URL scheme, unless relabeling changes it.
     pub scheme: UrlScheme,
-    /// The path below which their API lies.
+    /// The path prefix of their API.
     pub path_prefix: String,
     /// How long one request may take.
     pub timeout_ms: u64,
@@ -41,9 +41,9 @@ pub struct AlertmanagersConfig {
     pub relabel: Vec<RelabelRule>,
     /// Applied to each alert that they get, after [`AlertingConfig::alert_relabel`].
     pub alert_relabel: Vec<RelabelRule>,
-    /// Given by hand.
+    /// Statically configured Alertmanagers.
     pub static_configs: Vec<StaticConfig>,
-    /// Where others are looked for.
+    /// Service discoveries for further Alertmanagers.
     pub discoveries: Vec<DiscoveryConfig>,
 }
 
@@ -119,7 +119,7 @@ fn api_version(text: &str) -> Result<(), String> {
     Err(format!("expected Alertmanager api version to be one of [{API_VERSION}] but got {text}"))
 }
 
-/// Refuses a URL in place of an address, which nothing would make one of later.
+/// Refuses a URL in place of an address: no later step would turn it into one.
 fn check_address(target: &SpannedText, place: &KeyPath, faults: &mut ConfigFaults) {
     if target.value.contains('/') {
         let target_text = quote(&target.value);

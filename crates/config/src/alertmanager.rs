@@ -1,7 +1,7 @@
 //! `alertmanager.yml`: receivers of notifications, routes, inhibition and mute times.
 //!
-//! It reads as `prometheus.yml` does: all faults are collected and reported together, each with its key path and position.
-//! Routes keep what is written at them; what they take from the routes above is for whoever plans notifications.
+//! It is read like `prometheus.yml`: all faults are collected and reported together, each with its key path and position.
+//! Routes keep only their own settings; the notification planner applies inheritance.
 //!
 //! Not here: the templates themselves, whose syntax is checked where they are rendered.
 
@@ -30,7 +30,7 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::yaml::{self, FileKind, YamlDocument};
 use crate::{ConfigError, ValueSources, raw, rules};
 
-/// When an alert ends that nobody repeats, unless configured.
+/// The default time after which an alert that is not repeated ends.
 const RESOLVE_TIMEOUT_MS: u64 = 300_000;
 
 /// The validated file.
@@ -38,17 +38,17 @@ const RESOLVE_TIMEOUT_MS: u64 = 300_000;
 pub struct AlertmanagerConfig {
     /// How long an alert lasts that names no end and is not repeated.
     pub resolve_timeout_ms: u64,
-    /// The root of the routes; it takes every alert.
+    /// The root of the routes; it matches every alert.
     pub route: AlertRoute,
     /// Which alerts hide which others.
     pub inhibit_rules: Vec<InhibitRule>,
     /// In the order of the file; names are unique.
     pub receivers: Vec<ReceiverConfig>,
-    /// By name. A time is within when one of the list holds.
+    /// Keyed by name. A time is within an entry if any interval of its list contains it.
     pub time_intervals: BTreeMap<String, Vec<TimeInterval>>,
     /// Patterns of files with templates, made absolute.
     pub templates: Vec<PathBuf>,
-    /// What was accepted and should be written otherwise, one sentence each; to be logged.
+    /// Warnings to log about settings that are accepted but should be changed.
     pub warnings: Vec<String>,
     /// The file with all defaults and without secrets, as YAML.
     pub shown: String,
@@ -111,7 +111,7 @@ struct WrittenMatchers {
 }
 
 impl WrittenMatchers {
-    /// Returns all matchers, in the order of a group's key; `prefix` is what the keys begin with.
+    /// Returns all matchers, in the order of a group's key; `prefix` is the prefix of the keys.
     fn build(self, prefix: &str, place: &KeyPath, faults: &mut ConfigFaults) -> Vec<AlertMatcher> {
         let mut matchers = Vec::new();
         let by_name = [

@@ -37,7 +37,7 @@ impl KeyPath {
 /// The errors and warnings found so far.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFaults {
-    /// Whether a key that nobody knows is no fault.
+    /// Whether unknown keys are ignored.
     ignores_unknown_keys: bool,
     faults: Vec<ConfigFault>,
     warnings: Vec<String>,
@@ -49,7 +49,7 @@ impl ConfigFaults {
         Self { ignores_unknown_keys: true, ..Self::default() }
     }
 
-    /// Notes a fault of a value that stands nowhere, or whose place says nothing.
+    /// Notes a fault without a position in the file.
     pub(crate) fn add(&mut self, place: &KeyPath, message: impl Into<String>) {
         self.faults.push(ConfigFault { path: place.0.clone(), position: None, message: message.into() });
     }
@@ -60,7 +60,7 @@ impl ConfigFaults {
         self.faults.push(ConfigFault { path: place.0.clone(), position, message: message.into() });
     }
 
-    /// Notes a key that nobody knows, with the one that was probably meant.
+    /// Notes an unknown key, with the one that was probably meant.
     pub(crate) fn unknown(&mut self, place: &KeyPath, key: &SpannedText, known: &'static [&'static str]) {
         if self.ignores_unknown_keys {
             return;
@@ -77,8 +77,8 @@ impl ConfigFaults {
         self.at(&place.key(&key.value), key, message);
     }
 
-    /// Returns the items of a list with their places. A blank one is a fault: whoever left it blank would miss what it stands
-    /// for.
+    /// Returns the items of a list with their key paths. A blank item is a fault: ignoring it would hide a mistake from the
+    /// file's author.
     pub(crate) fn items<T>(
         &mut self,
         place: &KeyPath,
@@ -133,7 +133,7 @@ impl ConfigFaults {
         convert(&value.value).map_err(|error| self.at(place, value, error.to_string())).ok()
     }
 
-    /// Runs a conversion on a value of which a blank one means the same as none.
+    /// Runs a conversion on a value, treating a blank one as absent.
     pub(crate) fn convert_given<T, E: ToString>(
         &mut self,
         place: &KeyPath,
@@ -143,7 +143,7 @@ impl ConfigFaults {
         self.convert(place, value.filter(|value| !value.value.is_empty()), convert)
     }
 
-    /// Reads a duration in milliseconds; a blank one is none.
+    /// Reads a duration in milliseconds; a blank one counts as absent.
     pub(crate) fn duration(&mut self, place: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
         let parse = |text: &str| {
             model::time::parse_duration_ms(text).map_err(|error| match text.parse::<f64>() {
@@ -154,7 +154,7 @@ impl ConfigFaults {
         self.convert_given(place, value, parse)
     }
 
-    /// Reads a size in bytes; a blank one is none.
+    /// Reads a size in bytes; a blank one counts as absent.
     pub(crate) fn size(&mut self, place: &KeyPath, value: Option<&SpannedText>) -> Option<u64> {
         self.convert_given(place, value, parse_size_bytes)
     }

@@ -75,7 +75,7 @@ pub(crate) fn build_all(
             $(let what = concat!("section in ", stringify!($key));
             for (place, one) in faults.items(&place.key(stringify!($key)), raw.$key.take(), what) {
                 one.report(&place, faults);
-                // `None` where a fault leaves nothing to look at.
+                // `None` if a fault makes the section unusable.
                 let built = Option::from($build(one, &place, sources, faults));
                 all.extend(built.map(DiscoveryConfig::$variant));
             })*

@@ -28,7 +28,7 @@ impl fmt::Display for TextPosition {
 pub struct ConfigFault {
     /// The key, like `scrape_configs[2].relabel_configs[0].regex`.
     pub path: String,
-    /// Where its value stands, when it stands anywhere.
+    /// The position of its value, if it has one.
     pub position: Option<TextPosition>,
     /// What is wrong, with the value.
     pub message: String,
@@ -52,7 +52,7 @@ pub enum ConfigError {
         /// What was found there and what was expected.
         message: String,
     },
-    /// The text can be read and says something that cannot be: all such faults, in the order of the checks.
+    /// The text parses but is invalid: all such faults, in the order of the checks.
     #[error("{}", list(.0))]
     Invalid(Vec<ConfigFault>),
 }

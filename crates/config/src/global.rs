@@ -23,7 +23,7 @@ pub struct ScrapeDefaults {
     pub scrape_interval_ms: u64,
     /// How long one scrape may take, at most the interval.
     pub scrape_timeout_ms: u64,
-    /// What to ask targets for, most wanted first, where it is configured.
+    /// The formats to request from targets, most preferred first, if configured.
     pub scrape_protocols: Option<Vec<ScrapeProtocol>>,
     /// How often rules are evaluated.
     pub evaluation_interval_ms: u64,
@@ -37,13 +37,13 @@ pub struct ScrapeDefaults {
     pub name_validation: NameValidation,
     /// How targets are asked to escape names.
     pub escaping: EscapingScheme,
-    /// Whether three more series say something of each scrape.
+    /// Whether each scrape reports three extra series.
     pub extra_scrape_metrics: bool,
     /// Which histograms are stored.
     pub histograms: HistogramRules,
-    /// Where failed scrapes are written down.
+    /// The log file for failed scrapes.
     pub failure_log: Option<PathBuf>,
-    /// Where queries are written down.
+    /// The log file for queries.
     pub query_log: Option<PathBuf>,
     /// What one query may cost.
     pub query_cost: QueryCost,
@@ -155,7 +155,7 @@ impl raw::Global {
     }
 }
 
-/// Returns a file that something is written down in; an empty name is none.
+/// Returns the path of a log file; an empty name means no file.
 pub(crate) fn log_file(given: Option<SpannedText>, sources: ValueSources<'_>) -> Option<PathBuf> {
     let file = given.map(|file| file.value).filter(|file| !file.is_empty())?;
     Some(sources.base_dir.join(file))

@@ -24,7 +24,7 @@ const RESERVED: [&str; 16] = [
     "x-prometheus-remote-write-version",
 ];
 
-/// Reads the section; `authorization` is what a person is told who sets that header here.
+/// Reads the section; `authorization` is the error message for setting that header here.
 pub(crate) fn build(
     raw: Option<BTreeMap<String, SpannedText>>,
     authorization: &str,

@@ -51,7 +51,7 @@ pub enum SecretSource {
 }
 
 impl SecretSource {
-    /// Returns the file, if it is one.
+    /// Returns the file's path, if the secret is in a file.
     pub fn file(&self) -> Option<&Path> {
         match self {
             Self::File(path) => Some(path),
@@ -77,7 +77,7 @@ pub enum HttpAuthentication {
         /// Text after the type in the header.
         credentials: SecretSource,
     },
-    /// A token that another server gives.
+    /// A token issued by an OAuth 2.0 server.
     Oauth2(Box<OauthConfig>),
     /// `token=` and the token, which Marathon alone understands.
     Token(SecretSource),
@@ -88,15 +88,15 @@ pub enum HttpAuthentication {
 pub struct HttpClient {
     /// The header, if one is sent.
     pub authentication: Option<HttpAuthentication>,
-    /// Whether an answer that points elsewhere is followed.
+    /// Whether redirects are followed.
     pub follow_redirects: bool,
     /// Certificates and names.
     pub tls: TlsClient,
-    /// What stands between.
+    /// Proxy settings.
     pub proxy: ProxyConfig,
     /// Further headers, each with its values.
     pub headers: Vec<(String, Vec<SecretSource>)>,
-    /// A socket of this machine that is asked in place of the server's address.
+    /// A Unix socket to connect to instead of the server's address.
     pub unix_socket: Option<PathBuf>,
 }
 
@@ -114,7 +114,7 @@ impl Default for HttpClient {
 }
 
 impl HttpClient {
-    /// Returns the files that are read when a server is asked.
+    /// Returns the files that are read for a request.
     pub fn files(&self) -> Vec<&Path> {
         let credentials = match &self.authentication {
             Some(HttpAuthentication::Basic { username, password }) => vec![username, password],
@@ -295,7 +295,7 @@ fn authorization(
     }
 }
 
-/// Reads a text that is given itself or by file.
+/// Reads a text that is given inline or in a file.
 pub(crate) fn pair(
     inline: Option<SpannedText>,
     file: Option<SpannedText>,

@@ -44,17 +44,17 @@ impl UrlScheme {
 /// Validated URL of an HTTP resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HttpUrl {
-    /// How the server is spoken to.
+    /// Protocol of the URL.
     pub scheme: UrlScheme,
     /// `host` or `host:port`.
     pub address: String,
     /// Escaped path and query, beginning with a slash.
     pub path_and_query: String,
-    /// Who asks, where the URL says so. Never shown.
+    /// User and password, if the URL has them. Never shown.
     pub user: Option<Box<UrlUser>>,
 }
 
-/// User and password as they stand in a URL: sent as basic authentication when the configuration has no other.
+/// User and password from a URL: sent as basic authentication when the configuration has no other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UrlUser {
     /// Name of the user.
@@ -128,7 +128,7 @@ impl HttpUrl {
         Ok(Self { path_and_query: with_slash(&format!("{path}{query}")), ..self.clone() })
     }
 
-    /// Returns what a socket connects to.
+    /// Returns the host and port to connect to.
     ///
     /// # Errors
     /// When the address is neither `host` nor `host:port`.
@@ -143,7 +143,7 @@ fn with_slash(target: &str) -> String {
     if target.starts_with('/') { target.to_owned() } else { format!("/{target}") }
 }
 
-/// Returns whether a reference is a whole URL: its scheme stands before everything else.
+/// Returns whether a reference is an absolute URL, which begins with a scheme.
 fn has_scheme(reference: &str) -> bool {
     let Some((scheme, _)) = reference.split_once(':') else { return false };
     scheme.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -296,7 +296,7 @@ mod tests {
         assert_eq!(HttpUrl::parse("http://a/b@c").expect("a URL").user, None);
     }
 
-    /// Those of RFC 3986, section 5.4, as far as they are HTTP; Go resolves them alike.
+    /// The HTTP examples of RFC 3986, section 5.4; Go resolves them alike.
     #[test]
     fn references() {
         let base = HttpUrl::parse("http://a:1/b/c/d;p?q").expect("a URL");

@@ -30,7 +30,7 @@ struct OpenNode {
 }
 
 impl Config {
-    /// Returns the configuration with its defaults, for people and programs.
+    /// Returns the configuration with its defaults, for display and for tools.
     pub fn in_force(&self) -> RedactedConfig {
         let Some(mut file) = read(&self.shown.yaml) else { return self.shown.clone() };
         let global = file.entry_first("global");
@@ -57,7 +57,7 @@ impl Config {
         RedactedConfig { yaml: file.write(), jobs }
     }
 
-    /// Adds to a scrape job what it has by default.
+    /// Adds the defaults to a scrape job.
     fn complete(&self, job: &mut YamlNode) {
         let name = job.get("job_name").map(|name| name.trim_matches(['"', '\'']).to_owned());
         let known = |config: &&ScrapeConfig| Some(&config.job_name) == name.as_ref();
@@ -80,7 +80,7 @@ impl Config {
     }
 }
 
-/// Reads the first document; `None` when it has what is not understood here.
+/// Reads the first document; `None` if it uses unsupported YAML.
 fn read(yaml: &str) -> Option<YamlNode> {
     let mut anchors: HashMap<usize, YamlNode> = HashMap::new();
     let mut open: Vec<OpenNode> = Vec::new();
@@ -101,7 +101,7 @@ fn read(yaml: &str) -> Option<YamlNode> {
             }
             Event::Scalar(value, style, anchor, _) => {
                 let written = span.slice(yaml)?.trim();
-                // What spans lines is written as a text in double quotes, whose escapes YAML has too.
+                // A multi-line value is written in double quotes, with escapes that YAML also has.
                 let is_block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
                 let is_long = is_block || written.contains('\n');
                 let text = if is_long { quote(&value) } else { written.to_owned() };
@@ -146,7 +146,7 @@ impl YamlNode {
         entries.iter().find(|(known, _)| known == key)?.1.scalar()
     }
 
-    /// Returns the value of a key, which comes first; an empty mapping if there was none.
+    /// Returns the value of a key and puts that key first; an empty mapping if there was none.
     fn entry_first(&mut self, key: &str) -> &mut Self {
         if !matches!(self, Self::Mapping(_)) {
             *self = Self::Mapping(Vec::new());
@@ -177,7 +177,7 @@ impl YamlNode {
         out
     }
 
-    /// Writes lines that begin `depth` blanks to the right; the first one's are there already.
+    /// Writes lines indented by `depth` spaces; the first line is already indented.
     fn write_block(&self, out: &mut String, depth: usize) {
         let indent = |out: &mut String, at: usize| {
             if at > 0 {

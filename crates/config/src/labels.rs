@@ -37,7 +37,7 @@ pub(crate) fn check(
     labels
 }
 
-/// Replaces `$name` and `${name}` by what a look-up says, and `$$` by a dollar sign, like Go's `os.Expand`.
+/// Replaces `$name` and `${name}` by the variable's value, and `$$` by a dollar sign, like Go's `os.Expand`.
 ///
 /// A variable that is not set becomes empty; its name is returned as well.
 pub(crate) fn expand(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> (String, Vec<String>) {
@@ -62,7 +62,7 @@ pub(crate) fn expand(text: &str, variable: &dyn Fn(&str) -> Option<String>) -> (
     (expanded, unset)
 }
 
-/// Returns the variable's name at the start of a text and how many bytes it takes; bad syntax is eaten without a name.
+/// Returns the variable's name at the start of a text and how many bytes it takes; bad syntax is consumed without a name.
 fn variable_name(text: &str) -> (Option<&str>, usize) {
     if let Some(braced) = text.strip_prefix('{') {
         return match braced.find('}') {

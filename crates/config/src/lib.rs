@@ -86,7 +86,7 @@ pub struct Config {
     pub scrape_config_files: Vec<PathBuf>,
     /// Patterns of rule files, made absolute.
     pub rule_files: Vec<PathBuf>,
-    /// Who is told of alerts.
+    /// The Alertmanagers that receive alerts.
     pub alerting: AlertingConfig,
     /// Settings of `storage.tsdb`.
     pub tsdb: TsdbConfig,
@@ -94,7 +94,7 @@ pub struct Config {
     pub exemplars_max: Option<u32>,
     /// Other systems that get what is scraped.
     pub remote_write: Vec<RemoteWrite>,
-    /// Other systems whose samples are read together with the own ones.
+    /// Other systems whose samples are read together with the local ones.
     pub remote_read: Vec<RemoteRead>,
     /// Where spans are sent.
     pub tracing: Option<TracingConfig>,
@@ -104,9 +104,9 @@ pub struct Config {
     pub log_level: Option<LogLevel>,
     /// Norn's own section.
     pub norn: NornConfig,
-    /// What was accepted without having an effect, one sentence each; to be logged.
+    /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
-    /// The file itself, for people.
+    /// The file itself, for display.
     pub shown: RedactedConfig,
 }
 
@@ -117,9 +117,9 @@ pub struct TsdbConfig {
     pub out_of_order_window_ms: Option<u64>,
     /// How long samples are kept.
     pub retention_ms: Option<u64>,
-    /// How many bytes all blocks take together at most.
+    /// The maximum size of all blocks together.
     pub retention_size_bytes: Option<u64>,
-    /// The same as a percentage of the disk, above 0 and up to 100.
+    /// The same limit as a percentage of the disk, above 0 and up to 100.
     pub retention_percentage: Option<f64>,
 }
 
@@ -143,7 +143,7 @@ pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Config, ConfigErro
 pub struct ScrapeFile {
     /// In the order of the file; names are unique.
     pub jobs: Vec<ScrapeConfig>,
-    /// What was accepted without having an effect, one sentence each; to be logged.
+    /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
 }
 
@@ -178,7 +178,7 @@ pub fn parse_target_groups(text: &str) -> Result<Vec<StaticConfig>, ConfigError>
     faults.into_result(groups)
 }
 
-/// Reads the text of a file that holds nothing but how servers are asked, as promtool's `--http.config.file` does.
+/// Reads the text of a file that holds nothing but HTTP client settings, as promtool's `--http.config.file` does.
 ///
 /// # Errors
 /// As for [`parse`].
@@ -194,7 +194,7 @@ impl Config {
     /// Adds the jobs of a file that `scrape_config_files` names.
     ///
     /// # Errors
-    /// As for [`parse`]; also when a job has the name of one that is there.
+    /// As for [`parse`]; also when a job has the name of an existing one.
     pub fn add_scrape_file(&mut self, text: &str, sources: ValueSources<'_>) -> Result<(), ConfigError> {
         let more = parse_scrape_file(text, &self.global, sources)?;
         let mut faults = ConfigFaults::default();

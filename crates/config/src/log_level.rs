@@ -11,14 +11,14 @@ pub enum LogLevel {
     Info,
     /// Unexpected events that the process survives.
     Warn,
-    /// What somebody has to see to.
+    /// Errors that need an operator's attention.
     Error,
 }
 
 impl LogLevel {
     const ALL: [Self; 4] = [Self::Debug, Self::Info, Self::Warn, Self::Error];
 
-    /// Returns its name.
+    /// Returns the level's name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Debug => "debug",

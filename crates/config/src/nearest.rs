@@ -2,7 +2,7 @@
 
 /// How many edits away a known word may be and still be suggested.
 const DISTANCE_MAX: usize = 3;
-/// Longer words are not compared: nobody mistypes them by a few letters, and the cost is quadratic.
+/// Longer words are not compared: they are not simple typos, and the cost is quadratic.
 const LENGTH_MAX: usize = 64;
 
 /// Returns the known word closest to `word`, when one is close.

@@ -1,4 +1,4 @@
-//! Norn's own section: the node, its cluster, its disks. Everything is optional; the roles say what they cannot do without.
+//! Norn's own section: the node, its cluster, its disks. Everything is optional; each role reports the keys that it needs.
 
 mod global;
 mod tls;
@@ -17,10 +17,10 @@ use crate::raw;
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use tls::{ListenerTls, ServerTls};
 
-/// The most shards a cluster may have; more small Raft groups cost more than they spread.
+/// The maximum number of shards; with more, the cost of small Raft groups outweighs the better spread.
 pub const SHARDS_MAX: u32 = 256;
 
-/// The most gateways that may serve the same blocks.
+/// The maximum number of gateways that serve the same blocks.
 pub const GATEWAY_REPLICAS_MAX: u32 = 16;
 /// How many values may have a limit of their own.
 pub const LIMIT_OVERRIDES_MAX: usize = 10_000;
@@ -30,7 +30,7 @@ const BLOCK_DURATION_MS_MIN: u64 = 1000;
 /// The validated section `norn`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NornConfig {
-    /// Who belongs together.
+    /// Members and settings of the cluster.
     pub cluster: ClusterConfig,
     /// Settings of this process.
     pub node: NodeConfig,
@@ -46,7 +46,7 @@ pub struct NornConfig {
     pub alertmanager_file: Option<PathBuf>,
     /// Queries over many clusters.
     pub global: GlobalConfig,
-    /// How many series there may be.
+    /// Limits on the number of series.
     pub limits: Option<SeriesLimits>,
 }
 
@@ -72,11 +72,11 @@ pub struct ClusterConfig {
     pub shards: Option<u32>,
     /// The ingesters that found the cluster, names and addresses unique.
     pub ingesters: Vec<IngesterConfig>,
-    /// How long an ingester may be away before its replicas are made anew on others.
+    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
     pub replace_after_ms: Option<u64>,
     /// How long all members must read a higher cluster level before it is raised.
     pub raise_level_after_ms: Option<u64>,
-    /// Above how many series a shard is split; 0 for never.
+    /// The number of series above which a shard is split; 0 for never.
     pub split_series: Option<u64>,
     /// The file with the key that calls between the cluster's processes carry.
     pub key_file: Option<PathBuf>,
@@ -91,7 +91,7 @@ pub struct ClusterTlsConfig {
     pub certificate_file: PathBuf,
     /// The private key.
     pub private_key_file: PathBuf,
-    /// Who signs the certificates of the cluster.
+    /// The authorities that sign the certificates of the cluster.
     pub authorities_file: PathBuf,
     /// Whether processes without certificates are answered, and called.
     pub is_optional: bool,
@@ -117,7 +117,7 @@ pub struct NodeConfig {
     pub grpc_listen_address: Option<String>,
     /// Where HTTP is served, `host:port`; an empty host means all addresses.
     pub http_listen_address: Option<String>,
-    /// Where an ingester takes metrics by OpenTelemetry's gRPC, `host:port`; an empty host means all addresses.
+    /// Where an ingester accepts metrics over OpenTelemetry's gRPC, `host:port`; an empty host means all addresses.
     pub otlp_listen_address: Option<String>,
     /// The host under which others reach this node, with or without the gRPC port.
     pub advertise_address: Option<String>,
@@ -136,15 +136,15 @@ pub struct StorageConfig {
     pub out_of_order_window_ms: Option<u64>,
     /// How long samples are kept.
     pub retention_ms: Option<u64>,
-    /// How long samples reduced to five minutes are kept; 0 for ever.
+    /// How long samples downsampled to five minutes are kept; 0 for ever.
     pub retention_5m_ms: Option<u64>,
-    /// How long samples reduced to an hour are kept; 0 for ever.
+    /// How long samples downsampled to an hour are kept; 0 for ever.
     pub retention_1h_ms: Option<u64>,
-    /// How old samples are when they are reduced to five minutes, 0 for never.
+    /// How old samples are when they are downsampled to five minutes, 0 for never.
     pub downsample_5m_after_ms: Option<u64>,
-    /// How old samples of five minutes are when they are reduced to an hour, 0 for never.
+    /// How old samples of five minutes are when they are downsampled to an hour, 0 for never.
     pub downsample_1h_after_ms: Option<u64>,
-    /// How many bytes all blocks take together at most.
+    /// The maximum size of all blocks together.
     pub retention_size_bytes: Option<u64>,
     /// How much memory the heads of this node may take.
     pub heads_memory_bytes: Option<u64>,
@@ -161,8 +161,8 @@ pub struct GatewayConfig {
     pub cache_memory_bytes: Option<u64>,
     /// How much memory the indexes of opened blocks may take.
     pub index_memory_bytes: Option<u64>,
-    /// How many gateways serve the blocks of a shard, from 1 to [`GATEWAY_REPLICAS_MAX`]. Gateways, queriers and rulers
-    /// should be told the same.
+    /// How many gateways serve the blocks of a shard, from 1 to [`GATEWAY_REPLICAS_MAX`]. Gateways, queriers and rulers should
+    /// use the same value.
     pub replication_factor: Option<u32>,
 }
 
@@ -350,7 +350,7 @@ pub(crate) fn text(value: Option<SpannedText>) -> Option<String> {
     given(value).map(|value| value.value)
 }
 
-/// Checks a number of things, of which there is at least one.
+/// Checks a count, which must be at least one.
 fn count(
     value: Option<Spanned<Option<u32>>>,
     max: u32,

@@ -1,7 +1,7 @@
 //! The object store's settings in the form of Thanos: `type`, `config`, `prefix`.
 //!
-//! Which settings a type has is known to the crate that opens the store. It takes the text of such a file, so the section
-//! is turned back into that text.
+//! Only the crate that opens the store knows which settings a type has. It parses the text of such a file, so the section is
+//! turned back into that text.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub struct ObjstoreConfig {
     pub kind: String,
     /// Its settings; may hold secrets.
     pub settings: StoreSettings,
-    /// What all keys begin with.
+    /// The prefix of all object keys.
     pub prefix: String,
 }
 
@@ -56,7 +56,8 @@ impl std::fmt::Debug for StoreSettings {
     }
 }
 
-/// Settings that are groups of others. A value keeps its text only when it is asked for as text, so they must be known.
+/// Settings that contain other settings. A value keeps its original text only if it is read as text, so these must be known in
+/// advance.
 const GROUPS: [&str; 6] =
     ["http_config", "kms_encryption_context", "put_user_metadata", "sse_config", "tls_config", "trace"];
 
@@ -120,7 +121,7 @@ impl StoreSettings {
     }
 }
 
-/// Truth values and numbers must stay what they are, everything else is quoted.
+/// Booleans and numbers stay unquoted; everything else is quoted.
 fn scalar(value: &str) -> String {
     let plain =
         matches!(value, "true" | "false") || (!value.is_empty() && value.bytes().all(|b| b.is_ascii_digit()));

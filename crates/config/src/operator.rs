@@ -1,7 +1,7 @@
 //! `norn.operator`: which resources of prometheus-operator are read from a Kubernetes API server.
 //!
 //! The selectors are those of the operator's `Prometheus` resource, with its meaning of what is left out: no selector selects
-//! nothing, an empty one selects everything, and no selector of namespaces means the own one.
+//! nothing, an empty one selects everything, and no selector of namespaces means the process's own namespace.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ use crate::raw;
 /// The validated section `norn.operator`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorConfig {
-    /// Whom to ask.
+    /// The API server to query.
     pub server: KubernetesServer,
-    /// The own namespace; that of this process's pod when none is named.
+    /// The process's own namespace; by default that of its pod.
     pub namespace: Option<String>,
     /// Selects `ServiceMonitor` resources.
     pub service_monitors: ResourceSelection,
@@ -30,11 +30,11 @@ pub struct OperatorConfig {
     pub scrape_configs: ResourceSelection,
     /// Selects `PrometheusRule` resources.
     pub rules: ResourceSelection,
-    /// How the endpoints of a `ServiceMonitor` are found that does not say: by role `endpoints` or `endpointslice`.
+    /// The default role for finding the endpoints of a `ServiceMonitor`: `endpoints` or `endpointslice`.
     pub endpoints_role: KubernetesRole,
-    /// Namespaces whose resources may name files of this process; `None` for the own one.
+    /// Namespaces whose resources may name files of this process; `None` for only the process's own namespace.
     pub file_namespaces: Option<Vec<String>>,
-    /// What holds whatever a resource says.
+    /// Limits and labels that resources cannot override.
     pub enforced: EnforcedLimits,
 }
 
@@ -43,9 +43,9 @@ pub struct OperatorConfig {
 pub struct EnforcedLimits {
     /// The label that gets the resource's namespace, on targets, samples and results of rules; empty for none.
     pub namespace_label: String,
-    /// The most samples of a scrape; 0 for no limit.
+    /// The maximum number of samples per scrape; 0 for no limit.
     pub sample_limit: u64,
-    /// The most targets of a job; 0 for no limit.
+    /// The maximum number of targets per job; 0 for no limit.
     pub target_limit: u64,
 }
 
@@ -54,7 +54,7 @@ pub struct EnforcedLimits {
 pub struct ResourceSelection {
     /// By their labels; `None` for none at all.
     pub objects: Option<LabelSelector>,
-    /// By the labels of their namespaces; `None` for the own namespace.
+    /// By the labels of their namespaces; `None` for the process's own namespace.
     pub namespaces: Option<LabelSelector>,
 }
 
@@ -86,11 +86,11 @@ pub struct LabelRequirement {
 pub enum LabelOperator {
     /// The label has one of the values.
     In,
-    /// It has none of them, or is not there.
+    /// The label has none of the values, or is absent.
     NotIn,
-    /// It is there.
+    /// The label is present.
     Exists,
-    /// It is not there.
+    /// The label is absent.
     DoesNotExist,
 }
 

@@ -98,7 +98,7 @@ macro_rules! section {
         }
 
         impl $name {
-            /// Takes out where targets are looked for.
+            /// Extracts the service discovery keys.
             pub(crate) fn take_discoveries(&mut self) -> crate::raw::RawDiscoveries {
                 crate::raw::RawDiscoveries {
                     file_sd_configs: self.file_sd_configs.take(),
@@ -152,9 +152,9 @@ macro_rules! section {
         }
 
         impl $name {
-            /// Takes out how servers are asked.
+            /// Extracts the HTTP client keys.
             pub(crate) fn take_http(&mut self) -> crate::raw::HttpClient {
-                // HTTP/1.1 is spoken in any case, which whoever allows HTTP/2 allows as well.
+                // HTTP/1.1 is always used: a configuration that allows HTTP/2 allows it as well.
                 let _ = self.enable_http2.take();
                 crate::raw::HttpClient {
                     basic_auth: self.basic_auth.take(),
@@ -237,12 +237,12 @@ macro_rules! section {
             $(pub(crate) $field: Option<$type>,)*
             $($unsupported: Option<serde_saphyr::Spanned<crate::raw::OpaqueValue>>,)*
             $($ignored: Option<serde_saphyr::Spanned<crate::raw::OpaqueValue>>,)*
-            /// Keys that nobody knows.
+            /// Unknown keys, kept to be reported.
             unknown: Vec<crate::check::SpannedText>,
         }
 
         impl $name {
-            /// Notes the given keys that nobody knows, those that are not supported yet, and those without effect.
+            /// Notes the given keys that are unknown, not supported yet, or without effect.
             pub(crate) fn report(&self, place: &crate::check::KeyPath, faults: &mut crate::check::ConfigFaults) {
                 for key in &self.unknown {
                     faults.unknown(place, key, <Self as crate::raw::value::RawSection>::KEYS);

@@ -170,7 +170,7 @@ impl RelabelRule {
         }
     }
 
-    /// Returns whether a text names a label, once its references to groups are taken for letters.
+    /// Returns whether a text names a label, once its references to groups are treated as letters.
     fn is_name_or_template(&self, text: &str, template: bool) -> bool {
         if !template {
             return self.is_label_name(text);
@@ -215,7 +215,7 @@ pub(crate) fn build_all(
     rules
 }
 
-/// Compiles a rule's expression. Prometheus compiles it between its anchors, and where a fault is the whole's, says so.
+/// Compiles a rule's expression. Prometheus compiles it with its anchors, so the error is that of the anchored expression.
 fn regexp(text: &str) -> Result<Regexp, String> {
     Regexp::new(text).map_err(|error| {
         let error = Regexp::new(&format!("^(?s:{text})$")).err().unwrap_or(error);

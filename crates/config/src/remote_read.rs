@@ -28,7 +28,7 @@ pub struct RemoteRead {
     pub message_bytes_max: u64,
     /// Sent with each request.
     pub request_headers: BTreeMap<String, String>,
-    /// Whether it is also asked for times of which there are own samples.
+    /// Whether it is also queried for times for which there are local samples.
     pub reads_recent: bool,
     /// Only selectors that ask for all of these labels with these values are sent.
     pub required_labels: BTreeMap<String, String>,

@@ -17,9 +17,9 @@ pub(crate) const AUTHORIZATION_ELSEWHERE: &str =
     "authorization header must be changed via the basic_auth, authorization or oauth2 parameter";
 /// How often all metadata is sent again by default.
 const METADATA_INTERVAL_MS: u64 = 60_000;
-/// The most connections to one receiver.
+/// The maximum number of connections per receiver.
 const SHARDS_MAX: u64 = 1_000;
-/// The most samples that one connection may hold back, and that one request may have.
+/// The maximum number of samples that one connection may queue, and that one request may have.
 const SAMPLES_MAX: u64 = 1_000_000;
 
 /// Version of the protocol.
@@ -45,7 +45,7 @@ pub struct RemoteWrite {
     pub timeout_ms: u64,
     /// Sent with each request.
     pub headers: BTreeMap<String, String>,
-    /// Applied to series, external labels among them.
+    /// Applied to series, including their external labels.
     pub relabel: Vec<RelabelRule>,
     /// Whether exemplars are sent.
     pub sends_exemplars: bool,
@@ -64,11 +64,11 @@ pub struct RemoteWrite {
 /// Size and timing of the send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteWriteQueue {
-    /// How many samples wait for one connection at most.
+    /// The maximum number of queued samples per connection.
     pub capacity: usize,
-    /// How many connections there are at most.
+    /// The maximum number of connections.
     pub shards_max: usize,
-    /// How many samples one request has at most.
+    /// The maximum number of samples per request.
     pub samples_per_send_max: usize,
     /// How long samples wait for a request to be full.
     pub batch_deadline_ms: u64,

@@ -1,6 +1,6 @@
 //! Files of unit tests for rules: what `promtool test rules` reads (Prometheus `cmd/promtool/unittest.go`).
 //!
-//! Series, metrics and queries stay text: who runs the tests parses them.
+//! Series, metrics and queries stay text: the test runner parses them.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub struct RuleTest {
 pub struct AlertCase {
     /// Since the start.
     pub eval_time_ms: u64,
-    /// May be missing, which whoever runs the test reports.
+    /// May be missing, which the test runner reports.
     pub alertname: String,
     /// Labels without the name, and annotations.
     pub expected: Vec<(BTreeMap<String, String>, BTreeMap<String, String>)>,
@@ -113,7 +113,7 @@ pub fn parse(text: &str) -> Result<RuleTestFile, ConfigError> {
     faults.into_result(file)
 }
 
-/// Returns the items of a list with their places; a blank one is one that says nothing.
+/// Returns the items of a list with their key paths; a blank one counts as an empty item.
 fn items<T>(place: KeyPath, list: Option<Vec<Spanned<T>>>) -> impl Iterator<Item = (KeyPath, T)> {
     let items = list.into_iter().flatten().enumerate();
     items.map(move |(index, item)| (place.index(index), item.value))

@@ -1,6 +1,6 @@
 //! Rule files: groups of recording and alerting rules (Prometheus `model/rulefmt`).
 //!
-//! Expressions stay text: who evaluates them parses them, and reports faults at the rule's [`TextPosition`].
+//! Expressions stay text: the crate that evaluates them parses them, and reports faults at the rule's [`TextPosition`].
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::{labels, raw};
 pub struct RuleFile {
     /// In the order of the file; names are unique.
     pub groups: Vec<RuleGroup>,
-    /// What of the file has no effect, one sentence each; to be logged.
+    /// Warnings to log about parts of the file that have no effect.
     pub warnings: Vec<String>,
 }
 
@@ -58,7 +58,7 @@ pub struct RecordingRule {
     pub expr: String,
     /// Set on each series of the result; an empty value removes.
     pub labels: BTreeMap<String, String>,
-    /// Where the expression stands.
+    /// The position of the expression in the file.
     pub position: TextPosition,
 }
 
@@ -71,13 +71,13 @@ pub struct AlertingRule {
     pub expr: String,
     /// How long a series must be there before the alert fires.
     pub for_ms: u64,
-    /// How long the alert goes on firing after the series is gone.
+    /// How long the alert keeps firing after the series is gone.
     pub keep_firing_for_ms: u64,
     /// Labels of the alert, templates.
     pub labels: BTreeMap<String, String>,
     /// Annotations of the alert, templates.
     pub annotations: BTreeMap<String, String>,
-    /// Where the expression stands.
+    /// The position of the expression in the file.
     pub position: TextPosition,
 }
 
@@ -87,7 +87,7 @@ pub enum UnknownKeys {
     /// Each is a fault.
     #[default]
     Refused,
-    /// They say something to other programs.
+    /// Unknown keys are ignored: they are meant for other programs.
     Ignored,
 }
 

@@ -54,13 +54,13 @@ pub struct ScrapeConfig {
     pub scrape_interval_ms: u64,
     /// How long one scrape may take, at most the interval.
     pub scrape_timeout_ms: u64,
-    /// What to ask for, most wanted first; never empty.
+    /// The formats to request, most preferred first; never empty.
     pub scrape_protocols: Vec<ScrapeProtocol>,
     /// How an answer without a known content type is read.
     pub fallback_scrape_protocol: Option<ScrapeProtocol>,
     /// Path, starting with a slash.
     pub metrics_path: String,
-    /// How targets are spoken to.
+    /// The URL scheme of targets.
     pub scheme: UrlScheme,
     /// URL parameters by name.
     pub params: BTreeMap<String, Vec<String>>,
@@ -80,19 +80,19 @@ pub struct ScrapeConfig {
     pub name_validation: NameValidation,
     /// How targets are asked to escape names.
     pub escaping: EscapingScheme,
-    /// Whether three more series say something of each scrape.
+    /// Whether each scrape reports three extra series.
     pub extra_scrape_metrics: bool,
     /// Which histograms are stored.
     pub histograms: HistogramRules,
-    /// Where failed scrapes are written down.
+    /// The log file for failed scrapes.
     pub failure_log: Option<PathBuf>,
     /// Applied to targets.
     pub relabel: Vec<RelabelRule>,
     /// Applied to series.
     pub metric_relabel: Vec<RelabelRule>,
-    /// Targets given by hand.
+    /// Statically configured targets.
     pub static_configs: Vec<StaticConfig>,
-    /// Where others are looked for.
+    /// Service discoveries for further targets.
     pub discoveries: Vec<DiscoveryConfig>,
 }
 
@@ -188,7 +188,7 @@ fn build(
     }
 }
 
-/// Adds the parameters that stand behind the path.
+/// Adds the parameters that follow the path.
 fn params(
     mut given: BTreeMap<String, Vec<String>>,
     more: impl IntoIterator<Item = (String, String)>,
@@ -285,7 +285,7 @@ fn fallback_protocol(text: &str) -> Result<ScrapeProtocol, String> {
     text.parse().map_err(|error| format!("invalid fallback_scrape_protocol: {error}"))
 }
 
-/// Returns the path, and the parameters that people write behind it. A blank path is the server's root.
+/// Returns the path, and the parameters written after it. A blank path is the server's root.
 fn metrics_path(
     raw: Option<SpannedText>,
     place: &KeyPath,

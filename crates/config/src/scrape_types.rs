@@ -20,7 +20,7 @@ pub enum ScrapeProtocol {
 }
 
 impl ScrapeProtocol {
-    /// What is asked for when nothing is configured, most wanted first.
+    /// The formats requested by default, most preferred first.
     pub const DEFAULT: [Self; 4] = [
         Self::OpenMetricsText1_0_0,
         Self::OpenMetricsText0_0_1,
@@ -28,7 +28,7 @@ impl ScrapeProtocol {
         Self::PrometheusText0_0_4,
     ];
 
-    /// What is asked for when native histograms are wanted.
+    /// The formats requested by default if native histograms are enabled.
     pub const DEFAULT_NATIVE: [Self; 5] = [
         Self::PrometheusProto,
         Self::OpenMetricsText1_0_0,
@@ -37,7 +37,7 @@ impl ScrapeProtocol {
         Self::PrometheusText0_0_4,
     ];
 
-    /// Returns what is asked for when nothing is configured.
+    /// Returns the formats requested by default.
     pub(crate) fn usual(is_native: bool) -> &'static [Self] {
         if is_native { &Self::DEFAULT_NATIVE } else { &Self::DEFAULT }
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use granit_parser::{Event, Parser};
 
-/// What nobody may see: the values of these keys, with all that is in them.
+/// The keys whose values are secret, including everything nested in them.
 const SECRETS: [&str; 13] = [
     "bearer_token",
     "client_certificate_key",
@@ -23,7 +23,7 @@ const SECRETS: [&str; 13] = [
 ];
 /// Below these, the keys are labels, or the names of labels.
 const LABELS: [&str; 4] = ["external_labels", "labels", "matchExpressions", "matchLabels"];
-/// What is shown in their place, as Prometheus does.
+/// The text shown in place of a secret, as in Prometheus.
 const HIDDEN: &str = "<secret>";
 
 /// A configuration for display.
@@ -46,9 +46,9 @@ enum OpenCollection {
 }
 
 impl RedactedConfig {
-    /// Makes it of a file's text, which was found to be valid.
+    /// Redacts the text of a file that has been validated.
     pub(crate) fn new(text: &str) -> Self {
-        // Whatever cannot be read cannot be searched for secrets.
+        // Text that cannot be parsed cannot be searched for secrets.
         Self::read(text).unwrap_or_default()
     }
 
@@ -91,7 +91,7 @@ impl RedactedConfig {
                     }
                     ended(&mut around);
                 }
-                // Whose key stands elsewhere may be anything.
+                // A key that is an alias could be any key.
                 Event::Alias(..) if matches!(around.last(), Some(OpenCollection::Mapping(None))) => {
                     return None;
                 }
@@ -118,23 +118,23 @@ fn is_job(around: &[OpenCollection]) -> bool {
     matches!(around, [file, OpenCollection::List, OpenCollection::Mapping(_)] if file.key() == Some("scrape_configs"))
 }
 
-/// Returns whether the value at hand is a secret, or a part of one.
+/// Returns whether the current value is a secret, or a part of one.
 fn is_secret(around: &[OpenCollection]) -> bool {
     let keys = || around.iter().filter_map(OpenCollection::key);
-    // A header may have any name, that of such a place too.
+    // A header may have any name, including one of those keys.
     let has_labels = !keys().any(|key| key == "http_headers");
     let above = std::iter::once("").chain(keys());
     above.zip(keys()).any(|(above, key)| SECRETS.contains(&key) && !(has_labels && LABELS.contains(&above)))
 }
 
-/// Goes on to the next key after a value.
+/// Advances to the next key after a value.
 fn ended(around: &mut [OpenCollection]) {
     if let Some(OpenCollection::Mapping(key)) = around.last_mut() {
         *key = None;
     }
 }
 
-/// Returns where in a URL its password stands, if it has one.
+/// Returns the position of the password in a URL, if it has one.
 fn password(url: &str) -> Option<Range<usize>> {
     let start = url.find("://")? + 3;
     let authority = url[start..].split(['/', '?', '#']).next()?;
@@ -173,7 +173,7 @@ impl TextEdits {
         shown
     }
 
-    /// Returns the same as a text of its own, moved to the left.
+    /// Returns a part of the text with its edits, without its indentation.
     fn apart(&self, text: &str, part: Range<usize>) -> String {
         let line = text[..part.start].rfind('\n').map_or(0, |newline| newline + 1);
         let indentation = " ".repeat(text[line..part.start].chars().count());

@@ -7,7 +7,7 @@ use std::path::Path;
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Reads a file that people write.
+/// Reads a hand-written text file.
 ///
 /// # Errors
 /// When it cannot be read, is too large, or is not text.
@@ -43,8 +43,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     Ok(with_line_feeds(text))
 }
 
-/// Ends lines as everybody does now: some editors still write files whose lines end with a carriage return alone, and a comment in the
-/// first line would take in all the others.
+/// Converts line ends to line feeds: some editors still end lines with a carriage return alone, and a comment in the first line
+/// would then swallow all the others.
 fn with_line_feeds(text: String) -> String {
     if text.contains('\n') || !text.contains('\r') { text } else { text.replace('\r', "\n") }
 }

@@ -10,7 +10,7 @@ use crate::{headers, raw};
 
 /// How long one request may take by default.
 const TIMEOUT_MS: u64 = 10_000;
-/// Where collectors take spans over HTTP.
+/// The path at which collectors accept spans over HTTP.
 const HTTP_PATH: &str = "/v1/traces";
 
 /// Protocol of the collector.
@@ -26,11 +26,11 @@ pub enum TracingProtocol {
 /// The validated section `tracing`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TracingConfig {
-    /// How the collector is spoken to.
+    /// Protocol of the collector.
     pub protocol: TracingProtocol,
-    /// Where it is; over HTTP with the path.
+    /// URL of the collector; over HTTP it includes the path.
     pub collector: HttpUrl,
-    /// Which part of the traces that begin here is sent, 0 to 1.
+    /// The fraction of the traces that begin here that is sent, 0 to 1.
     pub sampling_fraction: f64,
     /// Sent with each request.
     pub span_headers: BTreeMap<String, String>,
@@ -43,7 +43,7 @@ pub struct TracingConfig {
 }
 
 impl raw::Tracing {
-    /// Returns the section; `None` where a fault leaves nobody to send to.
+    /// Returns the section; `None` if a fault leaves it without a collector.
     pub(crate) fn build(
         self,
         place: &KeyPath,
@@ -77,7 +77,7 @@ impl raw::Tracing {
         }
         let scheme = if self.insecure.unwrap_or(false) { "http" } else { "https" };
         let collector = faults.convert(&place.key("endpoint"), endpoint.as_ref(), |text| {
-            // Prometheus takes an address alone; many write the URL that other programs want.
+            // Prometheus accepts only an address, but many users write the URL that other programs expect.
             let is_url = text.contains("://");
             let mut url =
                 if is_url { HttpUrl::parse(text)? } else { HttpUrl::parse(&format!("{scheme}://{text}"))? };

@@ -5,7 +5,7 @@ const UNITS: [(&str, u32); 7] = [("", 0), ("K", 10), ("M", 20), ("G", 30), ("T",
 /// Parses a size with its unit into bytes; `0` needs no unit.
 ///
 /// # Errors
-/// A message when the text is no number with a unit, or too large.
+/// A message when the text is not a number with a unit, or too large.
 pub fn parse_size_bytes(text: &str) -> Result<u64, String> {
     if text == "0" {
         return Ok(0);

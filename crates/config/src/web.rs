@@ -1,6 +1,6 @@
 //! The file of `--web.config.file`: TLS, users, headers and limits of HTTP servers.
 //!
-//! Cipher suites and curves stay names: which there are depends on who speaks TLS.
+//! Cipher suites and curves stay names: the TLS library decides which exist.
 //!
 //! Source: exporter-toolkit `web/tls_config.go`, `web/handler.go`.
 
@@ -17,15 +17,15 @@ use crate::{ConfigError, Secret, SecretSource, TlsVersion, raw};
 pub struct WebConfig {
     /// `None` for a server without TLS.
     pub tls: Option<TlsServer>,
-    /// Whether HTTP/2 is spoken, which needs TLS.
+    /// Whether HTTP/2 is enabled, which needs TLS.
     pub http2: bool,
     /// Headers of each answer.
     pub headers: BTreeMap<String, String>,
-    /// Hashes of passwords, by user; empty when everybody may ask.
+    /// Hashes of passwords, by user; empty when no login is required.
     pub users: BTreeMap<String, Secret>,
     /// `None` for no limit.
     pub rate_limit: Option<RateLimit>,
-    /// What was accepted and leaves a door open, one sentence each; to be logged.
+    /// Warnings to log about settings that are accepted but leave access open.
     pub warnings: Vec<String>,
 }
 
@@ -38,11 +38,11 @@ pub struct TlsServer {
     pub key: SecretSource,
     /// Which certificates of clients are wanted.
     pub client_auth: ClientAuth,
-    /// Who signs certificates of clients, as PEM; the authorities of the system when nobody is given.
+    /// The authorities that sign client certificates, as PEM; those of the system if none are given.
     pub client_authorities: Option<SecretSource>,
     /// Names of which a client's certificate must have one; `None` for any.
     pub client_names: Option<Vec<String>>,
-    /// The oldest version that is spoken.
+    /// Lowest version to accept.
     pub version_min: TlsVersion,
     /// Highest version to accept.
     pub version_max: TlsVersion,
@@ -60,13 +60,13 @@ pub enum ClientAuth {
     /// No certificate is requested.
     #[default]
     NotAsked,
-    /// Any, or none.
+    /// Any certificate, or none.
     AnyIfGiven,
     /// Any certificate is accepted.
     Any,
-    /// One that an authority signed, or none.
+    /// A certificate that an authority signed, or none.
     VerifiedIfGiven,
-    /// One that an authority signed.
+    /// A certificate that an authority signed.
     Verified,
 }
 
@@ -133,7 +133,7 @@ fn headers(raw: BTreeMap<String, SpannedText>, faults: &mut ConfigFaults) -> BTr
 }
 
 impl raw::TlsServer {
-    /// Returns the section; `None` when it says nothing, or too little.
+    /// Returns the section; `None` when it is empty or incomplete.
     fn build(self, base_dir: &Path, faults: &mut ConfigFaults) -> Option<TlsServer> {
         let place = KeyPath::root().key("tls_server_config");
         self.report(&place, faults);
@@ -195,7 +195,7 @@ impl raw::TlsServer {
     }
 }
 
-/// Returns a text that is given itself or by file; the file wins.
+/// Returns a text that is given inline or in a file; the file wins.
 fn source(inline: Option<SpannedText>, file: Option<SpannedText>, base_dir: &Path) -> Option<SecretSource> {
     let given = |text: Option<SpannedText>| text.map(|text| text.value).filter(|text| !text.is_empty());
     let file = given(file).map(|file| SecretSource::File(base_dir.join(file)));
@@ -230,7 +230,7 @@ impl raw::RateLimit {
         let place = KeyPath::root().key("rate_limit");
         self.report(&place, faults);
         let interval = faults.convert_given(&place.key("interval"), self.interval.as_ref(), go_duration)?;
-        // A bucket that holds nothing, or less, lets nobody through, in Go as here.
+        // A burst of zero or less admits no request, in Go as here.
         let burst = u32::try_from(self.burst.unwrap_or_default().max(0)).unwrap_or(u32::MAX);
         (!interval.is_zero()).then_some(RateLimit { interval, burst })
     }

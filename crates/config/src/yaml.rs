@@ -1,4 +1,4 @@
-//! Reads YAML text into raw structs, with errors that name the place and say what to write.
+//! Reads YAML text into raw structs, with errors that name the position and say what to write.
 
 mod document;
 
@@ -8,14 +8,14 @@ use serde_saphyr::Error;
 use crate::error::{ConfigError, TextPosition};
 pub(crate) use document::YamlDocument;
 
-/// What people give in place of a configuration, by a key that it has and a configuration has not.
+/// Other kinds of files that users pass by mistake, each recognized by a key that a configuration does not have.
 const NO_CONFIGURATIONS: [(&str, &str); 3] = [
     ("groups", "this is a rule file: name it under rule_files, and check it with `norn check rules`"),
     ("route", "this is a file for Alertmanager: name it under norn.alertmanager as config_file"),
     ("services", "this is a Compose file: check the file that it mounts as prometheus.yml"),
 ];
 
-/// Says what a file is that is given in place of another one; `None` for one that may be meant.
+/// Returns an error that names the kind of a file passed by mistake; `None` if it may be the wanted kind.
 pub(crate) fn misplaced(text: &str, wanted: FileKind) -> Option<ConfigError> {
     let keys: Vec<(usize, &str)> = text.lines().enumerate().filter_map(top_level_key).collect();
     let line_of = |wanted: &str| keys.iter().find(|(_, key)| *key == wanted).map(|(line, _)| *line);
@@ -65,12 +65,12 @@ fn top_level_key((index, line): (usize, &str)) -> Option<(usize, &str)> {
     key.starts_with(|c: char| c.is_ascii_alphabetic()).then_some((index + 1, key.trim_end()))
 }
 
-/// The most values, openings and ends of lists and mappings in one file, aliases resolved.
+/// The maximum number of YAML events (values, and starts and ends of lists and mappings) per file, with aliases resolved.
 const EVENTS_MAX: usize = 50_000_000;
 
 /// Reads a document. Empty text and a document of comments read as an empty mapping.
 pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, ConfigError> {
-    // Files are as large as people's systems: hundreds of jobs with one anchor, a hundred thousand targets.
+    // Real files are large: hundreds of jobs with one anchor, a hundred thousand targets.
     let limits = serde_saphyr::budget! {
         max_events: EVENTS_MAX,
         max_nodes: EVENTS_MAX,
@@ -82,7 +82,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, Confi
     read.map(Option::unwrap_or_default).map_err(|error| describe(&error, text))
 }
 
-/// What an error begins with whose position the library does not know.
+/// The prefix of errors whose position the library does not know.
 const MISFIT: &str = "misfit at ";
 
 /// Makes the error of a value at a position that is not what was expected.
@@ -122,7 +122,7 @@ fn describe(error: &Error, text: &str) -> ConfigError {
     ConfigError::Syntax { position, message }
 }
 
-/// Returns what is wrong at a position that people do not see in their editor, or came with what they copied.
+/// Explains a character at a position that is invisible in an editor, or came with copied text.
 fn unseen(text: &str, position: TextPosition) -> Option<&'static str> {
     let index = usize::try_from(position.line).ok()?.checked_sub(1)?;
     let line = text.lines().nth(index)?;
@@ -138,7 +138,7 @@ fn unseen(text: &str, position: TextPosition) -> Option<&'static str> {
     }
 }
 
-/// Returns the key whose value stands at a position, when both are on one line, or the value on the line after its key.
+/// Returns the key whose value is at a position, when both are on one line, or the value on the line after its key.
 fn key_before(text: &str, position: TextPosition) -> Option<&str> {
     let line_index = usize::try_from(position.line).ok()?.checked_sub(1)?;
     let column = usize::try_from(position.column).ok()?.checked_sub(1)?;

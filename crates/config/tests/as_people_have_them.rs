@@ -16,7 +16,7 @@ fn job(keys: &str) -> ScrapeConfig {
     config.scrape_configs.remove(0)
 }
 
-/// Go's YAML reads a key with nothing behind it as the zero value of its type, and not as the default.
+/// Go's YAML reads a key without a value as the zero value of its type, and not as the default.
 #[test]
 fn a_blank_value_is_a_value() {
     let rule =

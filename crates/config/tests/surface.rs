@@ -1,11 +1,11 @@
-//! Files of earlier releases go on working: each key that one knew is still known.
+//! Files of earlier releases keep working: each key that one knew is still known.
 
 use std::fs;
 use std::path::Path;
 
 use config::{ConfigError, ValueSources};
 
-/// Writes a document that has a key with nothing behind it. `[]` stands behind lists, and `*` for a name that people choose.
+/// Writes a document that has a key without a value. `[]` follows lists, and `*` stands for a name that users choose.
 fn document(path: &str) -> String {
     let mut text = String::new();
     let mut end = String::new();

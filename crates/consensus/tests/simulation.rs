@@ -73,7 +73,7 @@ fn in_virtual_time<T>(what: impl Future<Output = T>) -> T {
 /// `buffer` must point to `length` bytes that may be written.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _: u32) -> isize {
-    // SAFETY: the caller gave a place for that many bytes.
+    // SAFETY: the caller guarantees that this many bytes are writable.
     unsafe { buffer.write_bytes(7, length) };
     isize::try_from(length).unwrap()
 }
@@ -263,7 +263,7 @@ fn no_replica_says_that_it_is_newer_than_it_is() {
     }
 }
 
-/// A follower's streams break a few times while commands are committed, and then nobody writes any more.
+/// A follower's streams break a few times while commands are committed, and then writes stop.
 async fn catches_up_after_broken_streams(seed: u64) -> bool {
     let mut random = SeededRandom(seed);
     let mut cluster = TestCluster::simulate(3, seed).await;

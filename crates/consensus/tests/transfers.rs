@@ -1,4 +1,4 @@
-//! An empty replica is filled with a snapshot while connections break and others go on, on one thread in virtual time.
+//! An empty replica is filled with a snapshot while connections break and the others continue, on one thread in virtual time.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
 

@@ -28,7 +28,7 @@ const SESSIONS: usize = 8;
 pub(crate) struct ConsulFinder {
     sessions: Vec<HttpSession>,
     agent: ConsulAgent,
-    /// The agent's own data centre, once it told.
+    /// The agent's own data centre, once it has reported it.
     datacenter: Option<String>,
 }
 
@@ -80,7 +80,7 @@ lenient! {
         #[serde(rename = "Status")]
         status: String,
     }
-    /// What an agent says of itself.
+    /// The agent's description of itself.
     AgentFacts {
         #[serde(rename = "Config")]
         config: AgentConfig,
@@ -135,7 +135,7 @@ impl ConsulAgent {
         serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))
     }
 
-    /// Returns the names of the services that are meant. The catalogue is asked unless the configuration names them and sets no
+    /// Returns the names of the services to discover. The catalogue is asked unless the configuration names them and sets no
     /// condition on them.
     async fn services(&self, session: &mut HttpSession) -> Result<Vec<String>, String> {
         let catalogue = &self.catalogue;
@@ -213,7 +213,7 @@ fn node_metadata(catalogue: &ConsulDiscovery) -> Vec<String> {
 fn target(instance: &Instance, separator: &str) -> model::LabelSet {
     let node = &instance.node;
     let service = &instance.service;
-    // The separator also stands around all tags, so that a pattern need not know where its tag is.
+    // The separator also encloses the whole list, so that a pattern need not know where its tag is.
     let tags = format!("{separator}{}{separator}", service.tags.join(separator));
     let host = if service.address.is_empty() { &node.address } else { &service.address };
     let port = service.port.to_string();

@@ -59,12 +59,12 @@ impl DiscoverySet {
         }
     }
 
-    /// Returns what a configuration that is followed found.
+    /// Returns the targets found for a followed configuration.
     pub fn found(&self, discovery: &DiscoveryConfig) -> FoundTargets {
         self.running.get(discovery).map_or_else(FoundTargets::default, |running| running.found.lock().clone())
     }
 
-    /// Waits until something else is found than at the last call. Cancel-safe.
+    /// Waits until the found targets have changed since the last call. Cancel-safe.
     pub async fn changed(&mut self) {
         self.seen.changed().await.expect("the sender is kept beside the receiver");
     }
@@ -100,7 +100,7 @@ async fn run(discovery: &DiscoveryConfig, clusters: &KubernetesClusters, sink: &
     }
 }
 
-/// Names a configuration for people.
+/// Returns a configuration's name for messages.
 fn place_of(discovery: &DiscoveryConfig) -> String {
     match discovery {
         DiscoveryConfig::File(files) => {

@@ -39,7 +39,7 @@ impl PeriodicFinder for DnsFinder {
 /// Returns the `host:port` of each service that the SRV records of a name list.
 ///
 /// # Errors
-/// One sentence when nobody can tell.
+/// A message when the lookup fails.
 pub async fn services(name: &str) -> Result<Vec<String>, String> {
     let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
     let resolver = resolver.map_err(|error| format!("could not load resolv.conf: {error}"))?;
@@ -47,8 +47,8 @@ pub async fn services(name: &str) -> Result<Vec<String>, String> {
     Ok(group.targets.iter().map(|target| target.get(ADDRESS).to_owned()).collect())
 }
 
-/// Returns a group for each name. A name that does not exist has no targets; one that nobody can tell of is an error, since
-/// its targets may still be there.
+/// Returns a group for each name. A name that does not exist has no targets; a failed lookup is an error, since its targets may
+/// still be there.
 async fn look_up(names: &DnsDiscovery, resolver: &TokioResolver) -> FoundParts {
     let record_type = match names.record_type {
         DnsRecordType::Srv => RecordType::SRV,
@@ -80,7 +80,7 @@ async fn look_up_one(
     Ok(Arc::new(TargetGroup { targets, ..TargetGroup::default() }))
 }
 
-/// Creates a target of a record; `None` for those that only lead to others.
+/// Creates a target from a record; `None` for records that only point to others.
 fn target(name: &str, port: u16, record: &RData) -> Option<model::LabelSet> {
     let mut labels = LabelMap::from_iter([("__meta_dns_name", name)]);
     // Names are shown without the dot at their end in addresses, and with it in labels.

@@ -30,7 +30,7 @@ const VERSION: &str = "2016-11-15";
 pub(crate) struct Ec2Finder {
     instances: Ec2Discovery,
     session: HttpSession,
-    /// Made at the first look.
+    /// Set at the first refresh.
     region: Option<Ec2Region>,
 }
 
@@ -38,7 +38,7 @@ struct Ec2Region {
     name: String,
     endpoint: HttpUrl,
     credentials: AwsCredentials,
-    /// Zones by name, with their ids. Empty when nobody may ask for them.
+    /// Zones by name, with their ids. Empty when the credentials may not list them.
     zones: Vec<(String, String)>,
 }
 
@@ -145,7 +145,7 @@ impl PeriodicFinder for Ec2Finder {
     }
 }
 
-/// Creates a target of an instance; `None` while it has no address.
+/// Creates a target from an instance; `None` while it has no address.
 fn target(
     instance: &Instance,
     reservation: &Reservation,

@@ -11,23 +11,23 @@ use service::files::{FileFingerprint, expand, fingerprint};
 use crate::group::{TargetGroup, check_groups, check_text, from_json, listed};
 use crate::sink::FinderOutput;
 
-/// How often files are looked at.
+/// How often the files are checked for changes.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 /// State of the files of one configuration.
 #[derive(Default)]
 struct TargetFiles {
     known: BTreeMap<PathBuf, TargetFile>,
-    /// When all of them were read last, whatever they looked like.
+    /// When all files were last read, changed or not.
     read_all: Option<Instant>,
-    /// Why a pattern does not say which files it means.
+    /// Why a pattern could not be expanded.
     fault: Option<String>,
 }
 
 #[derive(Default)]
 struct TargetFile {
     looked: Option<FileFingerprint>,
-    /// What it said when it was valid last.
+    /// The file's last valid contents.
     groups: Vec<Arc<TargetGroup>>,
     fault: Option<String>,
 }
@@ -53,7 +53,8 @@ pub(crate) async fn run(files: &FileDiscovery, sink: &mut FinderOutput) {
 }
 
 impl TargetFiles {
-    /// Reads what looks different, or everything once the refresh interval is over. Returns whether anything was read or went.
+    /// Reads the changed files, or all of them once the refresh interval is over. Returns whether any file was read or has
+    /// disappeared.
     fn look(&mut self, files: &FileDiscovery) -> bool {
         let interval = Duration::from_millis(files.refresh_interval_ms);
         let reads_all = self.read_all.is_none_or(|last| last.elapsed() >= interval);
@@ -83,7 +84,7 @@ impl TargetFiles {
             self.read_all = Some(Instant::now());
         }
         if self.fault.is_some() {
-            // Some of the files may be those that the pattern means.
+            // The pattern may still match some of the known files.
             self.known.extend(std::mem::take(&mut before));
         }
         changed || !before.is_empty() || self.fault != fault_before
@@ -152,7 +153,7 @@ mod tests {
         let group = &state.known[&yaml].groups[0];
         assert_eq!(group.labels.get("__meta_filepath"), yaml.display().to_string());
         assert!(!state.look(&files));
-        // A file that became invalid keeps its targets, one that went does not.
+        // A file that became invalid keeps its targets, a deleted one does not.
         fs::write(&yaml, "- targets: 5").expect("a file");
         fs::remove_file(&json).expect("it is there");
         assert!(state.look(&files));

@@ -8,15 +8,15 @@ use config::StaticConfig;
 use model::LabelSet;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
-/// The label that says where a target is.
+/// The label with a target's address.
 pub(crate) const ADDRESS: &str = "__address__";
 
-/// The most targets of one list, and half of the most objects: each takes a thousand bytes and more once it is a target of the
-/// scraper.
+/// The maximum number of targets per list, and half the maximum number of objects: each takes a thousand bytes or more once it
+/// is a target of the scraper.
 const TARGETS_MAX: usize = 250_000;
-/// The most items and lines of one list.
+/// The maximum number of items and lines per list.
 const ITEMS_MAX: usize = 4_000_000;
-/// The most labels of a group.
+/// The maximum number of labels per group.
 const LABELS_MAX: usize = 1024;
 
 /// Targets with labels that all of them have.
@@ -24,7 +24,7 @@ const LABELS_MAX: usize = 1024;
 pub struct TargetGroup {
     /// Each target's own labels; these win over the group's.
     pub targets: Vec<LabelSet>,
-    /// The labels of all.
+    /// The labels of all targets.
     pub labels: LabelSet,
 }
 
@@ -42,7 +42,7 @@ impl LabelMap {
         self.0.extend(labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
 
-    /// Adds what others collected.
+    /// Adds the labels of another map.
     pub(crate) fn merge(&mut self, others: &Self) {
         self.0.extend(others.0.iter().map(|(name, value)| (name.clone(), value.clone())));
     }
@@ -61,12 +61,12 @@ impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for LabelMap {
     }
 }
 
-/// Makes part of a label's name of any text (Prometheus `util/strutil`, `SanitizeLabelName`).
+/// Turns any text into a valid part of a label name (Prometheus `util/strutil`, `SanitizeLabelName`).
 pub(crate) fn sanitized(text: &str) -> String {
     text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect()
 }
 
-/// Joins host and port as Go does: what holds a colon is an IPv6 address and gets brackets.
+/// Joins host and port as Go does: a host with a colon is an IPv6 address and gets brackets.
 pub(crate) fn join_host_port(host: &str, port: impl std::fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -86,16 +86,16 @@ impl From<&StaticConfig> for TargetGroup {
     }
 }
 
-/// Creates a group of a list of addresses, with one more label.
+/// Creates a group from a list of addresses, with one more label.
 pub(crate) fn listed(mut list: StaticConfig, name: &str, value: &str) -> Arc<TargetGroup> {
     list.labels.insert(name.to_owned(), value.to_owned());
     Arc::new(TargetGroup::from(&list))
 }
 
-/// Makes sure that a list is not too much before anything of it takes memory.
+/// Checks that a list is not too large, before parsing it uses memory.
 ///
 /// # Errors
-/// One sentence when it is.
+/// A message when it is too large.
 pub(crate) fn check_text(text: &str) -> Result<(), String> {
     let count = |wanted: u8| text.bytes().filter(|byte| *byte == wanted).count();
     if count(b'{') > 2 * TARGETS_MAX || count(b',').max(count(b'\n')) > ITEMS_MAX {
@@ -104,10 +104,10 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Makes sure that groups are such as a scraper can take.
+/// Checks that groups are within the scraper's limits.
 ///
 /// # Errors
-/// One sentence when they are not.
+/// A message when they are not.
 pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig>, String> {
     let targets: usize = groups.iter().map(|group| group.targets.len()).sum();
     if targets > TARGETS_MAX {

@@ -12,7 +12,7 @@ use http_client::{HttpClientSettings, HttpRequestHead, HttpResponse, HttpSession
 use crate::group::{from_json, listed};
 use crate::refresh::{FoundParts, PeriodicFinder, whole};
 
-/// How this process names itself.
+/// The user agent of this process.
 pub(crate) const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION")));
 /// The longest list that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 20;

@@ -1,13 +1,13 @@
 //! `kubernetes_sd_configs`: objects of a Kubernetes cluster.
 //!
-//! 1. [`KubernetesClusters`] has one `client` for each API server (`cluster`), and one watch for each kind, namespace and selector
-//!    (`watch`), which all that need the same objects share.
+//! 1. [`KubernetesClusters`] has one `client` for each API server (`cluster`), and one watch for each kind, namespace and
+//!    selector (`watch`), which all finders that need the same objects share.
 //! 2. What the server sends is read into structs that know only what becomes labels (`objects`), and kept as these
 //!    labels (`facts`): a pod takes two or three kilobytes here, whatever its specification says.
 //! 3. A `KubernetesFinder` joins the objects of a role with what they refer to (`related`), and makes groups of them
-//!    (`targets`). Only those are made anew of which something changed.
+//!    (`targets`). Only groups whose objects changed are rebuilt.
 //!
-//! Beside that, `own_set` tells an ingester what becomes of its pod, and `new_secret` keeps a new cluster key.
+//! In addition, `own_set` tells an ingester what becomes of its pod, and `new_secret` stores a new cluster key.
 //!
 //! Source of all labels: Prometheus `discovery/kubernetes/`.
 

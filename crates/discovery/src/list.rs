@@ -1,7 +1,7 @@
 //! Servers that list targets in a form of their own: container engines, schedulers and clouds.
 //!
-//! Each has a module that asks for what it needs and turns the answers into targets; how servers are asked, pages are followed
-//! and lists become labels is here.
+//! Each has a module that requests what it needs and turns the answers into targets. This module sends the requests, follows
+//! pages, and turns lists into labels.
 
 mod azure;
 mod digitalocean;
@@ -61,7 +61,7 @@ impl PeriodicFinder for ListFinder {
 
     fn timeout(&self) -> Duration {
         match &self.list.kind {
-            // It may wait so long for news before it answers.
+            // The control plane may wait this long for changes before it answers.
             ListKind::Kuma { fetch_timeout_ms, .. } => Duration::from_millis(*fetch_timeout_ms) + kuma::SPARE,
             _ => self.interval(),
         }
@@ -128,7 +128,7 @@ impl ListClient {
         Self { server: list.server.clone(), session, headers, has_own_login: false }
     }
 
-    /// Has all further requests sent by an account.
+    /// Authenticates all further requests with an account.
     fn log_in(&mut self, http: &HttpClient) {
         self.session = HttpSession::new(HttpClientSettings::new(http));
         self.has_own_login = true;
@@ -151,7 +151,7 @@ impl ListClient {
     /// Asks for a path below the server's own.
     ///
     /// # Errors
-    /// With path and reason, when there is no answer of the form that is expected.
+    /// The path and the reason, when there is no answer of the expected form.
     async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> Result<T, String> {
         let url = self.url(path_and_query);
         self.get_url(&url).await
@@ -207,7 +207,7 @@ fn add_map(labels: &mut LabelMap, prefix: &str, map: &Value) {
     }
 }
 
-/// Returns a string, a number or a truth value as text.
+/// Returns a string, a number or a boolean as text.
 fn text_of(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -224,7 +224,8 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// Joins items with a separator that also stands at both ends, so that a pattern need not know where its item is; empty for none.
+/// Joins items with a separator that is also added at both ends, so that a pattern need not know where its item is; empty for
+/// none.
 fn enclosed<T: AsRef<str>>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     let items: Vec<T> = items.into_iter().collect();
     let items: Vec<&str> = items.iter().map(AsRef::as_ref).collect();

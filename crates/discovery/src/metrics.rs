@@ -1,4 +1,4 @@
-//! What discovery counts, under Prometheus's names where it has one.
+//! The metrics of discovery, under Prometheus's names where it has one.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -32,7 +32,7 @@ pub(crate) struct DiscoveryMetrics {
 }
 
 impl DiscoveryMetrics {
-    /// Registers all of them.
+    /// Registers all metrics.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register(

@@ -4,8 +4,8 @@
 //! 1. The resources are watched like everything else of the cluster (`resources`), and selected by their labels and those of
 //!    their namespaces.
 //! 2. Each becomes jobs in the configuration's own schema, or a rule file (`translate`), with the secrets it names put in
-//!    (`keys`, `secrets`). What a person could write in a file is checked as if it stood there.
-//! 3. A resource that is not valid is left out alone: an event on it says why, and a metric counts it.
+//!    (`keys`, `secrets`). The result is validated like a configuration file.
+//! 3. An invalid resource is skipped without affecting others: an event on it says why, and a metric counts it.
 //!
 //! 4. Only resources of some namespaces may name files of this process (`files`).
 //!
@@ -58,7 +58,7 @@ pub struct OperatorFollower {
 /// Result of translating a resource.
 struct TranslatedResource<T> {
     made: Vec<T>,
-    /// What of it has no effect.
+    /// Warnings about parts of the resource that have no effect.
     warnings: Vec<String>,
 }
 
@@ -76,12 +76,12 @@ struct FollowedKind<T> {
 }
 
 impl OperatorFollower {
-    /// Makes it; nothing is asked before it runs.
+    /// Creates the follower; it sends no request before it runs.
     pub fn new(config: OperatorConfig, clusters: KubernetesClusters) -> Self {
         Self { config, clusters }
     }
 
-    /// Keeps the jobs equal to what the resources say, until it is dropped. What they leave out is as `global` says.
+    /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
     pub async fn run(self, global: watch::Receiver<Arc<ScrapeDefaults>>, jobs: watch::Sender<OperatorJobs>) {
         type ToJobs =
             Box<dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<Vec<serde_json::Value>, String> + Send + Sync>;
@@ -124,8 +124,8 @@ impl OperatorFollower {
         follower.run(global, &jobs).await;
     }
 
-    /// Keeps the rules equal to what the `PrometheusRule`s say, until it is dropped. `read` is given the name and the text of a
-    /// rule file, and returns what is kept of it, or why it is not valid.
+    /// Keeps the rules in line with the `PrometheusRule`s, until it is dropped. `read` is given the name and the text of a rule
+    /// file, and returns what is kept of it, or why it is not valid.
     pub async fn run_rules<T: Clone + PartialEq + Send + Sync + 'static>(
         self,
         read: fn(&str, &str) -> Result<T, String>,
@@ -140,7 +140,7 @@ impl OperatorFollower {
             Ok(TranslatedResource { made, warnings: Vec::new() })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
-        // Nothing else decides what rules are.
+        // Rules do not depend on the `global` section.
         let (_keep, global) = watch::channel(Arc::default());
         follower.run(global, &rules).await;
     }
@@ -162,12 +162,12 @@ struct ResourceFollower<T> {
     namespace: String,
     followed: Vec<FollowedKind<T>>,
     namespaces: Option<Arc<ObjectWatch<BTreeMap<String, String>>>>,
-    /// Of the namespaces.
+    /// The state of the namespace watches.
     changes: Vec<watch::Receiver<WatchState>>,
     secrets: ReadSecrets,
     /// Why resources are left out, by kind, namespace and name.
     rejected: ResourceMessages,
-    /// What of resources has no effect.
+    /// Warnings about parts of resources that have no effect.
     warned: ResourceMessages,
 }
 
@@ -216,7 +216,7 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         });
     }
 
-    /// Keeps what is made of the resources up to date, also when `global` changes.
+    /// Keeps the translated resources up to date, also when `global` changes.
     async fn run(mut self, mut global: watch::Receiver<Arc<ScrapeDefaults>>, made: &watch::Sender<Arc<[T]>>) {
         let mut fault: Option<Arc<str>> = None;
         let mut secrets_read = Instant::now();
@@ -258,8 +258,8 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         }
     }
 
-    /// Returns whether resources can be translated: all were listed once, but for kinds that cannot be followed, like those that
-    /// the cluster has no definition of. The fault is why some cannot.
+    /// Returns whether resources can be translated: all were listed once, except for kinds that cannot be followed, like those
+    /// that the cluster has no definition of. The fault is why some cannot.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);
         let kinds = self.followed.iter_mut().map(|followed| state_of(&mut followed.changes));
@@ -312,7 +312,7 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         made.into()
     }
 
-    /// Logs, counts and notes on the resources themselves why they are left out; once for each reason.
+    /// Logs, counts and reports on the resources themselves why they are left out; once for each reason.
     async fn tell_rejected(&mut self, rejected: ResourceMessages) {
         for kind in self.followed.iter().map(|followed| followed.kind) {
             let count = rejected.keys().filter(|(of, ..)| *of == kind).count();
@@ -334,12 +334,12 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
     }
 }
 
-/// Returns the smaller one of two limits, of which 0 is none.
+/// Returns the smaller of two limits, where 0 means unlimited.
 fn tighter(a: u64, b: u64) -> u64 {
     if a == 0 || b == 0 { a.max(b) } else { a.min(b) }
 }
 
-/// Checks translated jobs as if they stood in the configuration file.
+/// Checks translated jobs as if they were in the configuration file.
 fn jobs_of(
     translated: Vec<serde_json::Value>,
     global: &ScrapeDefaults,
@@ -355,7 +355,7 @@ fn jobs_of(
         limits.targets = tighter(limits.targets, enforced.target_limit);
     }
     for discovery in file.jobs.iter_mut().flat_map(|job| &mut job.discoveries) {
-        // Whoever names no cluster means the one that the resource is in.
+        // A discovery that names no cluster uses the one that the resource is in.
         if let DiscoveryConfig::Kubernetes(objects) = discovery
             && objects.server == KubernetesServer::NotInCluster
         {

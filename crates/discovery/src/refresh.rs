@@ -13,10 +13,10 @@ pub(crate) type FoundParts = BTreeMap<String, Result<Vec<Arc<TargetGroup>>, Stri
 
 /// Searches for all targets once.
 pub(crate) trait PeriodicFinder {
-    /// Returns how long to wait between two looks.
+    /// Returns the time between two refreshes.
     fn interval(&self) -> Duration;
 
-    /// Returns the longest that a look may take.
+    /// Returns the timeout of a refresh.
     fn timeout(&self) -> Duration {
         self.interval()
     }
@@ -24,7 +24,7 @@ pub(crate) trait PeriodicFinder {
     /// Returns all targets.
     ///
     /// # Errors
-    /// With the reason, when nothing at all can be told.
+    /// The reason, when the whole search fails.
     fn look(&mut self) -> impl Future<Output = Result<FoundParts, String>> + Send;
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn in_time<T>(
     answer.unwrap_or_else(|_| Err("no answer within the refresh interval".to_owned()))
 }
 
-/// Looks for ever.
+/// Refreshes until it is dropped.
 pub(crate) async fn refresh(mut finder: impl PeriodicFinder, sink: &mut FinderOutput) {
     let timeout = finder.timeout();
     let mut ticks = tokio::time::interval(finder.interval());
@@ -64,7 +64,7 @@ pub(crate) async fn refresh(mut finder: impl PeriodicFinder, sink: &mut FinderOu
     }
 }
 
-/// Takes over what was found, and returns the first reason why a part could not be told.
+/// Stores the found groups, and returns the error of the first part that failed.
 fn replace(known: &mut BTreeMap<String, Vec<Arc<TargetGroup>>>, parts: FoundParts) -> Option<String> {
     let mut before = std::mem::take(known);
     let mut fault = None;

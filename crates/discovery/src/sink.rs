@@ -12,10 +12,10 @@ use crate::metrics::{DiscoveryMetrics, MechanismLabel};
 /// What a finder knows so far.
 #[derive(Clone, Debug, Default)]
 pub enum FoundTargets {
-    /// Nothing yet: it has not looked to the end.
+    /// The first search has not finished yet.
     #[default]
     Waiting,
-    /// These targets, or none because it could never look.
+    /// These targets; none if no search has ever succeeded.
     Groups(Arc<[Arc<TargetGroup>]>),
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct FinderOutput {
     changes: Arc<watch::Sender<()>>,
     metrics: DiscoveryMetrics,
     mechanism: &'static str,
-    /// Which of the configurations it is, for people.
+    /// The name of the configuration, for messages.
     place: String,
     is_failing: bool,
 }
@@ -43,9 +43,9 @@ impl FinderOutput {
         Self { found, changes, metrics, mechanism, place, is_failing: false }
     }
 
-    /// Replaces everything that was found before. `fault` says why some of it is as it was, or missing.
+    /// Replaces everything that was found before. `fault` explains why some groups are stale or missing.
     pub(crate) fn tell(&mut self, groups: Vec<Arc<TargetGroup>>, fault: Option<&str>) {
-        // First the reason: whoever waits for targets alone may end the process with them.
+        // Report the fault first: a caller that waits only for targets may exit as soon as it has them.
         match fault {
             Some(reason) => self.note_failure(reason),
             None => self.recovered(),
@@ -60,7 +60,7 @@ impl FinderOutput {
         }
     }
 
-    /// Groups that are equal to what was there keep their place in memory.
+    /// Unchanged groups keep their allocation.
     fn replace(&mut self, mut groups: Vec<Arc<TargetGroup>>) {
         {
             let mut found = self.found.lock();
@@ -80,7 +80,7 @@ impl FinderOutput {
         self.changes.send_replace(());
     }
 
-    /// Says why something could not be found. What was found before stays.
+    /// Reports why a search failed. The targets found before stay.
     pub(crate) fn failed(&mut self, reason: &str) {
         self.note_failure(reason);
         let mut found = self.found.lock();

@@ -1,4 +1,4 @@
-//! A text by which a client says who it is, signed by its RSA key (RFC 7519 and 7523).
+//! A JWT assertion by which a client identifies itself, signed with its RSA key (RFC 7519 and 7523).
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -12,13 +12,13 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
-/// How long the text is valid; the token that it is exchanged for has an end of its own.
+/// How long the assertion is valid; the token that it is exchanged for has its own expiry.
 const VALID_SECONDS: i64 = 600;
 
-/// Returns the text, signed with a key in PEM.
+/// Returns the assertion, signed with a key in PEM.
 ///
 /// # Errors
-/// When the key is none that can sign like this.
+/// When the key is not valid for this algorithm.
 pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str) -> Result<String, String> {
     let now = TimestampMs::now().whole_seconds();
     let audience = match assertion.audience.as_str() {
@@ -30,7 +30,7 @@ pub(crate) fn signed(assertion: &SignedAssertion, from: &OauthConfig, key: &str)
         "aud": audience,
         "iat": now,
         "exp": now + VALID_SECONDS,
-        // Servers that remember it take each text once.
+        // Servers that remember this id accept each assertion only once.
         "jti": format!("{:016x}{:016x}", RandomState::new().hash_one(0), RandomState::new().hash_one(1)),
     });
     let scopes = from.scopes.join(" ");

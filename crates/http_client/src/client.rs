@@ -18,12 +18,12 @@ pub struct HttpClientSettings {
     pub(crate) config: HttpClient,
     pub(crate) tls: TlsCache,
     pub(crate) dialer: StreamDialer,
-    /// The token that another server gave, while it is valid; held while a new one is asked for, so that it is asked for once.
+    /// The OAuth 2.0 token, while it is valid. Locked while a new one is requested, so that only one request is sent.
     pub(crate) token: Mutex<Option<AccessToken>>,
 }
 
 impl HttpClientSettings {
-    /// Creates a client. Nothing is read or asked before it is needed.
+    /// Creates a client. Nothing is read or requested before it is needed.
     pub fn new(config: &HttpClient) -> Arc<Self> {
         Self::dialing(config, StreamDialer::default())
     }

@@ -18,8 +18,8 @@ use crate::client::HttpClientSettings;
 use crate::dial::ByteStream;
 use crate::proxy::{proxy_of, tunnel};
 
-/// The most headers of an answer. Devices with old servers send more than a hundred, fold them over lines, and put spaces before
-/// colons; Go's client takes all of that.
+/// The maximum number of headers in a response. Devices with old servers send more than a hundred, fold them over lines, and
+/// put spaces before colons; Go's client accepts all of that.
 const HEADERS_MAX: usize = 1000;
 
 /// An open HTTP connection.
@@ -28,9 +28,9 @@ pub(crate) struct ClientConnection {
     /// Scheme of the server's URL.
     pub(crate) scheme: UrlScheme,
     pub(crate) address: String,
-    /// Whether requests name the whole URL, as a proxy needs it that passes them on.
+    /// Whether requests carry the whole URL, as a forwarding proxy needs.
     pub(crate) takes_urls: bool,
-    /// Who asks such a proxy.
+    /// The credentials for such a proxy.
     pub(crate) proxy_user: Option<Box<UrlUser>>,
     pub(crate) sender: SendRequest<Full<Bytes>>,
     _driver: AbortOnDropHandle<()>,
@@ -70,13 +70,13 @@ impl ClientConnection {
         })
     }
 
-    /// Returns whether it reaches the server of a URL, and still takes requests.
+    /// Returns whether it reaches the server of a URL, and still accepts requests.
     pub(crate) fn serves(&self, url: &HttpUrl) -> bool {
         (self.scheme, &self.address) == (url.scheme, &url.address) && !self.sender.is_closed()
     }
 }
 
-/// Opens a stream on which another protocol than HTTP/1.1 is spoken, which `protocol` names for TLS (RFC 7301).
+/// Opens a stream for a protocol other than HTTP/1.1, which `protocol` names for TLS (RFC 7301).
 ///
 /// # Errors
 /// With the reason, worded like Go's.
@@ -103,7 +103,7 @@ async fn reach(
             let encrypted = encrypt(client, stream, name, None).await;
             stream = encrypted.map_err(|error| format!("proxyconnect tcp: {error}"))?;
         }
-        // Other protocols than HTTP/1.1 know nothing of proxies.
+        // Protocols other than HTTP/1.1 know nothing of proxies.
         if url.scheme == UrlScheme::Https || protocol.is_some() {
             let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
             tunnel(&mut stream, &format!("{host}:{port}"), proxy, &client.config.proxy).await?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpClientError {
-    /// Address, credentials or certificates make no request.
+    /// No request can be built from the address, credentials or certificates.
     #[error("{0}")]
     BadRequest(String),
     /// A file with a secret or a certificate cannot be read.
@@ -21,17 +21,17 @@ pub enum HttpClientError {
     Request {
         /// As Go writes it, like `Get`.
         method: String,
-        /// What was asked.
+        /// URL of the request.
         url: String,
-        /// What the system said.
+        /// The operating system's error.
         reason: String,
     },
-    /// The answer is longer than the caller takes.
+    /// The response exceeds the caller's limit.
     #[error("the answer of {url:?} is longer than {limit} bytes")]
     TooLong {
-        /// What was asked.
+        /// URL of the request.
         url: String,
-        /// How many bytes are taken.
+        /// The limit in bytes.
         limit: usize,
     },
 }

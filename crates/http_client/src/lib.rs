@@ -1,10 +1,10 @@
 //! HTTP client with the settings of Prometheus's `http_config`, for scraping and discovery.
 //!
-//! 1. A [`HttpClientSettings`] has the settings of a configuration section, ready for use: certificates, credentials, proxies.
-//! 2. A [`HttpSession`] sends requests to one server at a time over one connection, which it keeps open between requests.
+//! 1. An [`HttpClientSettings`] has the settings of a configuration section, ready for use: certificates, credentials, proxies.
+//! 2. An [`HttpSession`] sends requests to one server at a time over one connection, which it keeps open between requests.
 //!
-//! There is no pool: whoever has many servers has a session for each. Files with certificates and secrets are read again
-//! whenever they are needed, so what was rotated is used at once. Time limits are the caller's: every future can be dropped.
+//! There is no pool: a caller with many servers has a session for each. Files with certificates and secrets are read again
+//! whenever they are needed, so rotated ones are used at once. Time limits are the caller's: every future can be dropped.
 
 mod assertion;
 mod client;

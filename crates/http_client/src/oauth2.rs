@@ -1,4 +1,5 @@
-//! Tokens for a password or a signed text (RFC 6749, section 4.4; RFC 7523): asked for when they are needed, kept while they are valid.
+//! OAuth 2.0 tokens for a client secret or a signed assertion (RFC 6749, section 4.4; RFC 7523): requested on demand, cached
+//! while valid.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -15,16 +16,16 @@ use crate::client::{HttpClientSettings, read};
 use crate::credentials::basic;
 use crate::{HttpClientError, HttpRequestHead, HttpSession};
 
-/// How long before its end a token is no longer used.
+/// How long before its expiry a token is no longer used.
 const SPARE: Duration = Duration::from_secs(10);
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// An access token in the form of an `AuthorizationFuture` header.
+/// An access token in the form of an `Authorization` header.
 #[derive(Debug)]
 pub(crate) struct AccessToken {
     authorization: String,
-    /// `None` when the server said nothing of an end.
+    /// `None` if the server gave no expiry.
     valid_until: Option<Instant>,
 }
 
@@ -39,7 +40,7 @@ struct TokenResponse {
 /// A boxed future: the token server is called by the same code that needs the token.
 type AuthorizationFuture<'a> = Pin<Box<dyn Future<Output = Result<String, HttpClientError>> + Send + 'a>>;
 
-/// Returns the value of `AuthorizationFuture`.
+/// Returns the value of the `Authorization` header.
 pub(crate) fn authorization<'a>(
     client: &'a HttpClientSettings,
     from: &'a OauthConfig,
@@ -76,7 +77,7 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
             if said.0 == StatusCode::OK {
                 said
             } else {
-                // Some servers read who asks in the form alone; Go tries both ways as well.
+                // Some servers read the client's credentials only from the form; Go tries both ways as well.
                 let who = [grant, ("client_id", &from.client_id), ("client_secret", &secret)];
                 exchange(from, &who, None).await?
             }

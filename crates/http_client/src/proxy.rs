@@ -1,4 +1,4 @@
-//! Whether a proxy is asked (Go's `golang.org/x/net/http/httpproxy`), and how it opens a tunnel.
+//! Decides whether a proxy is used (Go's `golang.org/x/net/http/httpproxy`), and opens tunnels through it.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ pub(crate) fn proxy_of<'a>(proxy: &'a ProxyConfig, url: &HttpUrl) -> Option<&'a 
     asked.as_ref().filter(|_| !is_exempt)
 }
 
-/// Returns whether rules exempt a host. Whatever they are, this machine is.
+/// Returns whether rules exempt a host. This machine is always exempt.
 fn is_exempt(exempt: &[String], host: &str, port: u16) -> bool {
     let address: Option<IpAddr> = host.parse().ok();
     if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {
@@ -44,7 +44,7 @@ fn is_exempt(exempt: &[String], host: &str, port: u16) -> bool {
         if only_port.is_some_and(|only| only != port) {
             return false;
         }
-        // `example.org` stands for itself and what is below it, `.example.org` and `*.example.org` for the latter.
+        // `example.org` matches itself and its subdomains; `.example.org` and `*.example.org` match only subdomains.
         match name.strip_prefix("*.").or_else(|| name.strip_prefix('.')) {
             Some(domain) => host.ends_with(&format!(".{domain}")),
             None => host == name || host.ends_with(&format!(".{name}")),
@@ -68,7 +68,7 @@ fn is_in(address: IpAddr, network: &str, length: &str) -> bool {
 /// Asks the proxy at the other end for a tunnel to `host:port`.
 ///
 /// # Errors
-/// With what the proxy said, or why it said nothing.
+/// The proxy's response, or why there was none.
 pub(crate) async fn tunnel(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     target: &str,

@@ -1,6 +1,6 @@
 //! Sends requests to one server at a time over one connection.
 //!
-//! A connection goes back to be used again only after its answer was read to the end; whatever is interrupted closes it.
+//! A connection is reused only after its response was read to the end; any interruption closes it.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct HttpRequestHead<'a> {
     pub url: &'a HttpUrl,
     /// Headers besides those of the configuration.
     pub headers: &'a HeaderMap,
-    /// What is sent; empty for nothing.
+    /// The body; may be empty.
     pub body: Bytes,
 }
 
@@ -58,11 +58,10 @@ impl HttpSession {
         Self { client, kept: None }
     }
 
-    /// Sends a request, and follows where the answer points to if the configuration lets it. Cancel-safe: the next call opens
-    /// a new connection.
+    /// Sends a request, and follows redirects if the configuration allows it. Cancel-safe: the next call opens a new connection.
     ///
     /// # Errors
-    /// When there is no answer; any status is one.
+    /// When there is no response; an error status counts as a response.
     pub async fn send(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
         let mut own_headers = request.headers.clone();
         own_headers.extend(credentials::further(&self.client).await?);
@@ -81,7 +80,7 @@ impl HttpSession {
             };
             let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
             url = url.join(&location).map_err(|error| failed(&request.method, &url, error))?;
-            // Credentials are for the server's host alone. Whoever left it once does not get them back.
+            // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
             if !is_within(&url, request.url) {
                 headers = request.headers;
             }
@@ -89,7 +88,7 @@ impl HttpSession {
         Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects")))
     }
 
-    /// Sends one request; over the kept connection if it still takes one.
+    /// Sends one request; over the kept connection if it still accepts one.
     async fn send_once(&mut self, asked: PendingRequest<'_>) -> Result<HttpResponse, HttpClientError> {
         let method = asked.method.clone();
         let url = asked.url.clone();
@@ -110,7 +109,7 @@ impl HttpSession {
         Ok(HttpResponse { response, connection, method, url })
     }
 
-    /// Reads the rest of an answer, undoes its compression, and keeps its connection.
+    /// Reads the rest of an answer, decompresses it, and keeps its connection.
     ///
     /// # Errors
     /// When the connection breaks, or the rest is longer than `limit` bytes.
@@ -155,7 +154,7 @@ impl HttpResponse {
         self.response.headers()
     }
 
-    /// Returns a header's value, `""` when it is not there or no text.
+    /// Returns a header's value, `""` when it is not there or not text.
     pub fn header(&self, name: impl http::header::AsHeaderName) -> &str {
         self.response.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
@@ -175,8 +174,8 @@ impl HttpResponse {
     }
 }
 
-/// Returns whether a status asks to send the same request elsewhere. After 301, 302 and 303 a client goes on with GET, which is
-/// of no use to whoever has something to send.
+/// Returns whether a status asks to send the same request elsewhere. After 301, 302 and 303 a client continues with GET, which
+/// is useless for a request with a body.
 fn is_repeated(status: StatusCode, method: &Method) -> bool {
     match status.as_u16() {
         301..=303 => matches!(*method, Method::GET | Method::HEAD),

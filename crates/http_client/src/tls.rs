@@ -1,4 +1,5 @@
-//! TLS as `tls_config` says. Files are read for each connection; what is made of them is kept while they stay the same.
+//! TLS as `tls_config` sets it. Files are read for each connection; the configuration built from them is cached while they stay
+//! the same.
 
 use std::sync::Arc;
 
@@ -38,10 +39,10 @@ impl std::fmt::Debug for PemTexts {
 }
 
 impl TlsCache {
-    /// Returns what connections are opened with.
+    /// Returns the TLS configuration for opening connections.
     ///
     /// # Errors
-    /// When a file cannot be read, or is not what it should be.
+    /// When a file cannot be read, or is invalid.
     pub(crate) async fn get(&self, tls: &TlsClient) -> Result<Arc<ClientConfig>, HttpClientError> {
         let mut texts = PemTexts::default();
         if let Some(authorities) = &tls.authorities {
@@ -98,8 +99,8 @@ fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     read.map_err(|error| format!("not a certificate in PEM: {error}"))
 }
 
-/// Trusts the authorities that are given. One of them may be the server's own certificate: many exporters have a single one that
-/// they signed themselves, which Go takes and `rustls` alone does not.
+/// Trusts the authorities that are given. One of them may be the server's own certificate: many exporters have a single one
+/// that they signed themselves, which Go accepts and `rustls` alone does not.
 #[derive(Debug)]
 struct GivenAuthorities {
     certificates: Vec<CertificateDer<'static>>,
@@ -130,7 +131,7 @@ impl ServerCertVerifier for GivenAuthorities {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.usual.verify_server_cert(certificate, further, name, ocsp, now);
-        // It says so after it found the certificate to be valid at this time.
+        // The verifier reports this only after it has checked the certificate's validity period.
         let is_authority = |error: &Error| {
             let Error::InvalidCertificate(CertificateError::Other(error)) = error else { return false };
             matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
@@ -167,7 +168,7 @@ impl ServerCertVerifier for GivenAuthorities {
     }
 }
 
-/// Takes any certificate, as `insecure_skip_verify` asks for; the handshake must still be signed by its key.
+/// Accepts any certificate, as `insecure_skip_verify` asks for; the handshake must still be signed by its key.
 #[derive(Debug)]
 struct AnyServer(Arc<CryptoProvider>);
 

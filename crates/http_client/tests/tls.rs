@@ -24,7 +24,7 @@ fn certificate(name: &str) -> CertificateDer<'static> {
     CertificateDer::from_pem_file(format!("{}/{name}.pem", pki())).expect("a certificate")
 }
 
-/// Returns what a server accepts with that talks only to clients with a certificate.
+/// Returns the acceptor of a server that requires a client certificate.
 fn acceptor(name: &str) -> TlsAcceptor {
     let mut roots = RootCertStore::empty();
     roots.add(certificate("authority")).expect("an authority");
@@ -44,7 +44,7 @@ async fn start(name: &str) -> u16 {
     let port = listener.local_addr().expect("bound").port();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // Clients that do not like the server leave.
+            // Clients that reject the server's certificate disconnect.
             let Ok(mut stream) = acceptor.accept(stream).await else { continue };
             let mut request = [0; 4096];
             if stream.read(&mut request).await.is_ok_and(|read| read > 0) {

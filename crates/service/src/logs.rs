@@ -1,4 +1,4 @@
-//! Logs on standard error, one line an event, as logfmt or JSON with Prometheus's keys (`time`, `level`, `source`, `msg`).
+//! Logs on standard error, one line per event, as logfmt or JSON with Prometheus's keys (`time`, `level`, `source`, `msg`).
 //!
 //! An event has its own fields and those of the spans around it, outermost first. Noisy dependencies are logged from
 //! level WARN on, a repetitive one from ERROR on.

@@ -275,7 +275,7 @@ impl Visit for SpanFields {
     }
 }
 
-/// Reads `VERSION-TRACE-SPAN-FLAGS`; `None` for what is none.
+/// Reads `VERSION-TRACE-SPAN-FLAGS`; `None` if it is malformed.
 fn parse_traceparent(text: &str) -> Option<(u128, u64, bool)> {
     let mut parts = text.split('-');
     let mut hex = |length: usize| parts.next().filter(|part| part.len() == length);
@@ -319,7 +319,7 @@ mod tests {
             header.starts_with("00-0af7651916cd43dd8448eb211c80319c-") && header.ends_with("-01"),
             "{header}"
         );
-        // Nobody else sampled it, and none is wanted of those that begin here.
+        // No other process sampled this trace, and traces that begin here are not sampled.
         drop(info_span!(target: TARGET, "alone"));
         collect(Some(1.0));
         drop(info_span!(target: TARGET, "wanted"));

@@ -1,6 +1,6 @@
 //! TLS for servers: certificates and keys in PEM, and validation of client certificates.
 //!
-//! Call it within [`Followed::new`](crate::files::FollowedValue::new): then new handshakes use the current files, and
+//! Call it within [`FollowedValue::new`](crate::files::FollowedValue::new): then new handshakes use the current files, and
 //! existing connections are not interrupted.
 
 mod clients;

@@ -18,7 +18,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
-/// What this process is to the collector.
+/// The resource attributes that identify this process to the collector.
 const PROCESS: [(&str, &str); 2] = [("service.name", "norn"), ("service.version", env!("CARGO_PKG_VERSION"))];
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION")));
 /// The longest answer that is read.
@@ -122,7 +122,7 @@ async fn send_by_http(
     }
     let said = String::from_utf8_lossy(&said);
     let reason = format!("{url}: {status} {}", said.lines().next().unwrap_or_default());
-    // The specification names those that are worth another request.
+    // The specification lists the statuses that may be retried.
     Err(CollectorFault { reason, may_pass: matches!(status.as_u16(), 429 | 502 | 503 | 504) })
 }
 

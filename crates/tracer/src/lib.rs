@@ -1,8 +1,8 @@
 //! `tracing`: sends the spans of this process to an OpenTelemetry collector.
 //!
-//! `service::spans` keeps the spans that ended. One worker takes them every few seconds, or sooner when there are many, and sends
-//! them (`collector`) until the collector takes them or `ATTEMPTS_MAX` requests have failed. Whatever ends meanwhile waits
-//! there, within its bound: a collector that is away costs spans, and nothing else.
+//! `service::spans` keeps the spans that ended. One worker takes them every few seconds, or sooner when there are many, and
+//! sends them (`collector`) until the collector accepts them or `ATTEMPTS_MAX` requests have failed. Spans that end meanwhile
+//! wait there, within its bound: an unreachable collector costs spans, and nothing else.
 
 mod collector;
 
@@ -19,7 +19,7 @@ use crate::collector::SpanCollector;
 
 /// How long spans wait to be sent together.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How often the same spans are sent before they are given up.
+/// How many times the same spans are sent before they are dropped.
 const ATTEMPTS_MAX: u32 = 5;
 /// The pause after the first failure; it doubles.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ pub struct SpanExporter {
 }
 
 impl SpanExporter {
-    /// Sends spans like this from now on; `None` ends it.
+    /// Applies this configuration from now on; `None` stops the export.
     pub fn set(&self, context: &ServiceContext, wanted: Option<&TracingConfig>) {
         let mut running = self.running.lock();
         if running.as_ref().map(|(known, _)| known) == wanted {
@@ -70,12 +70,12 @@ async fn run(mut collector: SpanCollector, stop: CancellationToken) -> Result<()
             _ => {}
         }
     }
-    // Nobody waits for the spans of a process that is gone.
+    // Best effort: the process is stopping.
     let _ = tokio::time::timeout(FLUSH_DEADLINE, send(&mut collector, 1)).await;
     Ok(())
 }
 
-/// Sends what waits; returns whether there was anything.
+/// Sends the waiting spans; returns whether there were any.
 async fn send(collector: &mut SpanCollector, attempts_max: u32) -> Result<bool, String> {
     let spans::EndedSpans { spans, lost } = spans::take();
     if lost > 0 {

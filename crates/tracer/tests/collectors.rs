@@ -17,7 +17,7 @@ use tracing::info_span;
 /// A request: its path, a header, and its body.
 type Received = mpsc::UnboundedReceiver<(String, String, Bytes)>;
 
-/// Starts a collector that takes everything, and returns its address.
+/// Starts a collector that accepts everything, and returns its address.
 async fn start(protocol: &str) -> (String, Received) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();

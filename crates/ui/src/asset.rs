@@ -49,7 +49,7 @@ impl Asset {
     }
 }
 
-/// Answers with a file, compressed when the caller takes that.
+/// Answers with a file, compressed when the caller accepts that.
 pub(crate) async fn respond(asset: &'static Asset, headers: &HeaderMap) -> Response {
     let body = if takes_gzip(headers) {
         // Compressing takes milliseconds the first time. If that fails, the file is sent as it is.

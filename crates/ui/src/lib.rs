@@ -4,10 +4,10 @@
 //! node. The page talks to the HTTP API with paths relative to its own, so it works below any prefix of a proxy.
 //!
 //! Invariants:
-//! 1. `/` and `/graph` lead to `/query`; each of [`PAGES`] answers with the same `index.html`, and no other unknown path
-//!    does: who probes for an API that is not here is told 404, not a page.
-//! 2. Files below `assets/` have a hash of their contents in their name and may be kept for ever; `index.html` is asked
-//!    for anew each time.
+//! 1. `/` and `/graph` lead to `/query`; each of [`PAGES`] answers with the same `index.html`, and no other unknown path does:
+//!    a client that probes for an API that is not here gets 404, not a page.
+//! 2. Files below `assets/` have a hash of their contents in their name and may be cached for ever; `index.html` is requested
+//!    again each time.
 //! 3. Each file is compressed once, when it is first asked for.
 
 mod asset;

@@ -17,7 +17,7 @@ pub(super) struct AdminTable {
 }
 
 impl AdminTable {
-    /// Prints a table, or an array with an object a row whose keys are the heading in small letters.
+    /// Prints a table, or a JSON array with one object per row, whose keys are the headings in lower case.
     pub(super) fn print(self, out: &mut dyn Write, output: OutputFormat) -> Result<(), EarlyStop> {
         if output == OutputFormat::Json {
             return print_json(out, &self.objects());
@@ -42,8 +42,8 @@ fn groups(status: &ClusterStatus) -> impl Iterator<Item = (String, &[ReplicaStat
     [("control".to_owned(), &status.control[..])].into_iter().chain(shards)
 }
 
-/// Returns the replica that leads: a majority, itself included, follows it. One that lost the others goes on saying that it leads, and
-/// can neither write nor answer; a deposed one that has not noticed has an older term.
+/// Returns the replica that leads: a majority, itself included, follows it. One that lost the others still reports itself as
+/// leader, and can neither write nor answer; a deposed one that has not noticed has an older term.
 fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
     let rafts = || replicas.iter().filter_map(|replica| Some((replica, replica.raft.as_ref()?)));
     let followers = |node: u64| rafts().filter(|(_, raft)| raft.leader == node).count();
@@ -52,7 +52,7 @@ fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
     leaders.max_by_key(|(_, raft)| raft.term).map(|(replica, _)| replica)
 }
 
-/// Returns whether an ingester said anything of its replicas when it was asked.
+/// Returns whether an ingester reported the status of its replicas.
 fn answers(status: &ClusterStatus, node: u64) -> bool {
     groups(status)
         .flat_map(|(_, replicas)| replicas)
@@ -154,7 +154,7 @@ pub(super) fn leaders(status: &ClusterStatus) -> AdminTable {
         let leader = leader(replicas);
         let drains = |node: u64| status.members.iter().any(|member| member.node == node && member.draining);
         let may_lead = |replica: &&ReplicaStatus| replica.live && !replica.leaving && !drains(replica.node);
-        // Whoever leads the control group stays.
+        // The control group has no preferred leader.
         let preferred = replicas.iter().find(may_lead).filter(|_| group != "control");
         let term = leader.and_then(|leader| leader.raft.as_ref()).map(|raft| raft.term.to_string());
         vec![

@@ -1,4 +1,4 @@
-//! `norn top`: the cluster in the terminal, looked at again and again until Ctrl-C.
+//! `norn top`: the cluster in the terminal, refreshed until Ctrl-C.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Write};
@@ -19,7 +19,7 @@ const PLACED_SHARDS_MAX: usize = 60;
 /// The samples of each shard at one moment.
 type SampleCounts = (Instant, BTreeMap<u32, u64>);
 
-/// Shows the cluster until the process is stopped; once where nobody looks.
+/// Shows the cluster until the process is stopped; only once if the output is not a terminal.
 pub(super) async fn run(
     admin: &AdminClient<'_>,
     flags: &TopFlags,
@@ -52,7 +52,7 @@ pub(super) async fn run(
     Ok(screen.close(out)?)
 }
 
-/// Returns how many samples came in a second between two looks.
+/// Returns the samples per second between two polls.
 fn rate((then, before): &SampleCounts, (now, samples): &SampleCounts) -> f64 {
     let grown = samples
         .iter()
@@ -92,7 +92,7 @@ fn marked(mut shown: tables::AdminTable) -> tables::AdminTable {
     shown
 }
 
-/// Returns a line an ingester with a square for each shard, as the web page has them.
+/// Returns one line per ingester with a square for each shard, as on the web page.
 fn placement(status: &ClusterStatus) -> String {
     let ingesters: Vec<_> = status.members.iter().filter(|member| member.role == "ingester").collect();
     if ingesters.len() < 2 || !(2..=PLACED_SHARDS_MAX).contains(&status.shards.len()) {
@@ -123,7 +123,7 @@ fn samples(status: &ClusterStatus) -> BTreeMap<u32, u64> {
     status.shards.iter().map(|shard| (shard.shard, newest(shard, |raft| raft.samples))).collect()
 }
 
-/// Returns a number of the replica that has applied the most.
+/// Returns a value from the status of the replica that has applied the most.
 fn newest(shard: &ShardStatus, number: fn(&api::RaftStatus) -> u64) -> u64 {
     let told = shard.replicas.iter().filter_map(|replica| replica.raft.as_ref());
     told.max_by_key(|raft| raft.applied_index).map(number).unwrap_or_default()

@@ -63,7 +63,7 @@ pub(super) async fn run(
 
 type DigestAnswer = Result<GetDigestResponse, String>;
 
-/// Returns the entry at which the replicas of a shard were compared, and what each said.
+/// Returns the entry at which the replicas of a shard were compared, and the result of each.
 async fn digests(
     state: &ControlState,
     connector: &Connector,

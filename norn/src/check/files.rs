@@ -1,4 +1,4 @@
-//! `norn check config` and `norn check rules`: everything that is wrong with files, before a process is given them.
+//! `norn check config` and `norn check rules`: report all faults of files, before a process is given them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,22 +18,22 @@ use crate::cli::{
 use crate::fault::FatalError;
 use crate::{settings, web_access};
 
-/// Exit code for what cannot be read.
+/// Exit code for invalid input.
 const ERRORS: u8 = 1;
-/// How far back a query looks for a sample; who is scraped less often has gaps.
+/// How far back a query looks for a sample; a target that is scraped less often has gaps.
 const LOOKBACK_MS: u64 = 300_000;
 
-/// What came of some checks.
+/// The combined result of several checks.
 #[derive(Default)]
 struct CheckOutcome {
-    /// Something cannot be read, or says something that cannot be.
+    /// A file is unreadable or invalid.
     has_errors: bool,
-    /// Something can be read and is invalid practice.
+    /// A file is valid but has problems of style.
     has_problems: bool,
 }
 
 impl CheckOutcome {
-    /// Prints what is wrong with what was named last.
+    /// Prints an error for the file that was named last.
     fn error(&mut self, reason: impl std::fmt::Display) {
         eprintln!("  FAILED: {reason}");
         self.has_errors = true;
@@ -53,11 +53,11 @@ impl CheckOutcome {
     }
 }
 
-/// How rule files are looked at.
+/// Options for checking rule files.
 struct RuleChecks<'a> {
     lint: &'a [LintScope],
     syntax: RuleSyntax,
-    /// How often groups are evaluated that do not say it; `None` when that is not known.
+    /// The default evaluation interval; `None` if unknown.
     interval_ms: Option<u64>,
 }
 
@@ -135,7 +135,7 @@ pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Resul
     outcome.into_result(false)
 }
 
-/// Returns a configuration with the rule files that it names, after a look whether all other files are there that it names.
+/// Returns a configuration with the rule files that it names, after checking that all other files that it names exist.
 fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<PathBuf>), String> {
     if is_syntax_only {
         return Ok((config, Vec::new()));
@@ -162,7 +162,7 @@ fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<Pat
     Ok((config, rule_files))
 }
 
-/// Reads the files that list targets; that there is none yet is only worth a warning.
+/// Reads the files that list targets; a missing one is only a warning.
 fn target_files(config: &mut Config) -> Result<(), String> {
     for job in &config.scrape_configs {
         let files = job.discoveries.iter().filter_map(|discovery| match discovery {
@@ -259,7 +259,7 @@ fn duplicates_text(duplicates: &[(&str, &BTreeMap<String, String>)]) -> String {
     text
 }
 
-/// Returns name and labels of rules that are there more than once, each as often as it is one too many.
+/// Returns the name and labels of duplicate rules, once for each extra occurrence.
 fn duplicates(file: &RuleFile) -> Vec<(&str, &BTreeMap<String, String>)> {
     let rules = file.groups.iter().flat_map(|group| &group.rules);
     let mut known: Vec<_> = rules

@@ -1,4 +1,4 @@
-//! The flags of the commands that look at a running cluster and change who does what.
+//! The flags of the commands that inspect and change a running cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;

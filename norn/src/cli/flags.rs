@@ -1,7 +1,7 @@
 //! The flags, in groups that commands share.
 //!
-//! A flag that the configuration file can say as well is optional here: given, it wins over the file. Where neither says
-//! anything the default stands in the flag's help.
+//! A flag that the configuration file can also set is optional here: if given, it overrides the file. The flag's help names the
+//! default for when neither is set.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use model::time::{format_duration_ms, parse_duration_ms};
 use super::web::{HttpFlags, WebFlags};
 use crate::features::FeatureFlags;
 
-/// How often the configuration file is looked at when that is asked for without saying how often.
+/// The default interval for checking the configuration file, if automatic reload is enabled.
 const AUTO_RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How the process logs.
@@ -38,7 +38,7 @@ pub(crate) enum LogLevel {
 }
 
 impl LogLevel {
-    /// Returns its name.
+    /// Returns the name that the flag uses.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Debug => "debug",
@@ -57,7 +57,7 @@ pub(crate) enum LogFormat {
 }
 
 impl LogFormat {
-    /// Returns its name.
+    /// Returns the name that the flag uses.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Logfmt => "logfmt",
@@ -159,7 +159,7 @@ pub(crate) struct QueryFlags {
 }
 
 impl QueryFlags {
-    /// Returns the flags that hand this over to another process.
+    /// Returns the flags that pass these settings to another process.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
         let mut arguments = vec![
@@ -215,7 +215,7 @@ pub(crate) struct AlertFlags {
 }
 
 impl AlertFlags {
-    /// Returns the flags that say the same to a ruler.
+    /// Returns the flags that pass these settings to a ruler.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
         vec![
@@ -240,13 +240,13 @@ pub(crate) struct ReloadFlags {
 }
 
 impl ReloadFlags {
-    /// Returns how often the file is looked at.
+    /// Returns how often the file is checked for changes.
     pub(crate) fn interval(&self, features: &[String]) -> Option<Duration> {
         let by_feature = FeatureFlags::new(features).auto_reload().then_some(AUTO_RELOAD_INTERVAL);
         self.auto_reload_interval.or(by_feature)
     }
 
-    /// Returns the flags that say the same to another process.
+    /// Returns the flags that pass these settings to another process.
     pub(crate) fn arguments(&self, features: &[String]) -> Vec<String> {
         let interval = self.interval(features).map(|interval| interval.as_millis() as u64);
         let interval = interval.map(|ms| format!("--config.auto-reload-interval={}", format_duration_ms(ms)));

@@ -1,5 +1,5 @@
-//! Flags that Prometheus has and Norn has not: those that people pass and that mean nothing here are taken out of the command line
-//! with a warning; those that somebody relies on are refused, with what to do instead.
+//! Flags that Prometheus has and Norn does not. Common ones that mean nothing here are removed from the command line with a
+//! warning; those whose effect users rely on are refused, with advice on what to do instead.
 //!
 //! Source: Prometheus `cmd/prometheus/main.go`, versions 2.0 to 3.16.
 
@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use super::NoCommand;
 use crate::fault::FatalError;
 
-/// Flags with a value that have no effect. A name that ends in `*` stands for all that begin so.
+/// Flags with a value that have no effect. A name that ends in `*` matches all flags with that prefix.
 const VALUES: [&str; 35] = [
     "alertmanager.notification-batch-size",
     "alertmanager.timeout",
@@ -47,7 +47,7 @@ const VALUES: [&str; 35] = [
     "web.user-assets",
 ];
 
-/// Flags without a value that have no effect; `--no-` may stand before them.
+/// Flags without a value that have no effect; they may have the prefix `--no-`.
 const SWITCHES: [&str; 9] = [
     "alertmanager.drain-notification-queue-on-shutdown",
     "auto-gomaxprocs",
@@ -66,7 +66,7 @@ const REFUSED: [(&str, &str); 2] = [
     ("storage.agent.*", "there is no agent mode: run norn scraper with remote_write instead"),
 ];
 
-/// Takes the flags without effect out of the command line of a command that runs a process, and returns their names.
+/// Removes the flags without effect from the command line of a command that runs a process, and returns their names.
 ///
 /// # Errors
 /// When a flag is refused.
@@ -96,7 +96,7 @@ pub(super) fn take(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Vec<Strin
     Ok((kept, taken))
 }
 
-/// Returns the name of a long flag, and whether its value stands in the same argument.
+/// Returns the name of a long flag, and whether its value is in the same argument.
 fn flag(argument: &OsStr) -> Option<(&str, bool)> {
     let flag = argument.to_str()?.strip_prefix("--")?;
     Some(flag.split_once('=').map_or((flag, false), |(name, _)| (name, true)))

@@ -1,4 +1,4 @@
-//! The flags of the commands that look at blocks.
+//! The flags of the commands that inspect blocks.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -189,7 +189,7 @@ pub(crate) enum LintScope {
 }
 
 impl LintScope {
-    /// Tells whether it is looked for, by what a flag names.
+    /// Returns whether the values of a flag enable this check.
     pub(crate) fn is_among(self, named: &[Self]) -> bool {
         // Checks that call `all` fatal must not fail after an upgrade.
         let is_in_all = named.contains(&Self::All) && self != Self::Alerts;

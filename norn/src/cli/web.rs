@@ -37,7 +37,7 @@ pub(crate) struct AccessFlags {
     pub(crate) token_file: Option<PathBuf>,
 }
 
-/// A file; an empty name is none, as with Prometheus.
+/// A file name; an empty one means no file, as in Prometheus.
 #[derive(Clone, Debug, Default)]
 struct OptionalFile(Option<PathBuf>);
 
@@ -61,13 +61,13 @@ pub(crate) struct HttpFlags {
 }
 
 impl WebFlags {
-    /// Returns below which paths the server is found.
+    /// Returns the path prefixes of the server.
     pub(crate) fn paths(&self) -> WebPaths {
         let external = self.external_url.as_ref().filter(|url| !url.0.is_empty()).map(ExternalUrl::path);
         WebPaths::new(self.route_prefix.as_deref().or(external).unwrap_or_default(), external)
     }
 
-    /// Returns the URL under which clients reach the process, without a slash at the end; empty when nobody said.
+    /// Returns the URL under which clients reach the process, without a slash at the end; empty if not configured.
     pub(crate) fn external_url(&self) -> String {
         self.external_url.as_ref().map(|url| url.0.clone()).unwrap_or_default()
     }
@@ -78,7 +78,7 @@ impl WebFlags {
         Self { external_url: self.external_url.clone(), route_prefix, ..Self::default() }
     }
 
-    /// Returns the flags that say the same to another process.
+    /// Returns the flags that pass these settings to another process.
     pub(crate) fn arguments(&self) -> Vec<String> {
         let external = self.external_url.iter().map(|url| format!("--web.external-url={}", url.0));
         let prefix = self.route_prefix.iter().map(|path| format!("--web.route-prefix={path}"));

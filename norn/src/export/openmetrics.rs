@@ -1,4 +1,4 @@
-//! OpenMetrics text: one line a sample, as `promtool tsdb create-blocks-from openmetrics` reads it.
+//! OpenMetrics text: one line per sample, as `promtool tsdb create-blocks-from openmetrics` reads it.
 //!
 //! Nothing says what type a metric has, so none is written. Native histograms have no line, nor have staleness markers, which
 //! would come back as ordinary NaN; both are counted.
@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
 use model::{LabelSet, Samples, TimestampMs, is_stale};
 
-/// How much was written, and how much there is no text for.
+/// Counts of the samples written, and of those that have no text form.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WrittenCounts {
     samples: u64,
@@ -54,13 +54,13 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Writes what ends the text.
+/// Writes the end marker of the text.
 pub(super) fn end(out: &mut dyn Write) -> io::Result<()> {
     out.write_all(b"# EOF\n")?;
     out.flush()
 }
 
-/// Writes labels without a space; names that are not of the old alphabet in quotes, the metric's within the braces then.
+/// Writes labels without spaces. Names outside the legacy character set are quoted; such a metric name goes inside the braces.
 fn series(labels: &LabelSet) -> String {
     let metric = labels.metric_name();
     let is_plain = is_legacy_metric_name(metric);
@@ -80,7 +80,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\""))
 }
 
-/// Writes the shortest text that is read as the very number.
+/// Writes the shortest text that parses back to exactly the same number.
 fn value(number: f64) -> String {
     match number {
         number if number.is_nan() => "NaN".to_owned(),

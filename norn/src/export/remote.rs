@@ -21,7 +21,7 @@ const DECODED_BYTES_MAX: u64 = 2 << 30;
 /// Why there is no answer.
 #[derive(Debug)]
 pub(super) enum ReadError {
-    /// The server found that it is too much for one answer.
+    /// The server refused the request as too large for one answer.
     TooMuch(String),
     /// The server did not answer, or refused the request.
     Failed(String),
@@ -42,11 +42,11 @@ impl From<ServerError> for ReadError {
     }
 }
 
-/// A server that speaks it.
+/// A server that supports remote read.
 pub(super) struct RemoteWriteServer(pub(super) ServerAddress);
 
 impl RemoteWriteServer {
-    /// Returns the names of all metrics that the selectors mean.
+    /// Returns the names of all metrics that the selectors match.
     pub(super) async fn metric_names(
         &self,
         selectors: &[Vec<Matcher>],
@@ -123,7 +123,7 @@ fn matcher(matcher: &Matcher) -> LabelMatcher {
     LabelMatcher { r#type: op as i32, name: matcher.name.to_string(), value: matcher.value.to_string() }
 }
 
-/// Brings floats and histograms of a series into one order.
+/// Merges the floats and histograms of a series in time order.
 fn decode_series(wire: TimeSeries) -> Result<(LabelSet, Samples), String> {
     let labels = LabelSet::from_pairs(wire.labels.into_iter().map(|label| (label.name, label.value)));
     let mut samples = Samples::default();

@@ -1,17 +1,17 @@
-//! All routes of all roles, and who may call them.
+//! All routes of all roles, with their access rules.
 //!
 //! Where users or certificates are configured, they are needed for every route but [`RouteRule::Probe`].
 
 /// What a route does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteRule {
-    /// Tells anybody in one word whether the process is well.
+    /// Reports to any caller, in one word, whether the process is well.
     Probe,
-    /// Answers questions, also by `POST`.
+    /// Only reads, even by `POST`.
     Read,
     /// Changes something by any method but `GET`.
     Write,
-    /// Changes or ends what is there, and is off unless a flag turns it on.
+    /// Changes or ends existing state, and is off unless a flag turns it on.
     Admin,
 }
 
@@ -45,7 +45,7 @@ pub(crate) const ROUTES: [(&str, RouteRule); 88] = [
     ("/status", Read),
     ("/targets", Read),
     ("/tsdb-status", Read),
-    // What queriers answer.
+    // The querier's API.
     ("/api/v1/alertmanagers", Read),
     ("/api/v1/alerts", Read),
     ("/api/v1/features", Read),
@@ -95,12 +95,12 @@ pub(crate) const ROUTES: [(&str, RouteRule); 88] = [
     ("/api/v1/admin/tsdb/clean_tombstones", Admin),
     ("/api/v1/admin/tsdb/delete_series", Admin),
     ("/api/v1/admin/tsdb/snapshot", Admin),
-    // What is pushed.
+    // The push API.
     ("/api/v1/metrics", Read),
     ("/api/v1/otlp/v1/metrics", Write),
     ("/api/v1/write", Write),
     ("/metrics/{*group}", Write),
-    // The built-in Alertmanager, to which queriers pass on what they are asked; what is gone since its version 1 says so.
+    // The built-in Alertmanager, to which queriers forward requests; routes of its version 1 only say that they are gone.
     ("/api/v1/{*rest}", Read),
     ("/api/v2/", Write),
     ("/api/v2/alerts", Write),

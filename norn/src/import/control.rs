@@ -1,7 +1,7 @@
 //! The importer's part in its cluster: a membership while it works, claims and commits.
 //!
-//! At most one importer works at a time: it is the member `import`, and who comes later waits until that membership has
-//! ended. One that was killed is waited for until its lease lapses.
+//! At most one importer works at a time: it is the member `import`, and a later importer waits until that membership has ended.
+//! If the earlier one was killed, that is when its lease lapses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use tokio_util::sync::CancellationToken;
 use crate::contact::ClusterContact;
 use crate::fault::FatalError;
 
-/// The name of whoever imports.
+/// The member name of the importer.
 const NAME: &str = "import";
-/// What it is a member as: it does what compactors do, writes blocks and commits them.
+/// The importer's role: like a compactor, it writes blocks and commits them.
 const ROLE: MemberRole = MemberRole::Compactor;
-/// How long another importer is waited for, and how often it is looked at: longer than a lease.
+/// How long to wait for another importer (longer than a lease), and how often to check on it.
 const OTHER_PATIENCE: Duration = Duration::from_secs(40);
 const OTHER_PAUSE: Duration = Duration::from_millis(500);
 /// How long joining may take.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often a command is proposed while nobody leads the control group.
+/// How many times a command is proposed while the control group has no leader.
 const PROPOSALS_MAX: u32 = 5;
 
 /// Cluster into which blocks are imported.
@@ -38,7 +38,7 @@ pub(super) struct ImportCluster {
 }
 
 impl ImportCluster {
-    /// Reads the control state once, from whoever answers first.
+    /// Reads the control state once, from the ingester that answers first.
     pub(super) async fn state(&self) -> Result<ControlState, FatalError> {
         ClusterContact::new(self.addresses.clone(), self.credentials.clone()).state().await
     }
@@ -110,11 +110,11 @@ pub(super) struct ImportSession {
     run: JoinHandle<Result<(), SessionError>>,
 }
 
-/// What a claim came to.
+/// The result of a claim.
 pub(super) enum ClaimResult {
-    /// It was imported before.
+    /// The unit was imported before.
     Done,
-    /// It is ours: under this epoch, with these names for what is made of it.
+    /// The unit is claimed under this epoch, with these names for its blocks.
     Ours(Epoch, Vec<BlockId>),
 }
 
@@ -122,7 +122,7 @@ impl ImportSession {
     /// Gives the membership back, so that the next importer need not wait for its lease to lapse.
     pub(super) async fn leave(self) {
         self.shutdown.cancel();
-        // The session says goodbye within a time of its own; what goes wrong then, the lapse mends.
+        // The session leaves within its own timeout; if that fails, the membership lapses anyway.
         let _ = self.run.await;
     }
 
@@ -131,7 +131,7 @@ impl ImportSession {
         self.session.state()
     }
 
-    /// Takes a part of a block.
+    /// Claims a part of a block.
     pub(super) async fn claim(&self, unit: &ImportUnit, outputs: u32) -> Result<ClaimResult, SessionError> {
         let LiveMembership { node, epoch } = self.membership;
         let command = ControlCommand::ClaimImport { unit: unit.clone(), outputs, node, member_epoch: epoch };
@@ -142,7 +142,7 @@ impl ImportSession {
         }
     }
 
-    /// Publishes what was made of a part.
+    /// Publishes the blocks made from a part.
     pub(super) async fn commit(
         &self,
         unit: &ImportUnit,
@@ -154,7 +154,7 @@ impl ImportSession {
         self.propose(&command).await.map(drop)
     }
 
-    /// Proposes a command, all of which may be repeated, until the control group has a leader.
+    /// Proposes a command, and retries until the control group has a leader; all commands are safe to repeat.
     async fn propose(&self, command: &ControlCommand) -> Result<ControlResponse, SessionError> {
         for _ in 1..PROPOSALS_MAX {
             match self.session.propose(command).await {

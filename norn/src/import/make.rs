@@ -1,4 +1,4 @@
-//! Makes the blocks of one part of a foreign block: one a shard that has a series there. CPU-bound.
+//! Makes the blocks of one part of a foreign block: one per shard that has a series there. CPU-bound.
 //!
 //! Held at once: references of all series, four bytes each; for each shard that is being built, its labels and encoded
 //! samples of one window, and one series decoded.
@@ -28,7 +28,7 @@ pub(super) enum MakeError {
     NoShards,
 }
 
-/// Tells which shard each series of a block belongs to now, with the labels it will have.
+/// Determines which shard each series of a block belongs to now, with the labels it will have.
 pub(super) fn divide(
     block: &TsdbBlock,
     added: &AddedLabels,
@@ -97,7 +97,7 @@ fn read(
     Ok((!samples.is_empty()).then(|| DecodedSeries { labels: added.to(&entry.labels), samples }))
 }
 
-/// What a block is told besides its series.
+/// Returns the parameters of a block apart from its series.
 pub(super) fn spec(
     id: BlockId,
     shard: ShardId,
@@ -153,7 +153,7 @@ mod tests {
 
     const WINDOW_MS: i64 = 100_000;
 
-    /// The next of a row of numbers that only its start decides.
+    /// Returns the next number of a seeded pseudo-random sequence.
     fn next(state: &mut u64) -> u64 {
         *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         *state >> 33

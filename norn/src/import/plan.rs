@@ -1,4 +1,4 @@
-//! What of foreign blocks is imported, and in which parts: pure functions.
+//! Decides which foreign blocks are imported, and in which parts: pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use tsdb::TsdbMeta;
 /// How many sets of external labels an error lists.
 const LABEL_SETS_SHOWN_MAX: usize = 10;
 
-/// Returns the parts of a block that are imported one by one: those that the cluster's windows cut it into, so that what
-/// comes out is merged with the cluster's own blocks window by window.
+/// Returns the parts of a block that are imported one by one: those that the cluster's windows cut it into, so that the results
+/// are merged with the cluster's own blocks window by window.
 pub(super) fn units(meta: &TsdbMeta, window_ms: i64) -> Vec<ImportUnit> {
     let mut units = Vec::new();
     let mut start_ms = meta.min_time;
@@ -22,7 +22,7 @@ pub(super) fn units(meta: &TsdbMeta, window_ms: i64) -> Vec<ImportUnit> {
     units
 }
 
-/// Returns which blocks hold nothing that another of them does not: compacted ones name what they were made of.
+/// Returns the blocks that another block fully contains: compacted blocks name their sources.
 pub(super) fn superseded(metas: &[TsdbMeta]) -> BTreeMap<String, String> {
     let sources = |meta: &TsdbMeta| meta.compaction.sources.iter().cloned().collect::<BTreeSet<String>>();
     let all: Vec<BTreeSet<String>> = metas.iter().map(sources).collect();
@@ -53,7 +53,7 @@ pub(super) fn is_of(meta: &TsdbMeta, labels: &[(String, String)]) -> bool {
     labels.iter().all(|(name, value)| external.get(name) == Some(value))
 }
 
-/// Says which external labels blocks have, each set once.
+/// Lists the distinct sets of external labels of the blocks.
 pub(super) fn sets_of_labels(metas: &[TsdbMeta]) -> String {
     let text = |meta: &TsdbMeta| {
         let pairs = external_labels(meta).into_iter().map(|(name, value)| format!("{name}={value}"));
@@ -64,8 +64,8 @@ pub(super) fn sets_of_labels(metas: &[TsdbMeta]) -> String {
     if shown.is_empty() { "none".to_owned() } else { shown }
 }
 
-/// Labels that all series of a block get: its own external labels and those given on the command line, but not what the
-/// cluster says of all its series anyway.
+/// Labels that all series of a block get: its own external labels and those given on the command line, except for the cluster's
+/// own external labels.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AddedLabels(BTreeMap<String, String>);
 
@@ -81,7 +81,7 @@ impl AddedLabels {
         Self(labels)
     }
 
-    /// Returns a series' labels with these; a series that has one of the name keeps its own.
+    /// Adds these labels to those of a series; a series that already has a label of that name keeps its own value.
     pub(super) fn to(&self, labels: &LabelSet) -> LabelSet {
         if self.0.is_empty() {
             return labels.clone();

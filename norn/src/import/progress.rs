@@ -1,16 +1,16 @@
-//! How far an import is: a bar on a terminal, a line now and then elsewhere.
+//! The progress of an import: a bar on a terminal, an occasional line elsewhere.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-/// How often a bar is drawn, at most.
+/// The minimum time between two drawings of the bar.
 const BAR_PAUSE: Duration = Duration::from_millis(100);
-/// How often a line is written, at most.
+/// The minimum time between two lines.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
 /// How many characters the bar has.
 const BAR_WIDTH: u64 = 30;
 
-/// Where the progress of samples out of `total` is told, on standard error.
+/// Reports on standard error how many samples out of `total` are done.
 pub(crate) struct SampleProgress {
     total: u64,
     done: u64,
@@ -26,7 +26,7 @@ impl SampleProgress {
         Self { total, done: 0, began: Instant::now(), told: None, is_terminal }
     }
 
-    /// Notes samples, and tells when it is time.
+    /// Counts samples, and reports the progress when it is due.
     pub(crate) fn add(&mut self, samples: u64, what: &str) {
         self.done += samples;
         let pause = if self.is_terminal { BAR_PAUSE } else { LINE_PAUSE };
@@ -34,7 +34,7 @@ impl SampleProgress {
             self.told = Some(Instant::now());
             let text = text(self.done, self.total, self.began.elapsed(), what);
             if self.is_terminal {
-                // Whoever does not read standard error misses nothing.
+                // Errors are ignored: the progress is only informational.
                 let _ = write!(std::io::stderr(), "\r\x1b[K[{}] {text}", bar(self.done, self.total));
             } else {
                 eprintln!("{text}");
@@ -42,7 +42,7 @@ impl SampleProgress {
         }
     }
 
-    /// Takes the bar away, so that a line can be written.
+    /// Clears the bar, so that a line can be written.
     pub(crate) fn clear(&mut self) {
         if self.is_terminal && self.told.take().is_some() {
             let _ = write!(std::io::stderr(), "\r\x1b[K");

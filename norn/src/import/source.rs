@@ -1,6 +1,6 @@
 //! Where foreign blocks are: a directory of them, one of them, or a bucket in Thanos's layout.
 //!
-//! Blocks of a bucket are fetched into a directory that goes away afterwards, one at a time.
+//! Blocks of a bucket are fetched into a temporary directory, one at a time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use tsdb::{META_FILE, TOMBSTONES_FILE, TsdbMeta};
 
 use crate::fault::FatalError;
 
-/// What Thanos puts beside a block that is to be deleted.
+/// The file by which Thanos marks a block for deletion.
 const DELETION_MARK: &str = "deletion-mark.json";
-/// How many blocks' facts are read at the same time.
+/// How many blocks' metadata files are read at the same time.
 const METAS_IN_FLIGHT: usize = 16;
 
 /// Where foreign blocks are read from.
@@ -62,7 +62,7 @@ impl BlockSource {
         Ok(Self::Dirs(dirs))
     }
 
-    /// Reads what all blocks say of themselves, the oldest first; of each one that cannot be read, why.
+    /// Reads the metadata of all blocks, the oldest first, and returns an error for each block that cannot be read.
     pub(super) async fn list(&self) -> Result<(Vec<ForeignBlock>, Vec<String>), FatalError> {
         let mut refused = Vec::new();
         let mut found = Vec::new();
@@ -106,7 +106,7 @@ impl BlockSource {
     }
 }
 
-/// Reads what a prefix of a bucket says of itself; `None` when it is no block, or one that is to be deleted.
+/// Reads the metadata under a prefix of a bucket; `None` if it is not a block, or is marked for deletion.
 async fn read_meta(
     store: &dyn ObjectStore,
     prefix: Key,
@@ -169,7 +169,7 @@ mod tests {
         writer.finish().expect("writable").meta.ulid
     }
 
-    /// Puts Thanos's section into a block's facts.
+    /// Puts Thanos's section into a block's metadata.
     fn edit(dir: &Path, thanos: &str) {
         let path = dir.join(META_FILE);
         let mut meta: serde_json::Value =
@@ -213,7 +213,7 @@ mod tests {
         fs::write(&config, text).expect("writable");
         let open = |place: &Path| BlockSource::open(place).unwrap_or_else(|fault| panic!("{fault}"));
         check(&open(&config), &[&early, &late], 1).await;
-        // A directory is taken as it is: marks are Thanos's.
+        // Deletion marks are ignored in a directory: they belong to Thanos.
         check(&open(&bucket), &[&early, &marked, &late], 1).await;
         check(&open(&bucket.join(&late)), &[&late], 0).await;
         assert!(BlockSource::open(&dir.path().join("nothing")).is_err());

@@ -1,7 +1,7 @@
 //! The processes that the launcher started.
 //!
-//! Invariant: a signal is sent only to a process that was not reaped, so never to a stranger with the same pid. Reaping
-//! and noting happen in one step of the only thread.
+//! Invariant: a signal is sent only to a process that was not reaped, so never to another process with the same pid. Reaping
+//! and recording happen in one step of the only thread.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::fault::FatalError;
 use crate::launcher::plan::PlannedProcess;
 
-/// All of them.
+/// All child processes.
 #[derive(Default)]
 pub(crate) struct ChildProcesses {
     running: BTreeMap<String, RunningChild>,
@@ -32,7 +32,7 @@ struct RunningChild {
 pub(crate) struct EndedChild {
     pub(crate) name: String,
     pub(crate) pid: u32,
-    /// For people: "was killed by signal 9".
+    /// A description for the user, such as "was killed by signal 9".
     pub(crate) how: String,
     pub(crate) log: PathBuf,
 }

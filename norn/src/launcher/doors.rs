@@ -1,5 +1,5 @@
-//! How the processes of a local cluster ask one another over HTTP where `--web.config.file` closes their doors: by a token that
-//! only they know.
+//! A token by which the processes of a local cluster authenticate to one another over HTTP when `--web.config.file` restricts
+//! access.
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -45,7 +45,7 @@ impl WebAccess {
         self.directory.join("token")
     }
 
-    /// Writes a new token, which nobody else may read.
+    /// Writes a new token, which only its owner may read.
     pub(super) fn write_token(&self) -> std::io::Result<()> {
         let mut file =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.token_file())?;
@@ -58,19 +58,19 @@ impl WebAccess {
             format!("--web.config.file={}", self.web_config.display()),
             format!("--web.token-file={}", self.token_file().display()),
         ];
-        // It hands on to ingesters what is pushed.
+        // A querier forwards pushes to ingesters.
         if role == Some(MemberRole::Querier) {
             arguments.push(format!("--http.config.file={}", self.client_file().display()));
         }
         arguments
     }
 
-    /// Returns the file that says how the processes are asked.
+    /// Returns the path of the HTTP client configuration for calling the processes.
     pub(super) fn client_file(&self) -> PathBuf {
         self.directory.join("http-client.yml")
     }
 
-    /// Returns its text. Certificates are made for other names than those of this machine's own addresses.
+    /// Returns the text of that configuration. Certificates are made for other names than those of this machine's own addresses.
     pub(super) fn client_config(&self) -> String {
         let token = quoted(&self.token_file().display().to_string());
         let mut text = format!("authorization: {{credentials_file: {token}}}\n");
@@ -80,7 +80,7 @@ impl WebAccess {
         text
     }
 
-    /// Returns a client that asks so.
+    /// Returns a client with that configuration.
     pub(super) fn client(&self) -> Result<Arc<HttpClientSettings>, FatalError> {
         Ok(HttpClientSettings::new(&read_http_config(Some(&self.client_file()))?))
     }

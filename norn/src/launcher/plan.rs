@@ -1,7 +1,7 @@
 //! What a local cluster consists of: a pure function of the flags and the data directory.
 //!
-//! Ports are fixed by `--cluster.base-port`, two a process in the order of the table and one more an ingester behind them, so that
-//! a process started again by hand is found where it was.
+//! Ports are fixed by `--cluster.base-port`: two per process in the order of the table, then one more per ingester. So a
+//! process restarted by hand has the same addresses.
 
 mod clusters;
 
@@ -27,9 +27,9 @@ const OBJECTS: &str = "objects";
 pub(crate) const KEY: &str = "key";
 /// The name under which the local cluster is founded.
 const CLUSTER_NAME: &str = "local";
-/// One shard an ingester: fewer, larger groups are cheaper than many small ones.
+/// One shard per ingester: fewer, larger groups are cheaper than many small ones.
 const SHARDS: u32 = 3;
-/// Who there always is, in the order of the table. Ingesters first: the others ask them.
+/// The processes of every local cluster, in the order of the table. Ingesters come first: the others call them.
 const PROCESSES: [(MemberRole, &str); 9] = [
     (MemberRole::Ingester, "ingester-0"),
     (MemberRole::Ingester, "ingester-1"),
@@ -48,12 +48,12 @@ pub(crate) struct PlannedProcess {
     /// `None` for a cluster of one process.
     pub(crate) role: Option<MemberRole>,
     pub(crate) name: String,
-    /// `None` for roles that nobody calls.
+    /// `None` for roles without gRPC services.
     pub(crate) grpc_address: Option<String>,
     pub(crate) http_address: String,
-    /// Where an ingester takes metrics of OpenTelemetry.
+    /// The address on which an ingester accepts OpenTelemetry metrics.
     pub(crate) otlp_address: Option<String>,
-    /// Path that its HTTP routes lie below; empty for all but the querier's.
+    /// The prefix of its HTTP routes; empty except for the querier.
     pub(crate) route_prefix: String,
     pub(crate) directory: PathBuf,
     pub(crate) log: PathBuf,
@@ -65,7 +65,7 @@ pub(crate) struct PlannedProcess {
 #[derive(Debug)]
 pub(crate) struct ClusterPlan {
     pub(crate) nodes: Vec<PlannedProcess>,
-    /// Where a person asks.
+    /// The URL for users.
     pub(crate) url: String,
     sections: BTreeMap<PathBuf, String>,
 }
@@ -74,13 +74,13 @@ impl ClusterPlan {
     /// Plans a local cluster under `data_dir`, an absolute path.
     ///
     /// # Errors
-    /// When the ports or a given file's path cannot be.
+    /// When the ports or the path of a given file are invalid.
     pub(crate) fn new(
         flags: &ClusterFlags,
         data_dir: &Path,
         doors: Option<&WebAccess>,
     ) -> Result<Self, FatalError> {
-        // It tells people of alerts only where somebody says whom.
+        // An Alertmanager runs only if a configuration file for it is given.
         let alertmanager = flags.process.alerts.alertmanager_file.as_deref().map(absolute).transpose()?;
         let last_process = alertmanager.is_some().then_some((MemberRole::Alertmanager, "alertmanager"));
         let processes: Vec<_> = PROCESSES.into_iter().chain(last_process).collect();
@@ -171,15 +171,15 @@ impl ClusterPlan {
         Some(words.map(shell_word).collect::<Vec<_>>().join(" "))
     }
 
-    /// Returns the names of all.
+    /// Returns the names of all processes.
     pub(crate) fn names(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.name.clone()).collect()
     }
 
-    /// Returns the names to stop, stage by stage: who uses the ingesters stops before them.
+    /// Returns the names to stop, stage by stage: processes that use the ingesters stop before them.
     pub(crate) fn stop_stages(&self) -> [Vec<String>; 3] {
         let of = |roles: &[MemberRole]| {
-            // What is a cluster by itself is stopped with the ingesters.
+            // A process that is a whole cluster stops with the ingesters.
             let role = |node: &PlannedProcess| node.role.unwrap_or(MemberRole::Ingester);
             let nodes = self.nodes.iter().filter(|node| roles.contains(&role(node)));
             nodes.map(|node| node.name.clone()).collect()

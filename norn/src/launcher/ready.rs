@@ -1,4 +1,4 @@
-//! Polls `/-/ready`, and reads the last words of a process that ended before.
+//! Polls `/-/ready`, and reads the last log line of a process that exited early.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};

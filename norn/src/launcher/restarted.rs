@@ -1,8 +1,8 @@
-//! The processes that a person started again by the command that the launcher prints. They are not its children, and belong to the
-//! cluster all the same: a stop takes them down in the same order.
+//! The processes that the user restarted with the command that the launcher prints. They are not its children, but still belong
+//! to the cluster: a stop ends them in the same order.
 //!
-//! They are known by their command line, which names the role and the node's own configuration file. A signal goes through a handle
-//! of the process, so never to a stranger that got its number.
+//! They are recognized by their command line, which names the role and the node's own configuration file. A signal goes through
+//! a handle of the process, so never to another process that reused its pid.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -19,7 +19,7 @@ use crate::settings::STANDALONE;
 
 const CONFIG_FILE: &str = "--config.file=";
 
-/// Some of them, running when they were looked for.
+/// The restarted processes that were running at the time of the search.
 pub(crate) struct RestartedProcesses(Vec<(u32, OwnedFd)>);
 
 impl RestartedProcesses {
@@ -31,7 +31,7 @@ impl RestartedProcesses {
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
         let found = pids.filter(|pid| !children.contains(pid) && is_node(*pid)).filter_map(|pid| {
             let handle = pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
-            // The number may have gone to another process before there was a handle.
+            // The pid may have been reused before the handle was opened.
             is_node(pid).then_some((pid, handle))
         });
         Self(found.collect())

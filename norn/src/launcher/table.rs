@@ -1,4 +1,4 @@
-//! What the launcher tells a person.
+//! The launcher's output for the user.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::launcher::plan::{ClusterPlan, PlannedProcess};
 use crate::settings::STANDALONE;
 use crate::settings::launcher_jobs::JOB;
 
-/// Prints who runs where.
+/// Prints the processes with their addresses.
 pub(crate) fn print(plan: &ClusterPlan, children: &ChildProcesses) {
     let address = plan.nodes.iter().map(|node| node.http_address.len()).max().unwrap_or(0).max(15);
     let role_of = |node: &PlannedProcess| node.role.map_or(STANDALONE, |role| role.as_str());
@@ -28,7 +28,7 @@ pub(crate) fn print(plan: &ClusterPlan, children: &ChildProcesses) {
     }
 }
 
-/// Prints how to use it.
+/// Prints how to use the cluster.
 pub(crate) fn print_ready(plan: &ClusterPlan, took: Duration) {
     let url = &plan.url;
     println!("ready in {:.1} s: {url}", took.as_secs_f64());
@@ -44,7 +44,7 @@ pub(crate) fn again(plan: &ClusterPlan, name: &str) -> String {
     let command = plan.command_line(&executable, name).unwrap_or_default();
     let Ok(here) = std::env::current_dir() else { return command };
     let here = format!("{}/", here.display());
-    // Rule groups are called after their files, so this path must stay what it was: alerts belong to their group.
+    // Rule groups are named after their files, so this path must stay what it was: alerts belong to their group.
     let is_kept = |word: &str| word.trim_start_matches('\'').starts_with("--config.prometheus-file=");
     let words =
         command.split(' ').map(|word| if is_kept(word) { word.to_owned() } else { word.replace(&here, "") });

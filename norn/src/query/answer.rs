@@ -1,4 +1,4 @@
-//! What a server answers to a query.
+//! A server's response to a query.
 
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
@@ -14,10 +14,10 @@ pub(super) struct ResultSeries {
 /// Result of a query with its warnings.
 #[derive(Debug)]
 pub(super) struct QueryAnswer {
-    /// As it came.
+    /// The data as it was received.
     pub(super) data: Value,
     pub(super) series: Vec<ResultSeries>,
-    /// Warnings and informations.
+    /// Warnings and infos.
     pub(super) notices: Vec<String>,
 }
 
@@ -47,7 +47,7 @@ fn series(value: &Value) -> Result<ResultSeries, String> {
     let several = ["values", "histograms"].iter().filter_map(|key| value[key].as_array()).flatten();
     let one = ["value", "histogram"].iter().map(|key| &value[key]).filter(|value| value.is_array());
     let mut samples = several.chain(one).map(sample).collect::<Result<Vec<_>, _>>()?;
-    // Floats and histograms of one series come apart.
+    // The floats and histograms of one series arrive separately.
     samples.sort_by_key(|(time_ms, _)| *time_ms);
     Ok(ResultSeries { labels: LabelSet::from_pairs(labels), samples })
 }

@@ -8,7 +8,7 @@ use model::TimestampMs;
 use super::answer::ResultSeries;
 use crate::tools::screen;
 
-/// Terminal colours that are read well on light and dark, in the order of the web page.
+/// Terminal colours that are legible on light and dark backgrounds, in the order of the web page.
 const COLOURS: [u8; 12] = [34, 33, 32, 35, 36, 31, 94, 93, 92, 95, 96, 91];
 /// Dots of one character.
 const DOTS_WIDE: usize = 2;
@@ -16,14 +16,14 @@ const DOTS_HIGH: usize = 4;
 /// The bits of a braille character's dots, by column and row.
 const BITS: [[u32; DOTS_HIGH]; DOTS_WIDE] = [[0x01, 0x02, 0x04, 0x40], [0x08, 0x10, 0x20, 0x80]];
 const BLANK: u32 = 0x2800;
-/// What the numbers at the side take.
+/// The width of the axis labels.
 const AXIS_WIDTH: usize = 10;
 const HEIGHT_MAX: usize = 20;
 
-/// A series with what of it can be drawn.
+/// A series with its drawable points.
 type PlottedSeries<'a> = (&'a ResultSeries, Vec<(TimestampMs, f64)>);
 
-/// What is drawn on, and what time it covers.
+/// The size of the plot, and its time range.
 #[derive(Clone, Debug)]
 pub(super) struct PlotFrame {
     /// In characters, without the axes.
@@ -62,7 +62,7 @@ impl PlotFrame {
     }
 }
 
-/// The characters, and whose colour each has.
+/// The characters, and the series whose colour each has.
 struct PlotCanvas<'a> {
     frame: &'a PlotFrame,
     cells: Vec<(u32, usize)>,
@@ -71,7 +71,7 @@ struct PlotCanvas<'a> {
 }
 
 impl PlotCanvas<'_> {
-    /// Returns where a sample lies, in dots from the upper left.
+    /// Returns the position of a sample, in dots from the upper left.
     fn place(&self, time_ms: TimestampMs, value: f64) -> (i64, i64) {
         let PlotFrame { width, height, start_ms, end_ms, .. } = self.frame;
         let (low, high) = self.range;
@@ -122,7 +122,7 @@ pub(super) fn draw(series: &[ResultSeries], frame: &PlotFrame) -> String {
     if low > high {
         return "nothing to draw\n".to_owned();
     }
-    // A constant lies in the middle.
+    // A constant is drawn in the middle.
     let room = if low == high { low.abs().max(1.0) / 2.0 } else { 0.0 };
     let cells = vec![(BLANK, 0); frame.width * frame.height];
     let mut canvas = PlotCanvas { frame, cells, range: (low - room, high + room) };
@@ -181,7 +181,7 @@ fn legend(lines: &[PlottedSeries<'_>], left_out: usize, frame: &PlotFrame, out: 
     }
 }
 
-/// Writes a number with four digits that count.
+/// Writes a number with four significant digits.
 fn short(value: f64) -> String {
     let size = value.abs();
     if size != 0.0 && !(1e-3..1e7).contains(&size) {

@@ -8,11 +8,11 @@ use model::TimestampMs;
 use super::answer::ResultSeries;
 use crate::tools::table::{TextTable, time};
 
-/// Prints a line a series: its only value.
+/// Prints one line per series with its only value.
 pub(super) fn values(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()> {
     let mut table = TextTable::new(&["SERIES", "VALUE"]);
     for one in series {
-        // A range selector has several, and no other place for them.
+        // A range selector returns several samples, which all go on this line.
         let samples: Vec<String> = match &one.samples[..] {
             [(_, value)] => vec![value.clone()],
             many => many.iter().map(|(time_ms, value)| format!("{value} @{}", seconds(*time_ms))).collect(),
@@ -22,7 +22,7 @@ pub(super) fn values(series: &[ResultSeries], out: &mut dyn Write) -> io::Result
     table.print(out)
 }
 
-/// Prints a line a sample, below the name of its series.
+/// Prints one line per sample, below the name of its series.
 pub(super) fn samples(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()> {
     for one in series {
         writeln!(out, "{}", one.labels)?;
@@ -33,7 +33,7 @@ pub(super) fn samples(series: &[ResultSeries], out: &mut dyn Write) -> io::Resul
     Ok(())
 }
 
-/// Prints a line a sample, with a column for each label that any series has.
+/// Prints one line per sample, with a column for each label that any series has.
 pub(super) fn csv(series: &[ResultSeries], out: &mut dyn Write) -> io::Result<()> {
     let names: BTreeSet<&str> =
         series.iter().flat_map(|one| one.labels.iter().map(|(name, _)| name)).collect();
@@ -53,7 +53,7 @@ fn seconds(time_ms: TimestampMs) -> String {
     (time_ms.seconds()).to_string()
 }
 
-/// Quotes what has a comma, a quote or a line end, as RFC 4180 says.
+/// Quotes a cell that has a comma, a quote or a line end, as RFC 4180 says.
 fn cell(text: &str) -> String {
     if text.contains([',', '"', '\n', '\r']) {
         format!("\"{}\"", text.replace('"', "\"\""))

@@ -41,7 +41,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-/// Says what is there, and from what time samples are lost.
+/// Prints what the bucket holds, and the time from which samples are lost.
 fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let name = state.settings.as_ref().map_or("", |settings| settings.name.as_str());
     let catalogue = &state.catalogue;

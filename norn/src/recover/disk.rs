@@ -1,4 +1,4 @@
-//! `norn recover disk`: a group that lost its majority for good goes on from the disk of one survivor.
+//! `norn recover disk`: a group that lost its majority for good continues from the disk of one survivor.
 
 use std::io::Write;
 

@@ -8,16 +8,16 @@ use tracing::{error, info};
 
 use super::ReloadResult;
 
-/// That file, and who works by it.
+/// The file, and the notifier that uses it.
 pub(super) struct AlertmanagerFile {
     pub(super) file: PathBuf,
     pub(super) notifier: Arc<NotifierRole>,
-    /// The last fault, which is logged once unless somebody asks.
+    /// The last fault, which is logged once unless a reload is requested.
     pub(super) fault: Option<String>,
 }
 
 impl AlertmanagerFile {
-    /// Takes the file up if it says something else, or if somebody asked for that. One that is not valid changes nothing.
+    /// Applies the file if it has changed, or if a reload was requested. An invalid file changes nothing.
     pub(super) fn reload(&mut self, is_asked: bool) -> ReloadResult {
         match NotifierSetup::read(&self.file, &|name| std::env::var(name).ok()) {
             Ok(setup) => {

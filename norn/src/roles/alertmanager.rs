@@ -10,7 +10,7 @@ use super::{BuiltRole, RoleBuilder, StartRole};
 use crate::fault::FatalError;
 use crate::settings::ProcessMode;
 
-/// It with the book that it works by.
+/// The notifier with its book.
 struct AlertmanagerRole {
     context: ServiceContext,
     book: Arc<ClusterBook>,
@@ -50,7 +50,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     Ok(BuiltRole { http, grpc: None, clusters: None, role: Box::new(role), ingester: None })
 }
 
-/// Returns where links in notifications lead: what is configured, on this process where that is a path alone.
+/// Returns the base URL of links in notifications. If only a path is configured, it is joined to this process's address.
 fn external_url(configured: &str, address: &str) -> String {
     if configured.contains("://") { configured.to_owned() } else { format!("http://{address}{configured}") }
 }

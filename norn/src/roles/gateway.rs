@@ -23,7 +23,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = GatewayConfig {
         cache_dir: (!is_second_copy).then(|| cache_dir.to_owned()),
         cache_size_bytes: given.cache_size_bytes.unwrap_or(default.cache_size_bytes),
-        // The system's own cache holds what is read of local files.
+        // The operating system's page cache already holds what is read from local files.
         cache_memory_bytes: given.cache_memory_bytes.unwrap_or(if is_second_copy {
             0
         } else {
@@ -45,8 +45,8 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     })
 }
 
-/// Returns whether two directories lie on one file system, where a cache of one in the other would only be a second copy.
-/// One that does not exist is looked for above.
+/// Returns whether two directories are on one file system, where a cache of one in the other would only be a second copy. For a
+/// directory that does not exist, its nearest ancestor counts.
 fn are_on_one_disk(one: &Path, other: &Path) -> bool {
     let disk = |path: &Path| {
         let path = std::path::absolute(path).ok()?;

@@ -94,7 +94,7 @@ pub(crate) fn series_limits(config: Option<&config::norn::SeriesLimits>) -> Seri
     })
 }
 
-/// Returns what the cluster is founded with, if it is this node that does it.
+/// Returns the settings for founding the cluster, in case this node founds it.
 fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, FatalError> {
     let uuid = access::random_hex::<16>();
     Ok(ClusterSettings {
@@ -122,7 +122,7 @@ fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalE
     Ok(())
 }
 
-/// Takes metrics by OpenTelemetry's gRPC, from everybody, unless HTTP is closed.
+/// Accepts OpenTelemetry metrics over gRPC from any client, unless HTTP access is restricted.
 async fn serve_otlp(
     settings: &ProcessSettings,
     routes: Routes,

@@ -21,7 +21,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = builder.session_config(MemberRole::Querier);
     let session = match settings.standing {
         ClusterStanding::Member => builder.session(config),
-        // It joins nothing.
+        // A querier without a cluster does not join one.
         ClusterStanding::Tier => ClusterSession::new(config, builder.connector.clone()),
     };
     let query = &settings.query;
@@ -69,7 +69,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     Ok(BuiltRole { http, grpc: querier.grpc_routes(), clusters, role: Box::new(querier), ingester: None })
 }
 
-/// Returns what holds for all queries of this process.
+/// Returns the engine settings for all queries of this process.
 pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
     let query = &settings.query;
     let memory_bytes_total_max = query.memory_bytes_total_max.unwrap_or_else(memory::for_queries_bytes);
@@ -93,7 +93,7 @@ pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
 
 fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
     let settings = builder.settings;
-    // Only in one process are its scraper's localhost and its own the same.
+    // Scraper and querier mean the same `localhost` only if they run in one process.
     let scrapes = settings.mode == ProcessMode::Standalone;
     let port = builder.place.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let directory = std::env::current_dir().unwrap_or_default();

@@ -35,7 +35,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     })
 }
 
-/// Returns what the flags say to a ruler.
+/// Returns the ruler's settings from the flags.
 pub(crate) fn by_flags(settings: &ProcessSettings) -> RulerConfig {
     let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let flags = &settings.alerts;
@@ -54,7 +54,7 @@ pub(crate) fn by_flags(settings: &ProcessSettings) -> RulerConfig {
     }
 }
 
-/// Adds what a configuration file says to a ruler.
+/// Adds the ruler's settings from a configuration file.
 pub(crate) fn with_file(by_flags: &RulerConfig, config: &Config) -> RulerConfig {
     RulerConfig {
         rule_files: config.rule_files.clone(),

@@ -1,6 +1,6 @@
-//! The flags as they hold: given on the command line, said by the configuration file, or by default.
+//! The effective values of flags: from the command line, from the configuration file, or by default.
 //!
-//! Programs look here for how long samples are kept and where they are, under Prometheus's names.
+//! Clients read the retention time and the storage path from here, under Prometheus's names.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::memory;
 impl ProcessSettings {
     /// Returns all flags with the values in force.
     pub(crate) fn flags_in_force(&self) -> BTreeMap<String, String> {
-        // Zero is what the flags take for "for ever" and "never".
+        // In flags, zero means "for ever" or "never".
         let duration = |ms: Option<u64>| format_duration_ms(ms.unwrap_or_default());
         let or_zero = |ms: Option<u64>| if ms.is_none() { "0d".to_owned() } else { duration(ms) };
         let data_dir = self.data_dir.display().to_string();

@@ -1,4 +1,4 @@
-//! The job by which a local cluster scrapes its own processes, beside the jobs of a person's configuration file.
+//! The job by which a local cluster scrapes its own processes, beside the jobs of the user's configuration file.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use config::{Config, ValueSources};
 
 use crate::fault::FatalError;
 
-/// Its name. A file that has a job of this name scrapes the cluster in its own way.
+/// The job's name. A file that has a job of this name scrapes the cluster in its own way.
 pub(crate) const JOB: &str = "norn";
 
 /// Adds the job in `file`, which `norn cluster` wrote.

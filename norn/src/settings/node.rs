@@ -1,4 +1,4 @@
-//! Who this process is and where it is reached.
+//! The identity and addresses of this process.
 
 use std::net::SocketAddr;
 
@@ -9,12 +9,12 @@ use querier::ClusterStanding;
 use crate::cli::RoleFlags;
 use crate::settings::STANDALONE;
 
-/// Where HTTP is served when nobody says; Prometheus's port.
+/// The default HTTP address, with Prometheus's port.
 const HTTP_ADDRESS: &str = "0.0.0.0:9090";
 /// Where gRPC is served by default.
 const GRPC_ADDRESS: &str = "0.0.0.0:9095";
 
-/// Where OpenTelemetry's exporters send to when nobody says otherwise.
+/// The default port of OpenTelemetry's exporters.
 const OTLP_PORT: u16 = 4317;
 /// The name of a querier without a cluster of its own by default.
 const GLOBAL: &str = "global";
@@ -26,7 +26,7 @@ pub(crate) struct ListenAddress {
     pub(crate) setting: &'static str,
 }
 
-/// This process among the others.
+/// The name and addresses of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeSettings {
     pub(crate) name: String,
@@ -34,7 +34,7 @@ pub(crate) struct NodeSettings {
     pub(crate) http: ListenAddress,
     /// `None` when all calls stay within the process.
     pub(crate) grpc: Option<ListenAddress>,
-    /// Where metrics come by OpenTelemetry's gRPC; `None` when they do not.
+    /// The listener for OpenTelemetry's gRPC; `None` if it is disabled.
     pub(crate) otlp: Option<OtlpListen>,
     /// The host under which others reach this process; `None` for the one it listens on.
     advertised_host: Option<String>,
@@ -44,7 +44,7 @@ pub(crate) struct NodeSettings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OtlpListen {
     pub(crate) listen: ListenAddress,
-    /// Whether nobody named it: the process then does without if it is taken.
+    /// Whether this is the default address: then the process runs without it if the port is taken.
     pub(crate) is_usual: bool,
 }
 
@@ -78,14 +78,14 @@ impl NodeSettings {
     /// Creates a process of one role.
     ///
     /// # Errors
-    /// The key that is missing, and what to say there.
+    /// The missing key, and what to set it to.
     pub(crate) fn of_role(
         role: MemberRole,
         standing: ClusterStanding,
         flags: &RoleFlags,
         config: &NodeConfig,
     ) -> Result<Self, (&'static str, &'static str)> {
-        // An empty flag says nothing: Kubernetes writes one where a pod lacks the label or field that it names.
+        // An empty flag counts as unset: Kubernetes writes one where a pod lacks the label or field that it names.
         let given = |flag: &Option<String>, key: &Option<String>| {
             flag.clone().filter(|text| !text.is_empty()).or_else(|| key.clone())
         };

@@ -1,4 +1,4 @@
-//! How long samples are kept, and when they are reduced.
+//! How long samples are kept, and when they are downsampled.
 
 use block::ObjectStoreConfig;
 use config::Config;
@@ -9,24 +9,24 @@ use crate::cli::{DownsamplingFlags, RetentionFlags};
 
 /// How long samples are kept by default.
 pub(super) const RETENTION_MS: u64 = 15 * 86_400_000;
-/// When samples are reduced to five minutes and to an hour: forty hours and ten days, as in Thanos.
+/// When samples are downsampled to five minutes and to an hour: forty hours and ten days, as in Thanos.
 const DOWNSAMPLE_5M_AFTER_MS: u64 = 40 * 3_600_000;
 const DOWNSAMPLE_1H_AFTER_MS: u64 = 10 * 86_400_000;
 
 /// How long samples are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionSettings {
-    /// As they came.
+    /// Retention of raw samples.
     pub(crate) time_ms: u64,
-    /// Reduced to five minutes; `None` for ever.
+    /// Retention at a resolution of five minutes; `None` for ever.
     pub(crate) five_minutes_ms: Option<u64>,
-    /// Reduced to an hour; `None` for ever.
+    /// Retention at a resolution of an hour; `None` for ever.
     pub(crate) hour_ms: Option<u64>,
-    /// How many bytes all blocks take together at most.
+    /// The maximum size of all blocks together.
     pub(crate) size_bytes: Option<u64>,
 }
 
-/// When samples are reduced to slots, ms; `None` for never.
+/// When samples are downsampled to slots, ms; `None` for never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DownsamplingSettings {
     pub(crate) five_minutes_after_ms: Option<u64>,
@@ -38,7 +38,7 @@ impl RetentionSettings {
         let storage = &config.norn.storage;
         let time_ms =
             ms(flags.time).or(storage.retention_ms).or(config.tsdb.retention_ms).unwrap_or(RETENTION_MS);
-        // Nothing is kept longer than samples are unless somebody says so; zero says for ever, as in Thanos.
+        // By default nothing is kept longer than raw samples; zero means for ever, as in Thanos.
         let reduced = |given: Option<u64>| Some(given.unwrap_or(time_ms)).filter(|ms| *ms > 0);
         Self {
             time_ms,
@@ -53,7 +53,7 @@ impl RetentionSettings {
     }
 }
 
-/// Returns how many bytes a percentage of the disk is that holds the objects. A bucket has no end.
+/// Converts a percentage of the disk that holds the objects to bytes. A bucket has no fixed size.
 fn part_of_disk(percentage: f64, objects: &ObjectStoreConfig) -> Option<u64> {
     let ObjectStoreConfig::Local { dir } = objects else {
         warn!(

@@ -1,4 +1,4 @@
-//! Settings by flag and by file: which of them wins, and what holds where neither says anything.
+//! Settings by flag and by file: which of them wins, and the defaults if neither is set.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,4 @@
-//! One test: series in memory, all rules at each interval, and what alerts and queries then say.
+//! One test: loads series into memory, evaluates all rules at each interval, and checks alerts and queries.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use ruler::{RehearsalTerms, RuleRehearsal};
 use super::shown::{ShownAlert, ShownSample, alert_failure, dump, samples_text};
 use super::{TestOptions, diff};
 
-/// A test whose rules have been evaluated as far as its cases look.
+/// A test whose rules have been evaluated up to the time of its last case.
 struct EvaluatedTest<'a> {
     test: &'a RuleTest,
     engine: Engine,
@@ -212,7 +212,7 @@ impl EvaluatedTest<'_> {
     }
 }
 
-/// Returns when the last case of a test looks, since its start.
+/// Returns the evaluation time of a test's last case, relative to its start.
 fn last_case_ms(test: &RuleTest) -> i64 {
     let alerts = test.alert_cases.iter().map(|case| case.eval_time_ms);
     let queries = test.query_cases.iter().map(|case| case.eval_time_ms);

@@ -1,6 +1,6 @@
-//! What is missing and what is too much, in colours: the output of `--diff`.
+//! Missing and unexpected alerts, in colours: the output of `--diff`.
 //!
-//! Alerts are compared as JSON, place by place (Source: `github.com/nsf/jsondiff` with its options for consoles).
+//! Alerts are compared as JSON, position by position (Source: `github.com/nsf/jsondiff` with its options for consoles).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ impl DiffColour {
 /// Returns how alerts differ from those expected; `None` when they do not.
 pub(super) fn alerts(expected: &[ShownAlert], got: &[ShownAlert]) -> Option<String> {
     let mut page = DiffPage::default();
-    // No alert is shown as an empty one.
+    // An empty list is shown as one empty alert.
     let or_empty =
         |alerts: &[ShownAlert]| if alerts.is_empty() { vec![ShownAlert::default()] } else { alerts.to_vec() };
     let expected = or_empty(expected);
@@ -68,7 +68,7 @@ impl DiffPage {
         self.line(bracket);
     }
 
-    /// Ends an item: with a comma, or for the last one with a step back.
+    /// Ends an item: with a comma, or for the last one with less indentation.
     fn next(&mut self, is_last: bool) {
         if is_last {
             self.depth -= 1;

@@ -1,4 +1,4 @@
-//! Results in the form that JUnit has made usual (Prometheus `util/junitxml`).
+//! Results in JUnit's XML format (Prometheus `util/junitxml`).
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub(super) struct JunitReport(Vec<JunitSuite>);
 #[derive(Debug)]
 pub(super) struct JunitSuite {
     name: String,
-    /// When it began; empty when it did not.
+    /// The start time; empty if the suite did not start.
     began: String,
     /// Why nothing was tested.
     error: Option<String>,
@@ -84,7 +84,7 @@ impl fmt::Display for JunitSuite {
     }
 }
 
-/// Writes a text so that it may stand anywhere in XML, as Go does.
+/// Escapes a text for any position in XML, as Go does.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {

@@ -105,7 +105,7 @@ fn scientific(value: f64) -> String {
     format!("{digits}E{sign}{exponent:0>2}")
 }
 
-/// Prints all samples of a result, a series after the other.
+/// Prints all samples of a result, one series after the other.
 pub(super) fn dump(value: &QueryValue) -> String {
     let QueryValue::Matrix(series) = value else { return String::new() };
     let of_series = |series: &MatrixSeries| {

@@ -1,4 +1,4 @@
-//! Whole files. Every expected text is what promtool 3.5 prints for the same files, but for `start_timestamp`, which is newer.
+//! Whole files. Every expected text is what promtool 3.5 prints for the same files, except for `start_timestamp`, which is newer.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,6 +1,7 @@
-//! `norn block dump`.
+//! `norn block dump`: prints the samples of one block.
 //!
-//! A metric at a time is held, however large the block is. Of a downsampled block the last sample of each slot is printed.
+//! Only one metric at a time is in memory, however large the block is. For a downsampled block, the last sample of each slot is
+//! printed.
 
 use std::io::Write;
 use std::path::Path;
@@ -68,7 +69,7 @@ async fn open(flags: &DumpFlags) -> Result<BlockReader, EarlyStop> {
     Ok(read(reader, meta).await?)
 }
 
-/// Opens a block; one that described itself says nothing of the checksum of `series.parquet`.
+/// Opens a block; metadata read from the block itself has no checksum of `series.parquet`.
 async fn read(reader: Arc<ObjectStoreReader>, mut meta: BlockMeta) -> Result<BlockReader, block::BlockError> {
     if meta.series_object.crc32c == 0 {
         block::sum_up(&*reader, &mut meta).await?;

@@ -1,4 +1,4 @@
-//! `norn bucket inspect`.
+//! `norn bucket inspect`: prints the details of one block.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! `norn bucket ls`.
+//! `norn bucket ls`: lists the blocks.
 
 use std::io::Write;
 
@@ -10,7 +10,7 @@ use super::table::{TextTable, bytes_per_sample, resolution, time};
 use super::{EarlyStop, print_json};
 use crate::cli::{LsFlags, OutputFormat};
 
-/// One block as programs read it; numbers are absent where the block cannot tell.
+/// One block in JSON output; numbers are absent if the block's metadata cannot be read.
 #[derive(Serialize)]
 struct ListedBlock {
     block: String,

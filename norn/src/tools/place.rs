@@ -15,10 +15,10 @@ use crate::cli::{ClusterPlace, PlaceFlags};
 use crate::contact::ClusterContact;
 use crate::fault::FatalError;
 
-/// What all keys of blocks begin with.
+/// The prefix of all block keys.
 const PREFIX: &str = "b";
 
-/// What was opened.
+/// The opened object store and catalogue.
 pub(super) struct BlockStore {
     objects: Option<Arc<dyn ObjectStore>>,
     catalogue: Option<ControlState>,
@@ -28,7 +28,7 @@ pub(super) struct BlockStore {
 #[derive(Clone, Debug)]
 pub(super) struct FoundBlock {
     pub(super) id: BlockId,
-    /// Absent when the bucket alone is known and the block cannot tell.
+    /// Absent if there is no catalogue and the block's own metadata cannot be read.
     pub(super) meta: Option<BlockMeta>,
     /// `active`, `tombstoned`, `set aside: ...` as the catalogue says; `stored`, `incomplete: ...` or `damaged: ...` as the
     /// bucket shows.
@@ -80,7 +80,7 @@ impl BlockStore {
         Ok(Self { objects, catalogue })
     }
 
-    /// Returns what reads objects.
+    /// Returns a reader of objects.
     ///
     /// # Errors
     /// One line when only a catalogue was given.
@@ -96,7 +96,7 @@ impl BlockStore {
     /// Returns one block.
     ///
     /// # Errors
-    /// One line when it is not there or cannot tell what it is.
+    /// One line when the block is missing or its metadata cannot be read.
     pub(super) async fn block(&self, id: BlockId) -> Result<BlockMeta, EarlyStop> {
         if let Some(state) = &self.catalogue {
             let entry = state.catalogue.get(id);

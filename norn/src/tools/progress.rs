@@ -1,4 +1,4 @@
-//! A bar on standard error that says how far a long command has come; only where a person sees it.
+//! A progress bar on standard error for long commands; only on a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ impl ByteProgress {
     pub(super) fn add(&self, bytes: u64) {
         let done = self.done.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if self.is_shown {
-            // That the bar cannot be drawn is no reason to stop.
+            // A failure to draw the bar is no reason to stop.
             let _ = write!(std::io::stderr(), "\r{}", bar(done, self.total));
         }
     }

@@ -1,6 +1,6 @@
 //! A view in the terminal that is drawn again in place: over the last one, cut to the window, and without flicker.
 //!
-//! States have the marks of the web page: ● is well, ▲ changes, ◆ needs somebody.
+//! States have the marks of the web page: ● healthy, ▲ changing, ◆ needs attention.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -14,7 +14,7 @@ const CLEAR: &str = "\x1b[2J";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 const PLAIN: &str = "\x1b[0m";
-/// The window where nobody knows its size.
+/// The window size if the real one is unknown.
 const SIZE_USUAL: (usize, usize) = (80, 24);
 /// The marks with their colours.
 const MARKS: [(char, &str); 3] = [('●', "\x1b[32m"), ('▲', "\x1b[33m"), ('◆', "\x1b[31m")];
@@ -38,7 +38,7 @@ impl TerminalScreen {
         out.flush()
     }
 
-    /// Waits for the next drawing; `false` when the person has seen enough.
+    /// Waits for the next drawing; `false` when the user quits.
     pub(crate) async fn pause(&mut self, interval: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(interval) => true,
@@ -60,7 +60,7 @@ pub(crate) fn size() -> (usize, usize) {
     size.filter(|(columns, rows)| *columns > 0 && *rows > 0).unwrap_or(SIZE_USUAL)
 }
 
-/// Returns what draws a text from the upper left corner on.
+/// Returns the output that draws a text from the upper left corner.
 fn frame(text: &str, (columns, rows): (usize, usize)) -> String {
     let lines: Vec<&str> = text.trim_end().lines().collect();
     // The last row stays free for the cursor.

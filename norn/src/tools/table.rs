@@ -45,7 +45,7 @@ impl TextTable {
     }
 }
 
-/// Writes a time as people do, in UTC; milliseconds only where there are some.
+/// Writes a time in readable form, in UTC; milliseconds only where there are some.
 pub(crate) fn time(time_ms: TimestampMs) -> String {
     Timestamp::from_millisecond(time_ms.0).map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
 }

@@ -1,4 +1,4 @@
-//! `norn bucket verify`.
+//! `norn bucket verify`: checks blocks for damage.
 
 use std::io::Write;
 
@@ -12,7 +12,7 @@ use super::{EarlyStop, print_json};
 use crate::cli::{OutputFormat, VerifyFlags};
 use crate::fault::FatalError;
 
-/// What was found of one block.
+/// The result of verifying one block.
 #[derive(Serialize)]
 struct VerifiedBlock {
     block: String,
@@ -106,7 +106,7 @@ impl VerifiedBlock {
         }
     }
 
-    /// A block that does not even tell what it is.
+    /// Returns the result for a block whose metadata cannot be read.
     fn unreadable(id: BlockId, state: &str) -> Self {
         let fault = FaultLine {
             object: block::object_keys(id).0,

@@ -1,4 +1,4 @@
-//! Asks the API what Alertmanager 0.33 was asked, and holds the answers against the recorded ones.
+//! Sends the API the requests that Alertmanager 0.33 got, and compares the answers with the recorded ones.
 
 use std::path::Path;
 
@@ -12,9 +12,9 @@ use crate::{MemoryBook, NotifierConfig, NotifierRole};
 
 const CONFIG: &str = include_str!("../../tests/recorded/api.yml");
 const RECORDED: &str = include_str!("../../tests/recorded/api.json");
-/// What recorded times begin with that are those of the recording.
+/// The prefix of timestamps from the time of the recording.
 const RECORDED_AT: &str = "2026-12-24T05:";
-/// What a time counts as that is the present.
+/// The placeholder for a timestamp of the present.
 const PRESENT: &str = "present";
 
 fn router() -> Router {
@@ -53,7 +53,7 @@ fn normal(value: &mut Value, is_present: &dyn Fn(&str) -> bool) {
             if text.parse::<alertmanager::SilenceId>().is_ok() {
                 *text = "id".to_owned();
             }
-            // Behind it Go's own words follow.
+            // Go's own error text follows this part.
             for end in ["body from \"\" failed", "body failed", "`"] {
                 if let Some(at) = text.find(end) {
                     text.truncate(at);
@@ -62,7 +62,7 @@ fn normal(value: &mut Value, is_present: &dyn Fn(&str) -> bool) {
         }
         Value::Array(items) => {
             items.iter_mut().for_each(|item| normal(item, is_present));
-            // Ids are drawn by lot, and so is their order.
+            // Ids are random, and so is their order.
             if items.iter().any(|item| item.get("id").is_some() || item.is_string()) {
                 items.sort_by_key(Value::to_string);
             }

@@ -1,4 +1,4 @@
-//! The cluster as a querier tells of it: from the control state, and from the ingesters that answer.
+//! The cluster as a querier reports it: from the control state, and from the ingesters that answer.
 
 use cluster::MemberRole;
 use querier::QuerierConfig;
@@ -9,7 +9,7 @@ use crate::support::{TestCluster, block};
 #[tokio::test]
 async fn members_and_shards_are_told_with_what_their_replicas_say() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
-    // `ingester-1` answers for the control group and shard 2; nobody listens at `ingester-2`.
+    // `ingester-1` answers for the control group and shard 2; nothing listens at `ingester-2`.
     cluster.connector.serve_in_process("ingester-1", cluster.control.routes());
     cluster.control.join(MemberRole::Gateway, "gateway-1");
     cluster.control.apply(block(7, 2, 0, 100_000));

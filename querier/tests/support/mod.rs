@@ -91,7 +91,7 @@ impl TestCluster {
         self.control.join(MemberRole::Gateway, name)
     }
 
-    /// Adds a scraper that tells the given targets.
+    /// Adds a scraper that reports the given targets.
     pub(crate) fn add_scraper(&self, name: &str, scraper: impl proto::scrape::scrape_server::Scrape) {
         self.connector.serve_in_process(name, Routes::new(ScrapeServer::new(scraper)));
         self.control.join(MemberRole::Scraper, name);

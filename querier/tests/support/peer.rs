@@ -1,4 +1,4 @@
-//! An ingester or a gateway: serves series by shard and by block, keeps the rules of the protocol, and fails when told to.
+//! An ingester or a gateway: serves series by shard and by block, keeps the rules of the protocol, and fails on demand.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::marker::PhantomData;
@@ -55,7 +55,7 @@ impl PeerPart {
     }
 }
 
-/// What a replica is, and how much it knows.
+/// The role of a replica, and how recent its state is.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ReplicaStanding {
     pub(crate) node: u64,
@@ -71,26 +71,26 @@ pub(crate) struct TestPeer {
     pub(crate) blocks: Mutex<BTreeMap<String, PeerPart>>,
     /// Each is asked once, first come first, before the peer answers; `None` lets the call pass.
     pub(crate) faults: Mutex<VecDeque<Fault>>,
-    /// What it is to the shards that it has.
+    /// Its role in the shards that it has.
     pub(crate) standing: Mutex<ReplicaStanding>,
     /// Fails every call while it is set.
     pub(crate) down: Mutex<Option<Status>>,
     /// Selects and evaluations do not even begin while it is set.
     pub(crate) mute: AtomicBool,
-    /// Selects and evaluations never end while it is set; it is told when one began, and when its stream was dropped.
+    /// Selects and evaluations never end while it is set; it receives a message when one began, and when its stream was dropped.
     pub(crate) endless: Mutex<Option<UnboundedSender<&'static str>>>,
     /// The scopes of all calls.
     pub(crate) asked: Mutex<Vec<String>>,
     /// The oldest times that changes of a shard touched, in the order of changes.
     pub(crate) changes: Mutex<BTreeMap<u32, Vec<i64>>>,
-    /// How often it was started again: its count of changes began anew.
+    /// How many times it was restarted, which resets its count of changes.
     pub(crate) restarts: AtomicUsize,
     /// How many fragments were evaluated.
     pub(crate) evaluations: AtomicUsize,
 }
 
 impl ReplicaStanding {
-    /// Keeps the rules of who may answer.
+    /// Enforces the rules for which replica may answer.
     fn admit(&self, scope: &ShardScope) -> Result<(), Status> {
         match self.how {
             How::Leader => Ok(()),
@@ -218,7 +218,7 @@ fn first<T>(values: BTreeSet<T>, limit: u64) -> Vec<T> {
     values.into_iter().take(if limit == 0 { usize::MAX } else { limit as usize }).collect()
 }
 
-/// Encodes the samples of a closed range, two a chunk.
+/// Encodes the samples of a closed range, two per chunk.
 fn chunks(samples: &Samples, start_ms: i64, end_ms: i64) -> Vec<EncodedChunk> {
     let kept: Vec<(i64, f64)> =
         samples.iter().copied().filter(|(t, _)| (start_ms..=end_ms).contains(t)).collect();

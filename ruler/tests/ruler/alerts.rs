@@ -1,4 +1,4 @@
-//! Alerting rules: what is told, and what outlives rulers, reloads and unanswered queries.
+//! Alerting rules: what is sent, and what outlives rulers, reloads and unanswered queries.
 
 use model::ErrorKind;
 use proto::error::status;

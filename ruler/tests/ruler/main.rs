@@ -111,14 +111,14 @@ impl RulerBench {
         self.control.add_member(MemberRole::Querier, name, &address);
     }
 
-    /// Has rulers tell an Alertmanager, and returns what that hears: the alerts of each request.
+    /// Has rulers send to an Alertmanager, and returns what it receives: the alerts of each request.
     async fn add_alertmanager(&mut self) -> mpsc::UnboundedReceiver<Vec<serde_json::Value>> {
         let (sender, told) = mpsc::unbounded_channel();
         let take = async move |Json(alerts): Json<Vec<serde_json::Value>>| drop(sender.send(alerts));
         let routes = axum::Router::new().route("/api/v2/alerts", post(take));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        // It ends with the test's runtime.
+        // The task ends with the test's runtime.
         tokio::spawn(async move { axum::serve(listener, routes).await });
         let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
@@ -165,7 +165,7 @@ impl RulerBench {
         (context, ruler)
     }
 
-    /// Has the ruler take up other rules.
+    /// Has the ruler load other rules.
     fn replace(&self, ruler: &RulerRole, rules: &str) {
         std::fs::write(self.dir.path().join("rules.yml"), rules).expect("the folder is writable");
         ruler.replace(RuleFiles::read(self.config()).expect("valid rules"));
@@ -203,7 +203,7 @@ async fn stop(context: ServiceContext) {
     assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
 }
 
-/// So many that both of two rulers have some, whatever the names of the test's folder.
+/// Enough groups that each of two rulers has some, whatever the name of the test's folder.
 const GROUPS: usize = 32;
 
 const TWO_RULES: &str = "groups:\n- name: g\n  labels: {team: a}\n  rules:\n  - record: one\n    expr: sum(up)\n  \
@@ -391,7 +391,7 @@ async fn nothing_is_written_without_a_membership() {
     let state = bench.control.state();
     let (lease, held) = state.leases.iter().next().expect("the group is held");
     bench.control.expire(held.holder);
-    // The membership is taken again by itself, and the lease with a new epoch; then writing goes on.
+    // The membership is renewed automatically, and the lease with a new epoch; then writing continues.
     let lease = lease.clone();
     let epoch = held.epoch;
     bench.control.wait(|state| state.leases.get(&lease).is_some_and(|held| held.epoch > epoch)).await;

@@ -1,4 +1,4 @@
-//! Targets that answer without end, or with more than they may: their scrape fails with a clear reason, and others go on.
+//! Targets that answer without end, or with more than they may: their scrape fails with a clear reason, and others continue.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const PEAK_KB_MAX: u64 = 2_000_000;
 /// When a wait counts as hung.
 const HUNG: Duration = Duration::from_secs(120);
 
-/// What a target sends behind the usual headers.
+/// What a target sends after the usual headers.
 struct Answer {
     headers: &'static str,
     /// Body that is sent once.

@@ -1,4 +1,4 @@
-//! One group at its last step: when that was, what hides its alerts, and what is left to be told.
+//! One group at its last step: when that was, what hides its alerts, and what remains to be notified.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -12,14 +12,14 @@ use crate::inhibition::InhibitionIndex;
 use crate::log::{LogEntry, LogKey};
 use crate::routing::CompiledRoute;
 
-/// A group with what its notifications follow from.
+/// A group with the inputs of its notifications.
 pub(super) struct GroupDraft<'a> {
     pub(super) group: AlertGroup,
-    /// For each integration of the receiver: its place in the log, and what it was told last.
+    /// For each integration of the receiver: its key in the log, and its last notification.
     pub(super) logged: Vec<(LogKey, Option<&'a LogEntry>)>,
-    /// Places of alerts that were known at the last step and are not hidden, in the order of messages.
+    /// Indexes of alerts that were known at the last step and are not hidden, in the order of messages.
     pub(super) shown: Vec<usize>,
-    /// Places of alerts that were known at the last step and are hidden.
+    /// Indexes of alerts that were known at the last step and are hidden.
     pub(super) hidden: Vec<usize>,
     /// Whether the last step follows from an entry of the log.
     pub(super) is_logged: bool,
@@ -69,7 +69,7 @@ impl<'a> GroupDraft<'a> {
     fn add(&mut self, look: &PlannerInput<'_>, inhibitors: &InhibitionIndex<'_>, place: usize) {
         let alert = look.alerts[place];
         let flushed_at = self.group.flushed_at.filter(|at| alert.received_at <= *at);
-        // Nobody looked at a new one yet, so what hides it at this time is what there is to say.
+        // A new group has not been flushed yet, so report what hides the alert now.
         let at = flushed_at.unwrap_or(look.now);
         let silences = look.silences.silenced_by(&alert.labels, at);
         let fate = if let Some(inhibitor) = inhibitors.inhibited_by(&alert.labels, at) {
@@ -86,7 +86,7 @@ impl<'a> GroupDraft<'a> {
         self.group.alerts.push(GroupedAlert { alert: place, fate });
     }
 
-    /// Returns what became of an alert that nothing hides.
+    /// Returns the status of an alert that nothing hides.
     fn fate(&self, alert: &PostedAlert) -> AlertStatus {
         let fingerprint = AlertFingerprint::of(&alert.labels);
         let knows =
@@ -100,14 +100,14 @@ impl<'a> GroupDraft<'a> {
         }
     }
 
-    /// Returns whether an alert was over at the last step.
+    /// Returns whether an alert was resolved at the last step.
     pub(super) fn is_resolved(&self, alert: &PostedAlert) -> bool {
         self.group.flushed_at.is_some_and(|at| alert.known_end() <= at)
     }
 
-    /// Returns the alerts that must be kept: those that fire, and those whose end is still to be told.
+    /// Returns the alerts that must be kept: those that fire, and those whose end is still to be notified.
     ///
-    /// An end may become known only after the step at whose time it happened is done: the next step tells it.
+    /// An end may become known only after the step at whose time it happened is done: the next step notifies it.
     pub(super) fn open_alerts<'d>(
         &'d self,
         look: &'d PlannerInput<'_>,
@@ -122,7 +122,7 @@ impl<'a> GroupDraft<'a> {
         })
     }
 
-    /// Returns whether somebody was told that an alert fires, and not that it is over.
+    /// Returns whether an alert was notified as firing, and not yet as resolved.
     fn is_known_to_fire(&self, alert: &PostedAlert) -> bool {
         let fingerprint = AlertFingerprint::of(&alert.labels);
         let mut entries = self.logged.iter().filter_map(|(_, entry)| *entry);
@@ -157,7 +157,7 @@ fn logged<'a>(
     integrations.collect()
 }
 
-/// Returns when the group was told last, unless all that was told then is over and only newer alerts are there.
+/// Returns when the group was last notified, unless all alerts of that notification are resolved and only newer alerts remain.
 fn living(
     look: &PlannerInput<'_>,
     alerts: &[usize],
@@ -169,7 +169,7 @@ fn living(
     (entries().any(|entry| !entry.firing.is_empty()) || alerts.iter().any(is_old)).then_some(last)
 }
 
-/// Returns when a new group is looked at first. An alert that has fired for long waits for nobody.
+/// Returns when a new group is first flushed. An alert that has been firing for long does not wait for others.
 fn first_flush(look: &PlannerInput<'_>, route: &CompiledRoute, alerts: &[usize]) -> TimestampMs {
     let flush = |place: &usize| {
         let alert = look.alerts[*place];

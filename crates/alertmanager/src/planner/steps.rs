@@ -1,4 +1,4 @@
-//! Which groups have nothing left to do until they are looked at again.
+//! Tracks which groups have nothing left to do until their next flush.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Holds the planner against a naive model: one group with a timer, as Alertmanager runs it.
+//! Compares the planner with a naive model: one group with a timer, as Alertmanager runs it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,7 +37,7 @@ receivers:
     config::alertmanager::parse(&text, sources).expect("a valid file")
 }
 
-/// What somebody was told: when, which alerts fire, and which are over.
+/// A notification: its time, the firing alerts, and the resolved ones.
 type Notified = (i64, Vec<String>, Vec<String>);
 
 struct PlannerWorld {
@@ -119,10 +119,10 @@ impl PlannerWorld {
         (plan(&look), known)
     }
 
-    /// Does what is due, and returns what was told.
+    /// Does what is due, and returns what was notified.
     fn look(&mut self, now: i64) -> Vec<Notified> {
         let told = self.act(now);
-        // Only then it is known that nobody has to be told of an end any more.
+        // Only then is it known that no resolution remains to be notified.
         assert_eq!(self.act(now), [], "what was done is not due");
         told
     }
@@ -157,7 +157,7 @@ struct GroupModel {
 
 impl GroupModel {
     fn post(&mut self, now: i64, ends_at: i64, name: &'static str) {
-        // An end of what nobody knows is no news.
+        // The end of an unknown alert is ignored.
         if ends_at > now || self.alerts.contains_key(name) {
             self.alerts.insert(name, ends_at);
             self.next.get_or_insert(now + GROUP_WAIT);

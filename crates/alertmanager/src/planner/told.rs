@@ -1,4 +1,4 @@
-//! What the receiver of a group has to be told, by what the log says it knows.
+//! Decides which notifications a group's receiver needs, from its entries in the log.
 
 use model::TimestampMs;
 use sha2::{Digest, Sha256};
@@ -9,11 +9,11 @@ use crate::alert::AlertFingerprint;
 use crate::log::{LogEntry, LogKey};
 use crate::state::sorted;
 
-/// What is due for one group.
+/// The notifications and log entries that are due for one group.
 #[derive(Default)]
 pub(super) struct DueAlerts {
     pub(super) notifications: Vec<DueNotification>,
-    /// What the log has to say although nobody is told.
+    /// Log entries to write without sending a notification.
     pub(super) log: Vec<(LogKey, LogEntry)>,
 }
 
@@ -64,7 +64,7 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
     told
 }
 
-/// Returns why an integration is told how a group stands, if it is.
+/// Returns the reason for notifying an integration about a group, if there is one.
 fn reason(
     before: Option<&LogEntry>,
     now: &LogEntry,
@@ -80,7 +80,7 @@ fn reason(
         });
     }
     if now.firing.is_empty() {
-        // Also for whoever wants no ends: the log must know.
+        // This includes integrations that send no resolutions: the log must record them.
         return (!before.firing.is_empty() && !now.resolved.is_empty())
             .then_some(NotificationReason::AllResolved);
     }
@@ -90,7 +90,8 @@ fn reason(
     (now.flushed_at.ms_since(before.flushed_at) >= repeat_ms).then_some(NotificationReason::Repeated)
 }
 
-/// Takes alerts out of the log that ended while they were hidden: their end is never told, and when they fire again that is news.
+/// Removes from the log the alerts that ended while they were hidden: their end is never notified, and if they fire again they
+/// count as new.
 fn without_hidden(
     look: &PlannerInput<'_>,
     draft: &GroupDraft<'_>,
@@ -103,13 +104,14 @@ fn without_hidden(
     let known = entry.firing.len();
     entry.firing.retain(|alert| ended.binary_search(alert).is_err());
     if entry.firing.is_empty() {
-        // Nothing is left to be repeated, and the group's steps go on from here.
+        // Nothing is left to be repeated, and the group's steps continue from here.
         entry.flushed_at = flushed_at;
     }
     (entry.firing.len() < known).then_some(entry)
 }
 
-/// Notes the step of a group that nobody was told of, when its oldest alert goes and others stay: the steps would follow from those.
+/// Records the step of a group that was never notified, when its oldest alert goes and others stay: otherwise the steps would
+/// be derived from those.
 fn keep_step(
     look: &PlannerInput<'_>,
     draft: &GroupDraft<'_>,
@@ -128,7 +130,7 @@ fn keep_step(
     Some((key.clone(), LogEntry { firing: Vec::new(), resolved: Vec::new(), flushed_at, expires_at }))
 }
 
-/// Hashes what makes a message: whom, of which group, what was told before, and what is told.
+/// Hashes what identifies a message: its receiver, its group, the previous notification, and the current one.
 fn idempotency_key(
     key: &LogKey,
     before: Option<&LogEntry>,

@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 
 use super::{HttpMessage, ReceiverInput, object, shortened};
 
-/// Slack shows no longer title.
+/// The longest title that Slack shows.
 const SLACK_TITLE_MAX: usize = 1024;
 /// Telegram refuses longer texts.
 const TELEGRAM_TEXT_MAX: usize = 4096;
-/// Discord refuses longer texts in these places.
+/// Discord refuses longer texts in these fields.
 const DISCORD_TITLE_MAX: usize = 256;
 const DISCORD_MESSAGE_MAX: usize = 4096;
 const DISCORD_CONTENT_MAX: usize = 2000;

@@ -1,4 +1,4 @@
-//! Mails: who sends and gets them, and their bytes (RFC 5322, RFC 2045 to 2047).
+//! Mails: their senders and recipients, and their bytes (RFC 5322, RFC 2045 to 2047).
 
 use config::alertmanager::receivers::{EmailConfig, EmailThread};
 use jiff::Timestamp;
@@ -35,7 +35,7 @@ pub(super) fn build(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<E
     }
     if !email.headers.contains_key("Message-Id") {
         let (_, domain) = from.rsplit_once('@').expect("an address has a domain");
-        // A server that gets the same mail again may know it by this.
+        // Lets a server recognize a mail that it gets twice.
         headers.push(("Message-Id", format!("<{}@{domain}>", letter.idempotency_key)));
     }
     let time = Timestamp::from_millisecond(letter.sent_at.0).unwrap_or_default();

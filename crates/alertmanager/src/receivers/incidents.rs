@@ -1,4 +1,5 @@
-//! Incidents at PagerDuty and Opsgenie, which are known by the hash of the group's key: what one sender opened, another can close.
+//! Incidents at PagerDuty and Opsgenie, identified by the hash of the group's key, so that one sender can close what another
+//! opened.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{HttpMessage, ReceiverInput, object, shortened};
 
-/// Where the first API of PagerDuty is.
+/// URL of PagerDuty's API v1.
 const PAGERDUTY_V1_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
 /// PagerDuty refuses larger messages.
 const PAGERDUTY_BYTES_MAX: usize = 512_000;

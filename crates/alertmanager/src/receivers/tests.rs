@@ -1,4 +1,4 @@
-//! Holds requests and mails against those that Alertmanager 0.33 sent for the same configuration and alerts.
+//! Compares requests and mails with those that Alertmanager 0.33 sent for the same configuration and alerts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::{
 const CONFIG: &str = include_str!("../../tests/recorded/receivers.yml");
 const FIRING: &str = include_str!("../../tests/recorded/firing.json");
 const RESOLVED: &str = include_str!("../../tests/recorded/resolved.json");
-/// When the recorded alerts began, were told, and ended.
+/// When the recorded alerts began, were notified, and ended.
 const STARTS_AT_MS: i64 = 1_798_088_400_000;
 const ENDS_AT_MS: i64 = 1_798_089_738_125;
 
@@ -135,7 +135,7 @@ fn shown_mail(mail: &EmailMessage, key: &str) -> Value {
     json!({ "from": mail.from, "to": mail.to, "mail": parts(&text.replace("\r\n", "\n")) })
 }
 
-/// Returns the headers of a mail and its parts, without what is made anew for each.
+/// Returns the headers of a mail and its parts, without the parts that differ in each mail.
 fn parts(mail: &str) -> Value {
     let (headers, body) = mail.split_once("\n\n").expect("headers end");
     let is_fixed =
@@ -177,7 +177,7 @@ fn they_are_those_of_alertmanager() {
     let mut firing = sent(&mut state, told_ms);
     for one in &mut firing {
         if let Some(reason) = one.pointer_mut("/body/notification_reason") {
-            // The recorded one was told of one alert first, and then of both.
+            // The recorded one was notified of one alert first, and then of both.
             assert_eq!(*reason, "first notification");
             *reason = json!("new alerts added");
         }

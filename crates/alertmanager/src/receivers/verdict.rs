@@ -1,4 +1,4 @@
-//! What the answer of a receiver means.
+//! Interprets the response of a receiver.
 
 use config::alertmanager::IntegrationTarget;
 use config::alertmanager::receivers::PagerdutyKey;
@@ -7,14 +7,14 @@ use serde::Deserialize;
 /// How much of an answer is shown.
 const SHOWN_CHARACTERS_MAX: usize = 512;
 
-/// What comes of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeliveryVerdict {
-    /// The receiver knows.
+    /// The receiver accepted the notification.
     Taken,
     /// Try again soon.
     Busy(String),
-    /// The same would be refused again: try when there is something else to say.
+    /// The same notification would be refused again: retry when its content changes.
     Refused(String),
 }
 
@@ -26,7 +26,7 @@ struct SlackAnswer {
     error: String,
 }
 
-/// Says what an answer means.
+/// Interprets a receiver's response.
 pub fn judge(target: &IntegrationTarget, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
     let shown: String = String::from_utf8_lossy(body).trim().chars().take(SHOWN_CHARACTERS_MAX).collect();
     if status / 100 == 2 {
@@ -40,7 +40,7 @@ pub fn judge(target: &IntegrationTarget, status: u16, content_type: &str, body: 
             PagerdutyKey::Service(_) => status == 403,
             PagerdutyKey::Routing(_) => status == 429,
         },
-        // Whoever asks for patience gets it.
+        // A rate-limited request is retried.
         _ => status == 429,
     };
     let reason = match shown.is_empty() {
@@ -54,7 +54,7 @@ pub fn judge(target: &IntegrationTarget, status: u16, content_type: &str, body: 
     }
 }
 
-/// Slack says in the body what it thinks of a message.
+/// Slack reports in the body whether it accepted a message.
 fn judge_slack(content_type: &str, body: &[u8], shown: &str) -> DeliveryVerdict {
     let refused = |error: &str| DeliveryVerdict::Refused(format!("error response from Slack: {error}"));
     if !content_type.starts_with("application/json") {

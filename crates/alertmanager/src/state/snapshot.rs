@@ -1,4 +1,4 @@
-//! A state as bytes: commands that make an equal one of an empty one.
+//! Snapshots of the state: the commands that rebuild it from an empty one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -13,17 +13,17 @@ use crate::encoding;
 use crate::log::{LogEntry, LogKey};
 use crate::silence::{SilenceId, StoredSilence};
 
-/// Those commands, encoded, made as they are taken: each step costs little, however large the state is. Equal states have equal
+/// The encoded commands, generated on demand: each step costs little, however large the state is. Equal states have equal
 /// snapshots.
 #[derive(Debug)]
 pub struct StateSnapshot {
     state: Arc<AlertmanagerState>,
     place: SnapshotPosition,
-    /// Commands that are made and not taken.
+    /// Commands that are generated but not yet returned.
     made: VecDeque<AlertmanagerCommand>,
 }
 
-/// What was made last.
+/// The last item for which commands were generated.
 #[derive(Debug)]
 enum SnapshotPosition {
     Alerts(Option<LabelSet>),
@@ -80,7 +80,7 @@ impl StateSnapshot {
     }
 }
 
-/// Returns the items behind a key, of about [`PART_BYTES`] together, and at least one if there is any.
+/// Returns the items after a key, of about [`PART_BYTES`] together, and at least one if there is any.
 fn part_after<'a, K: Ord, V>(
     items: &'a BTreeMap<K, V>,
     last: Option<&K>,

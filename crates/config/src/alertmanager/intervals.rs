@@ -25,7 +25,7 @@ const MONTHS: [&str; 12] = [
 /// The shortest month; a range of days must not be empty in it.
 const DAYS_OF_MONTH_MIN: i32 = 28;
 
-/// Conditions on a time that hold together; an empty list holds always, a list with items when one of them does.
+/// Conditions on a time that must all hold. An empty list always holds; any other list holds if one of its items does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeInterval {
     /// Minutes of the day, the end not included.
@@ -47,7 +47,7 @@ pub struct TimeInterval {
 pub struct NumberRange {
     /// First number, inclusive.
     pub start: i32,
-    /// The last; of minutes, the first after it.
+    /// The last number, inclusive; for minutes, exclusive.
     pub end: i32,
 }
 

@@ -1,7 +1,7 @@
 //! Matchers of alerts, and the two grammars in which people write them.
 //!
-//! Alertmanager moves from a lenient grammar (`classic`) to a strict one with names of any UTF-8 (`strict`). A text is read
-//! by both: the classic meaning wins where they differ, so that what worked for years goes on working.
+//! Alertmanager moves from a lenient grammar (`classic`) to a strict one with names of any UTF-8 (`strict`). A text is read by
+//! both: the classic meaning wins where they differ, so that what worked for years keeps working.
 //!
 //! Patterns are for the whole value. Unlike in PromQL, `.` matches no line feed.
 

@@ -30,9 +30,9 @@ use crate::{HttpUrl, Secret, SecretSource, ValueSources, raw};
 pub struct ReceiverConfig {
     /// Unique; routes name it.
     pub name: String,
-    /// To find it by; `name` is one of them.
+    /// Labels for finding the receiver; `name` is one of them.
     pub labels: BTreeMap<String, String>,
-    /// Each is told by itself.
+    /// Each integration is notified separately.
     pub integrations: Vec<IntegrationConfig>,
 }
 
@@ -41,24 +41,24 @@ pub struct ReceiverConfig {
 pub struct IntegrationConfig {
     /// Which of the receiver's integrations of this kind it is, counted from 0.
     pub index: u32,
-    /// Whether the end of an alert is told.
+    /// Whether resolved alerts are notified.
     pub sends_resolved: bool,
-    /// How its server is asked; not for mail.
+    /// Settings of the HTTP client; not used for mail.
     pub http: HttpClient,
     /// How long one request may take, when that is limited.
     pub timeout_ms: Option<u64>,
-    /// Whom to ask, and what to say.
+    /// The destination and content of notifications.
     pub target: IntegrationTarget,
 }
 
 /// Kind and settings of an integration.
 #[derive(Clone, Debug, PartialEq)]
 pub enum IntegrationTarget {
-    /// Any server that takes Alertmanager's own message.
+    /// Any server that accepts Alertmanager's own message.
     Webhook(WebhookConfig),
     /// SMTP server and recipient.
     Email(Box<EmailConfig>),
-    /// Slack, and what speaks like it.
+    /// Slack, or a compatible service.
     Slack(Box<SlackConfig>),
     /// Microsoft Teams by a workflow.
     TeamsWorkflow(TeamsConfig),
@@ -164,7 +164,7 @@ impl IntegrationContext<'_, '_> {
         }
     }
 
-    /// Returns how servers are asked: the receiver's own section as a whole, or that of `global`.
+    /// Returns the HTTP client settings: the receiver's own section as a whole, or that of `global`.
     fn http(&mut self, raw: Option<raw::HttpConfig>, place: &KeyPath) -> HttpClient {
         let Some(mut raw) = raw else { return self.defaults.http.clone() };
         let place = place.key("http_config");
@@ -172,7 +172,7 @@ impl IntegrationContext<'_, '_> {
         http_client::build(raw.take_http(), &place, self.sources, self.faults)
     }
 
-    /// Reads a secret that is given itself or by file.
+    /// Reads a secret that is given inline or in a file.
     fn secret(
         &mut self,
         inline: Option<SpannedText>,
@@ -184,7 +184,7 @@ impl IntegrationContext<'_, '_> {
         pair(inline, file, [key, &file_key], place, self.sources.base_dir, self.faults)
     }
 
-    /// Reads a URL that holds a secret, itself or by file.
+    /// Reads a URL that holds a secret, inline or from a file.
     fn secret_url(
         &mut self,
         inline: Option<SpannedText>,

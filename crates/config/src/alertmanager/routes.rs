@@ -10,7 +10,7 @@ use crate::labels;
 use crate::raw;
 use crate::scrape_types::NameValidation;
 
-/// What `group_by` holds for all labels.
+/// The value of `group_by` that means all labels.
 const ALL_LABELS: &str = "...";
 
 /// A node of the tree, as written: `None` is inherited from the parent route.
@@ -18,15 +18,15 @@ const ALL_LABELS: &str = "...";
 pub struct AlertRoute {
     /// Name of the receiver.
     pub receiver: Option<String>,
-    /// Which alerts are told together.
+    /// Which alerts are notified together.
     pub group_by: Option<GroupBy>,
-    /// Which alerts it takes, in the order of a group's key.
+    /// The matchers that select its alerts, in the order of a group's key.
     pub matchers: Vec<AlertMatcher>,
-    /// While one of these intervals lasts, nobody is told. Not passed on to routes below.
+    /// No notifications are sent during these intervals. Not inherited by child routes.
     pub mute_time_intervals: Vec<String>,
-    /// Unless empty, somebody is told only while one of these lasts. Not passed on to routes below.
+    /// Unless empty, notifications are sent only during these intervals. Not inherited by child routes.
     pub active_time_intervals: Vec<String>,
-    /// Whether an alert that it takes is shown to the next routes as well.
+    /// Whether a matching alert is also tried against the next routes.
     pub continues: bool,
     /// How long a new group waits for more alerts.
     pub group_wait_ms: Option<u64>,
@@ -36,14 +36,14 @@ pub struct AlertRoute {
     pub repeat_interval_ms: Option<u64>,
     /// Templates by label; added to those of the route above.
     pub labels: BTreeMap<String, String>,
-    /// The routes below; the first that takes an alert gets it.
+    /// The child routes; the first that matches an alert gets it.
     pub routes: Vec<AlertRoute>,
 }
 
 /// Which alerts are combined in one notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupBy {
-    /// Those with equal values of these labels.
+    /// Alerts with equal values of these labels.
     Labels(Vec<String>),
     /// Each alert by itself.
     All,

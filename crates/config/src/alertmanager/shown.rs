@@ -1,6 +1,6 @@
 //! The configuration as the API shows it: with every default written out, and without secrets. `amtool` reads it as a file.
 //!
-//! 1. `keys` says, section by section, which keys are shown, in which order, and what stands there when nothing is written.
+//! 1. `keys` says, section by section, which keys are shown, in which order, and their defaults.
 //! 2. The file's own values are laid over that, and written as YAML.
 
 mod keys;
@@ -14,7 +14,7 @@ use super::{AlertMatcher, YamlTree, intervals, parse_matchers};
 
 /// What is shown in place of secrets, as Alertmanager does.
 const HIDDEN: &str = "<secret>";
-/// Keys within `http_config` and `tls_config` whose values nobody may see.
+/// Keys within `http_config` and `tls_config` whose values are secret.
 const SECRETS: [&str; 7] =
     ["bearer_token", "client_secret", "credentials", "key", "password", "proxy_connect_header", "secrets"];
 
@@ -46,7 +46,7 @@ fn child<'a>(tree: &'a YamlTree, key: &str) -> Option<&'a Values> {
 #[derive(Clone, Copy)]
 struct ShownSection<'a> {
     global: &'a Values,
-    /// The name of the receiver around.
+    /// The name of the enclosing receiver.
     receiver: &'a str,
 }
 
@@ -153,7 +153,7 @@ fn month(given: &YamlTree) -> YamlOutput {
     }
 }
 
-/// Returns matchers as they are written best, one an item.
+/// Returns matchers in their preferred notation, one per item.
 fn matchers(given: &YamlTree) -> Vec<YamlOutput> {
     let YamlTree::List(texts) = given else { return Vec::new() };
     let parse = |text: &YamlTree| match text {

@@ -1,4 +1,4 @@
-//! Whole files: what they say, and what is said of their faults.
+//! Whole files: their parsed contents, and the messages for their faults.
 
 use std::path::Path;
 

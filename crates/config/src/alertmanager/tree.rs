@@ -26,17 +26,17 @@ pub enum YamlTree {
     Text(String),
     /// Any number of values.
     List(Vec<YamlTree>),
-    /// A mapping; keys that are no text are left out.
+    /// A mapping; keys that are not strings are left out.
     Map(BTreeMap<String, YamlTree>),
 }
 
 impl YamlTree {
-    /// Reads the first document of a text; `None` when it is no YAML.
+    /// Reads the first document of a text; `None` when it is not valid YAML.
     pub fn from_yaml(text: &str) -> Option<Self> {
         yaml::read(text).ok()
     }
 
-    /// Returns a copy in which every text, keys included, went through `render`. What a text becomes is read as YAML, so a
+    /// Returns a copy in which every text, keys included, went through `render`. The rendered text is read as YAML, so a
     /// template can make lists, mappings and numbers.
     ///
     /// # Errors

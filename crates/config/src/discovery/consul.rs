@@ -1,4 +1,4 @@
-//! `consul_sd_configs`.
+//! `consul_sd_configs`: discovers targets in Consul's catalogue.
 
 use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
@@ -6,7 +6,7 @@ use crate::http_client::{self, HttpAuthentication, HttpClient, Secret, SecretSou
 use crate::http_url::{HttpUrl, UrlScheme};
 use crate::raw;
 
-/// How long to wait between two looks.
+/// The default time between two refreshes.
 const REFRESH_MS: u64 = 30_000;
 /// The agent of this machine.
 const SERVER: &str = "localhost:8500";
@@ -24,23 +24,23 @@ pub struct ConsulDiscovery {
     pub namespace: Option<String>,
     /// The admin partition, in Consul Enterprise.
     pub partition: Option<String>,
-    /// What stands around each tag in the label of tags.
+    /// The separator around each tag in the label of tags.
     pub tag_separator: String,
     /// Whether any server may answer.
     pub allow_stale: bool,
-    /// How long to wait between two looks.
+    /// Time between two refreshes, ms.
     pub refresh_interval_ms: u64,
     /// Which services; all when none is named.
     pub services: Vec<String>,
     /// Tags that a service must have, all of them.
     pub tags: Vec<String>,
-    /// What the metadata of a service's node must say.
+    /// The metadata that a service's node must have.
     pub node_meta: Vec<(String, String)>,
     /// Consul's own expression over the catalogue of services.
     pub filter: Option<String>,
     /// Consul's own expression over the health of a service's instances.
     pub health_filter: Option<String>,
-    /// How the agent is asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
 }
 

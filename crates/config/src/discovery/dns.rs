@@ -1,4 +1,4 @@
-//! `dns_sd_configs`.
+//! `dns_sd_configs`: discovers targets in DNS records.
 
 use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath};
@@ -30,7 +30,7 @@ pub struct DnsDiscovery {
     pub names: Vec<String>,
     /// Type of the records.
     pub record_type: DnsRecordType,
-    /// The port of all targets whose records say none.
+    /// The port of all targets whose records have none.
     pub port: u16,
     /// Time between two queries, ms.
     pub refresh_interval_ms: u64,

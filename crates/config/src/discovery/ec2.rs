@@ -1,4 +1,4 @@
-//! `ec2_sd_configs`.
+//! `ec2_sd_configs`: discovers EC2 instances as targets.
 
 use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
@@ -14,15 +14,15 @@ const PORT: u16 = 80;
 /// Instances of Amazon's EC2.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ec2Discovery {
-    /// Whom to ask in place of the region's own endpoint.
+    /// An endpoint to use instead of the region's own.
     pub endpoint: Option<HttpUrl>,
     /// The region; this machine's when none is named.
     pub region: Option<String>,
-    /// Access key and secret key; what the environment gives when there are none.
+    /// Access key and secret key; taken from the environment if absent.
     pub keys: Option<(String, Secret)>,
     /// A profile in the files of AWS's own programs, in place of the one that the environment names.
     pub profile: Option<String>,
-    /// A role that is taken on with these credentials.
+    /// A role that is assumed with these credentials.
     pub role: Option<Ec2Role>,
     /// The port of all targets.
     pub port: u16,
@@ -30,16 +30,16 @@ pub struct Ec2Discovery {
     pub filters: Vec<Ec2Filter>,
     /// Time between two queries, ms.
     pub refresh_interval_ms: u64,
-    /// How the endpoint is asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
 }
 
-/// A role of Amazon's.
+/// An IAM role to assume.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ec2Role {
     /// Its name, like `arn:aws:iam::123456789012:role/monitoring`.
     pub arn: String,
-    /// What the owner of the role wants to hear, empty for nothing.
+    /// The external id that the role's owner requires; empty for none.
     pub external_id: String,
 }
 
@@ -48,7 +48,7 @@ pub struct Ec2Role {
 pub struct Ec2Filter {
     /// Attribute to filter by.
     pub name: String,
-    /// The values of which one must be there.
+    /// The attribute must have one of these values.
     pub values: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `file_sd_configs`.
+//! `file_sd_configs`: discovers targets listed in files.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath};
 use crate::raw;
 
-/// How often files are read again when nothing says that they changed.
+/// The default interval for reading files again without a detected change.
 const REFRESH_MS: u64 = 300_000;
 
 /// Files that list targets.

@@ -1,4 +1,4 @@
-//! `http_sd_configs`.
+//! `http_sd_configs`: discovers targets listed by an HTTP server.
 
 use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath};
@@ -15,7 +15,7 @@ const REFRESH_MS: u64 = 60_000;
 pub struct HttpDiscovery {
     /// URL that lists the targets.
     pub url: HttpUrl,
-    /// The URL as it was written, but for its password; the label `__meta_url`.
+    /// The URL as it was written, without its password; the label `__meta_url`.
     pub url_text: String,
     /// Time between two requests, ms.
     pub refresh_interval_ms: u64,

@@ -1,4 +1,4 @@
-//! `kubernetes_sd_configs`.
+//! `kubernetes_sd_configs`: discovers targets through the Kubernetes API.
 
 use std::path::PathBuf;
 
@@ -62,7 +62,7 @@ impl KubernetesRole {
         }
     }
 
-    /// Returns of what it may select.
+    /// Returns the kinds of objects for which this role accepts selectors.
     fn selectable(self) -> &'static [Self] {
         match self {
             Self::Node => &[Self::Node],
@@ -82,7 +82,7 @@ pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceacc
 #[allow(clippy::large_enum_variant, reason = "there is one for each job at most")]
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KubernetesServer {
-    /// That of the cluster this process runs in, which is none.
+    /// The server of the cluster that this process runs in, but it runs in none.
     NotInCluster,
     /// The one that a file of `kubectl` names.
     Kubeconfig(PathBuf),
@@ -96,7 +96,7 @@ pub enum KubernetesServer {
 }
 
 impl KubernetesServer {
-    /// Returns the one of the cluster this process runs in, asked with the account of its pod.
+    /// Returns the API server of the cluster that this process runs in, with the service account of its pod.
     pub fn own(sources: ValueSources<'_>) -> Self {
         in_cluster(sources).unwrap_or(Self::NotInCluster)
     }
@@ -105,9 +105,9 @@ impl KubernetesServer {
 /// Namespaces to search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct NamespaceSelection {
-    /// In the namespace of this process.
+    /// Whether to search the namespace of this process.
     pub own: bool,
-    /// In these. With neither, everywhere.
+    /// Further namespaces to search. If neither field is set, all are searched.
     pub names: Vec<String>,
 }
 
@@ -116,9 +116,9 @@ pub struct NamespaceSelection {
 pub struct ResourceSelector {
     /// Kind of the objects.
     pub role: KubernetesRole,
-    /// By labels, empty for all.
+    /// Label selector; empty for all.
     pub label: String,
-    /// By fields, empty for all.
+    /// Field selector; empty for all.
     pub field: String,
 }
 
@@ -140,15 +140,15 @@ pub struct AttachMetadata {
 /// Objects of a Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct KubernetesDiscovery {
-    /// Whom to ask.
+    /// The API server to query.
     pub server: KubernetesServer,
     /// Kind of objects that become targets.
     pub role: KubernetesRole,
     /// Namespaces to search.
     pub namespaces: NamespaceSelection,
-    /// For which; at most one for each kind.
+    /// Selectors that restrict the objects; at most one per kind.
     pub selectors: Vec<ResourceSelector>,
-    /// What else to tell of them.
+    /// Additional metadata to attach to targets.
     pub attach: AttachMetadata,
 }
 
@@ -251,7 +251,7 @@ pub(crate) fn server(
     }
 }
 
-/// Returns the API server that Kubernetes tells its pods of, with the account of this one.
+/// Returns the API server that Kubernetes announces to its pods, with this pod's service account.
 fn in_cluster(sources: ValueSources<'_>) -> Option<KubernetesServer> {
     let host = (sources.variable)("KUBERNETES_SERVICE_HOST")?;
     let port = (sources.variable)("KUBERNETES_SERVICE_PORT")?;

@@ -18,13 +18,13 @@ use crate::http_url::HttpUrl;
 pub struct ListDiscovery {
     /// What kind of server it is, with what only this kind needs to know.
     pub kind: ListKind,
-    /// Where it is; the path has no slash at its end.
+    /// URL of the server; the path has no trailing slash.
     pub server: HttpUrl,
-    /// The port of targets whose own is not told.
+    /// The port of targets for which the server reports none.
     pub port: u16,
-    /// How long to wait between two looks.
+    /// Time between two refreshes, ms.
     pub refresh_interval_ms: u64,
-    /// How the server is asked.
+    /// Settings of the HTTP client.
     pub http: HttpClient,
 }
 
@@ -42,7 +42,7 @@ pub enum ListKind {
     },
     /// A Docker Swarm.
     DockerSwarm {
-        /// What targets are made of.
+        /// Kind of objects that become targets.
         role: SwarmRole,
         /// Docker's own conditions on these.
         filters: Vec<ListFilter>,
@@ -55,7 +55,7 @@ pub enum ListKind {
         region: String,
         /// Whether any server may answer.
         allow_stale: bool,
-        /// What stands around each tag in the label of tags.
+        /// The separator around each tag in the label of tags.
         tag_separator: String,
     },
     /// Eureka, with its applications.
@@ -64,7 +64,7 @@ pub enum ListKind {
     Linode {
         /// The region, empty for all.
         region: String,
-        /// What stands around each item in labels that hold lists.
+        /// The separator around each item in labels that hold lists.
         tag_separator: String,
     },
     /// DigitalOcean, with its droplets.
@@ -80,14 +80,14 @@ pub enum ListKind {
     HetznerRobot,
     /// Marathon, with the tasks of its applications.
     Marathon {
-        /// Further servers that know the same.
+        /// Further servers with the same data.
         others: Vec<HttpUrl>,
     },
     /// The control plane of a Kuma mesh.
     Kuma {
-        /// How this process names itself; by its host by default.
+        /// The client id of this process; its host name by default.
         client_id: Option<String>,
-        /// How long the control plane may wait for news before it answers.
+        /// How long the control plane may wait for changes before it answers.
         fetch_timeout_ms: u64,
     },
     /// Google's compute engine, with the instances of a zone.
@@ -98,7 +98,7 @@ pub enum ListKind {
         zone: String,
         /// Google's own condition on instances, empty for none.
         filter: String,
-        /// What stands around each tag in the label of tags.
+        /// The separator around each tag in the label of tags.
         tag_separator: String,
         /// Credentials for Google's API.
         login: GoogleLogin,
@@ -107,7 +107,7 @@ pub enum ListKind {
     Azure(AzureLogin),
     /// Cloud based on OpenStack.
     OpenStack {
-        /// What targets are made of.
+        /// Kind of objects that become targets.
         role: OpenStackRole,
         /// Region whose endpoints are used.
         region: String,
@@ -125,7 +125,7 @@ pub enum ListKind {
 pub struct ListFilter {
     /// Attribute to filter by.
     pub name: String,
-    /// The values of which one must be there.
+    /// The attribute must have one of these values.
     pub values: Vec<String>,
 }
 

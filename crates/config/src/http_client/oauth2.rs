@@ -11,17 +11,17 @@ use crate::raw;
 pub struct OauthConfig {
     /// OAuth 2.0 client id.
     pub client_id: String,
-    /// Its password; not sent where the client signs.
+    /// The client secret; not sent if the client uses a signed assertion.
     pub client_secret: SecretSource,
-    /// What the client signs in place of showing its password.
+    /// The assertion that the client signs instead of sending its secret.
     pub assertion: Option<SignedAssertion>,
-    /// What the token shall allow.
+    /// The scopes to request.
     pub scopes: Vec<String>,
     /// Endpoint that issues tokens.
     pub token_url: HttpUrl,
     /// Further parameters of the request.
     pub endpoint_params: Vec<(String, String)>,
-    /// How the server is asked; without credentials of its own.
+    /// Settings of the HTTP client for the token endpoint, without credentials of its own.
     pub http: HttpClient,
 }
 
@@ -30,15 +30,15 @@ pub struct OauthConfig {
 pub struct SignedAssertion {
     /// The key, as PEM.
     pub signing_key: SecretSource,
-    /// By what the server finds the other half of the key; empty for nothing.
+    /// The id by which the server finds the public key; empty for none.
     pub key_id: String,
     /// Algorithm of the signature.
     pub algorithm: SignatureAlgorithm,
     /// Issuer of the assertion.
     pub issuer: String,
-    /// For whom the token is; empty for the issuer itself.
+    /// Subject of the assertion; empty for the issuer itself.
     pub subject: String,
-    /// Who shall believe it; empty for the server that gives tokens.
+    /// Audience of the assertion; empty for the token endpoint.
     pub audience: String,
 }
 
@@ -55,7 +55,7 @@ pub enum SignatureAlgorithm {
 }
 
 impl SignatureAlgorithm {
-    /// Returns the name that the text itself has for it.
+    /// Returns the algorithm's name in the assertion.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -68,7 +68,7 @@ impl SignatureAlgorithm {
 /// The value of `grant_type` for clients that sign.
 const SIGNED: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
-/// Checks the section; `None` where a fault leaves nothing to ask.
+/// Checks the section; `None` if a fault makes it unusable.
 pub(super) fn build(
     raw: raw::Oauth2,
     place: &KeyPath,

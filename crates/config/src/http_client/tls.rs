@@ -1,4 +1,4 @@
-//! `tls_config`.
+//! `tls_config`: the TLS settings of an HTTP client.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub struct TlsClient {
     pub server_name: Option<String>,
     /// Whether the server may have any certificate.
     pub accepts_any: bool,
-    /// The oldest version that is spoken.
+    /// Lowest version to use.
     pub version_min: Option<TlsVersion>,
     /// Highest version to use.
     pub version_max: Option<TlsVersion>,
@@ -75,7 +75,8 @@ pub(crate) fn build(
     }
 }
 
-/// Returns whether a version is too old to be spoken. As the oldest that is allowed it changes nothing for servers that know a newer one.
+/// Returns whether a version is too old to be supported. As a minimum version it changes nothing for servers that support a
+/// newer one.
 fn is_outdated(version: &str, place: &KeyPath, faults: &mut ConfigFaults) -> bool {
     let is_outdated = matches!(version, "TLS10" | "TLS11");
     if is_outdated {

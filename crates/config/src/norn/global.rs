@@ -18,41 +18,41 @@ use crate::{raw, rules};
 pub struct GlobalConfig {
     /// Where the queriers of other clusters are answered, `host:port`; an empty host means all addresses.
     pub listen_address: Option<String>,
-    /// What is shown there, and who is answered; `None` for plain connections.
+    /// TLS settings of that listener; `None` for plain connections.
     pub tls: Option<ListenerTls>,
     /// The clusters that are read, names unique.
     pub clusters: Vec<RemoteCluster>,
-    /// Patterns of files with more of them, made absolute; read by [`parse_clusters`].
+    /// Patterns of files with further clusters, made absolute; read by [`parse_clusters`].
     pub cluster_files: Vec<PathBuf>,
-    /// Stores of Thanos that are read beside them, names unique.
+    /// Thanos stores that are read alongside the clusters; names are unique.
     pub thanos: Vec<ThanosSource>,
-    /// From what time the local cluster's samples count, and before which those that stores of Thanos have of it do, ms.
+    /// The local cluster's samples are used from this time, and those that Thanos stores have of it before, ms.
     pub since_ms: Option<TimestampMs>,
 }
 
 /// A cluster to read, or a querier over several clusters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteCluster {
-    /// What errors, warnings and pages call it.
+    /// Its name in errors, warnings and pages.
     pub name: String,
     /// Its queriers; at least one. Each of them can answer for all.
     pub addresses: Vec<ClusterAddress>,
-    /// How they are called; `None` for plain connections.
+    /// TLS settings for calling them; `None` for plain connections.
     pub tls: Option<ServerTls>,
     /// As [`GlobalConfig::since_ms`], for its clusters.
     pub since_ms: Option<TimestampMs>,
-    /// The name of the entry that holds the same, and is read in its place while it answers.
+    /// The name of the entry that holds the same data, and is read instead of this one while it answers.
     pub mirror_of: Option<String>,
 }
 
 /// Thanos components to read: sidecars, receivers, store gateways, or Queriers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThanosSource {
-    /// What errors, warnings and pages call it.
+    /// Its name in errors, warnings and pages.
     pub name: String,
     /// Its stores; at least one. All of them are asked.
     pub addresses: Vec<ClusterAddress>,
-    /// How they are called; `None` for plain connections.
+    /// TLS settings for calling them; `None` for plain connections.
     pub tls: Option<ServerTls>,
     /// The labels by which replicas of a series differ.
     pub replica_labels: Vec<String>,
@@ -73,11 +73,11 @@ pub enum ThanosDedup {
 /// Addresses of a cluster's queriers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterAddress {
-    /// One, at `host:port`.
+    /// A single querier at `host:port`.
     Fixed(String),
-    /// One at each address that the name of `host:port` has.
+    /// One querier at each address to which the name in `host:port` resolves.
     Hosts(String),
-    /// Those that the SRV records of a name list.
+    /// The queriers that the SRV records of a name list.
     Services(String),
 }
 
@@ -176,7 +176,7 @@ fn thanos(
     sources
 }
 
-/// Takes a name that no other entry has.
+/// Reads a name, which must be unique among the entries.
 fn name(
     raw: Option<SpannedText>,
     place: &KeyPath,
@@ -193,7 +193,7 @@ fn name(
     Some(name.value)
 }
 
-/// Reads addresses, of which there must be one.
+/// Reads a list of addresses, which must not be empty.
 fn addresses(
     raw: Option<Vec<SpannedText>>,
     place: &KeyPath,

@@ -6,23 +6,23 @@ use super::text;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::raw;
 
-/// What the listener for other clusters shows, and whom it answers. Files are PEM.
+/// TLS settings of the listener for other clusters. Files are PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerTls {
     /// Certificate of the listener.
     pub certificate_file: PathBuf,
     /// The private key.
     pub private_key_file: PathBuf,
-    /// Who signs the certificates of callers; `None` when callers need none.
+    /// The authorities that sign the certificates of callers; `None` when callers need none.
     pub client_authorities_file: Option<PathBuf>,
 }
 
-/// How an entry is called. Files are PEM.
+/// TLS settings for calling an entry. Files are PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerTls {
-    /// Who signs the certificates of its servers; the authorities of the system when not given.
+    /// The authorities that sign the certificates of its servers; those of the system if not given.
     pub authorities_file: Option<PathBuf>,
-    /// Certificate and private key to show.
+    /// The client certificate and its private key.
     pub identity_files: Option<(PathBuf, PathBuf)>,
     /// The name that the certificates of its servers must have, in place of the address's.
     pub server_name: Option<String>,
@@ -47,7 +47,7 @@ fn file(value: Option<SpannedText>, base_dir: &Path) -> Option<PathBuf> {
     text(value).map(|path| base_dir.join(path))
 }
 
-/// Reads a certificate and its key, of which neither is of use alone.
+/// Reads a certificate and its key, which must be given together.
 fn identity(
     certificate: Option<SpannedText>,
     key: Option<SpannedText>,

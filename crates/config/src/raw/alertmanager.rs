@@ -1,4 +1,4 @@
-//! `alertmanager.yml` as serde reads it: every key of Alertmanager 0.34 but those of receivers, which stand in `receivers`.
+//! `alertmanager.yml` as serde reads it: every key of Alertmanager 0.34 but those of receivers, which are in `receivers`.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ section! {
 }
 
 section! {
-    /// `global`: what receivers take that do not say otherwise.
+    /// `global`: the defaults of receivers.
     AlertmanagerGlobal {
         read {
             resolve_timeout: SpannedText,

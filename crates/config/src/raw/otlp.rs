@@ -1,4 +1,4 @@
-//! `otlp`.
+//! The section `otlp` as serde reads it.
 
 use super::section;
 use crate::check::SpannedText;

@@ -49,7 +49,7 @@ section! {
 }
 
 section! {
-    /// One of them.
+    /// One expected alert.
     ExpectedAlert {
         exp_labels: RawLabels,
         exp_annotations: RawLabels,
@@ -66,7 +66,7 @@ section! {
 }
 
 section! {
-    /// One sample of it.
+    /// One expected sample of the result.
     ExpectedSample {
         labels: SpannedText,
         value: SpannedText,

@@ -1,4 +1,4 @@
-//! `storage`.
+//! The section `storage` as serde reads it.
 
 use serde_saphyr::Spanned;
 
@@ -48,7 +48,7 @@ impl Storage {
         self.report(place, faults);
         let exemplars = self.exemplars.unwrap_or_default();
         exemplars.report(&place.key("exemplars"), faults);
-        // Prometheus takes a negative number for none.
+        // In Prometheus, a negative number means none.
         let exemplars_max = exemplars.max_exemplars.map(|max| u32::try_from(max.max(0)).unwrap_or(u32::MAX));
         let place = place.key("tsdb");
         let tsdb = self.tsdb.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Holds every key that is accepted against what becomes of it: a key that is read by nobody fails here.
+//! Checks that every accepted key has an effect: a key that no code reads fails here.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,7 +7,7 @@ use super::value::{RawSection, YamlValue, name_of};
 use super::*;
 use crate::{Config, ConfigError, ValueSources};
 
-/// Values of all sorts, of which each key takes at least one.
+/// Values of all sorts, of which each key accepts at least one.
 const VALUES: [&str; 30] = [
     "7s",
     "false",
@@ -41,7 +41,7 @@ const VALUES: [&str; 30] = [
     "['http://x:7']",
 ];
 
-/// Sections with the place where a key of theirs stands, written as `KEY`.
+/// Sections, with `KEY` marking where one of their keys goes.
 fn sections() -> Vec<(&'static str, &'static [&'static str])> {
     vec![
         ("{KEY}", File::KEYS),
@@ -212,7 +212,7 @@ const WITHOUT_EFFECT: [(&str, &str); 2] = [
     ("enable_http2", "Norn speaks HTTP/1.1, which every server does"),
 ];
 
-/// What a text comes to, so that two can be told apart.
+/// Returns the result of parsing a text, so that two can be compared.
 fn outcome(text: &str) -> Result<Config, ConfigError> {
     let variable = |name: &str| (name == "HTTP_PROXY").then(|| "http://p:7".to_owned());
     crate::parse(text, ValueSources { base_dir: Path::new("/"), variable: &variable })

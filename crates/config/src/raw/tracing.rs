@@ -1,4 +1,4 @@
-//! `tracing`.
+//! The section `tracing` as serde reads it.
 
 use std::collections::BTreeMap;
 

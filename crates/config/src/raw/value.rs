@@ -1,7 +1,7 @@
 //! Reads keys and values as Go's YAML does, so that a file means here what it means to Prometheus.
 //!
-//! A key with nothing behind it has the zero value of its type: the empty string, `false` or 0, and not the default. Keys
-//! that a section does not know are kept, and reported together with all other faults.
+//! A key without a value has the zero value of its type: the empty string, `false` or 0, and not the default. Keys that a
+//! section does not know are kept, and reported together with all other faults.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,10 +17,10 @@ use crate::yaml;
 
 /// A type that can be read from YAML like Go does.
 pub(crate) trait YamlValue: Sized {
-    /// Reads it; `None` when it is blank and that means the same as leaving out the key.
+    /// Reads the value; `None` if it is blank and that means the same as leaving out the key.
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error>;
 
-    /// Lists the keys at `place`: the place itself, or those of the section that stands there.
+    /// Lists the keys at `place`: that key itself, or the keys of the section there.
     #[cfg(test)]
     fn keys(place: &str) -> Vec<String> {
         vec![place.to_owned()]
@@ -58,7 +58,7 @@ impl YamlValue for bool {
     }
 }
 
-/// Whatever knows more than two states: a blank value is the same as none.
+/// For a flag with more than two states, a blank value is the same as none.
 impl YamlValue for Option<bool> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         let value: Option<bool> = Option::deserialize(deserializer)?;
@@ -72,7 +72,7 @@ impl YamlValue for LabelSelector {
     }
 }
 
-/// A number in any of Go's notations: `1000`, `1_000`, `0x3e8`, `1e3`. `None` for what is none.
+/// A number in any of Go's notations: `1000`, `1_000`, `0x3e8`, `1e3`. `None` if it is not a number.
 struct GoNumber(Option<f64>);
 
 impl<'de> Deserialize<'de> for GoNumber {
@@ -140,7 +140,7 @@ impl YamlValue for f64 {
     }
 }
 
-/// Whole numbers, with what a person is told who writes another one.
+/// Integer types, each with the error message for other numbers.
 macro_rules! whole {
     ($($type:ty: $expected:literal,)*) => {
         $(impl YamlValue for $type {
@@ -230,7 +230,7 @@ impl<'de, S: RawSection> Visitor<'de> for SectionVisitor<S> {
     }
 }
 
-/// Returns a key as it is written, without what Rust needs before its own words.
+/// Returns a key as it is written, without the `r#` of raw identifiers.
 pub(crate) fn name_of(field: &'static str) -> &'static str {
     field.trim_start_matches("r#")
 }

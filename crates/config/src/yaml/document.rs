@@ -7,14 +7,14 @@ use std::borrow::Cow;
 /// The document that is used.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct YamlDocument<'a> {
-    /// Its text, every line where it stands in the file.
+    /// The document's text, with each line at its line number in the file.
     pub(crate) text: Cow<'a, str>,
-    /// The line of the next document that says something, counted from 1; it is not read.
+    /// The line of the next non-empty document, counted from 1; it is not read.
     ignored_from: Option<usize>,
 }
 
 impl<'a> YamlDocument<'a> {
-    /// Finds the first document of a text that says something.
+    /// Finds the first non-empty document of a text.
     pub(crate) fn first(text: &'a str) -> Self {
         let mut starts = vec![(0, 1)];
         let mut at = 0;
@@ -31,7 +31,7 @@ impl<'a> YamlDocument<'a> {
         let ignored_from = documents.next().map(|(_, ((_, line), _))| *line);
         let text = match first {
             None => Cow::Borrowed(""),
-            // What stands before the first marker are directives and comments.
+            // Only directives and comments precede the first marker.
             Some((0 | 1, (_, end))) => Cow::Borrowed(&text[..end]),
             Some((_, ((start, line), end))) => Cow::Owned("\n".repeat(line - 1) + &text[*start..end]),
         };
@@ -47,7 +47,7 @@ impl<'a> YamlDocument<'a> {
     }
 }
 
-/// Returns whether a line separates documents: no other text may begin so, not even within quotes (YAML 1.2, 9.1.2).
+/// Returns whether a line separates documents: no other text may begin that way, not even within quotes (YAML 1.2, 9.1.2).
 fn is_marker(line: &str) -> bool {
     let rest = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n']))

@@ -192,7 +192,7 @@ impl RaftTransport for TestTransport {
         if kind == SNAPSHOT {
             self.net.snapshot_bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
         }
-        // A task of its own, as on another machine: it goes on when the caller gives up.
+        // A task of its own, as on another machine: it continues when the caller gives up.
         let handled = tokio::spawn(async move { host.handle(group, kind, body).await });
         let answer = tokio::time::timeout(timeout, handled).await;
         let answer = answer.map_err(|_| TransportError::Timeout { node: to })?.map_err(|_| unreachable())?;
@@ -226,7 +226,7 @@ impl RaftTransport for TestTransport {
     }
 }
 
-/// Lets items through in order, each with its delay, until the way is cut.
+/// Lets items through in order, each with its delay, until the link is cut.
 fn pass<T: Send + 'static>(
     net: Arc<TestNetwork>,
     from: u64,
@@ -252,7 +252,7 @@ pub(crate) struct TestCluster {
     pub(crate) nodes: BTreeMap<u64, TestNode>,
     pub(crate) disks: BTreeMap<u64, MemoryDisk>,
     pub(crate) voters: BTreeSet<NodeId>,
-    /// Those that cannot read [`NEW_COMMAND`].
+    /// The nodes that cannot read [`NEW_COMMAND`].
     pub(crate) old_nodes: BTreeSet<u64>,
     pub(crate) adjust: fn(&mut HostConfig),
     /// In a simulation, what the nodes' seeds come from.
@@ -366,16 +366,16 @@ impl TestCluster {
         (node.group, node.ledger) = start_group(&node.host, initial, false).await;
     }
 
-    /// Returns once something holds that no watch tells of.
+    /// Polls for a condition that no watch reports.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Takes the power from a node: what it had not synced is lost, each sector as `keep` says.
+    /// Cuts the power of a node: what it had not synced is lost, each sector as `keep` says.
     pub(crate) async fn kill(&mut self, node: u64, keep: impl FnMut() -> bool) {
-        // What still runs there reaches nobody, and makes nothing durable any more.
+        // Tasks that still run there reach no other node, and make nothing durable any more.
         self.net.hosts.lock().remove(&node);
         let others: Vec<u64> = self.nodes.keys().copied().collect();
         let cut = others.iter().flat_map(|other| [(node, *other), (*other, node)]);
@@ -412,7 +412,7 @@ impl TestCluster {
         self.net.cut.lock().clear();
     }
 
-    /// Waits until a node other than these believes to lead.
+    /// Waits until a node other than these believes that it leads.
     pub(crate) async fn leader_other_than(&self, excluded: &[u64]) -> u64 {
         let live = || self.nodes.iter().filter(|(node, _)| !excluded.contains(node));
         let mut watches: Vec<_> = live().map(|(_, node)| node.group.leadership()).collect();
@@ -431,7 +431,7 @@ impl TestCluster {
         self.leader_other_than(&[]).await
     }
 
-    /// Proposes to whoever leads until it is acknowledged.
+    /// Proposes to the current leader until it is acknowledged.
     pub(crate) async fn propose(&self, command: &str) -> AppliedCommand {
         propose_on(&self.groups(), command).await
     }
@@ -490,7 +490,7 @@ pub(crate) async fn propose_on(groups: &BTreeMap<u64, RaftGroup>, command: &str)
                 Err(error) => panic!("{error}"),
             }
         }
-        // Whoever believes to lead may have lost its lease, which no watch tells.
+        // A node that believes that it leads may have lost its lease, which no watch reports.
         let changes = watches.iter_mut().map(|leadership| Box::pin(leadership.changed()));
         let _ = tokio::time::timeout(Duration::from_millis(20), select_all(changes)).await;
     }

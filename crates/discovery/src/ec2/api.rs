@@ -77,7 +77,7 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     quick_xml::de::from_str(text).map_err(|error| format!("answer of EC2: {error}"))
 }
 
-/// Returns what an answer says was wrong.
+/// Returns the error message in an answer.
 pub(super) fn fault(text: &str) -> Option<String> {
     let fault = read::<Refusal>(text).ok()?.errors.fault;
     (!fault.code.is_empty()).then(|| format!("{}: {}", fault.code, fault.message))

@@ -18,7 +18,7 @@ use super::api::{self, AssumedRole};
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// For how long a role is taken on; Amazon's default, and the shortest of which the end needs no look.
+/// How long a role is assumed: Amazon's default, which is short enough that the expiry in the answer need not be read.
 const ROLE_SECONDS: u64 = 3600;
 /// How long before their end the credentials of a role are renewed.
 const SPARE: Duration = Duration::from_secs(300);
@@ -64,13 +64,13 @@ impl SignedCall<'_> {
 
 /// The process's own credentials, or those of a role assumed with them.
 pub(super) struct AwsCredentials {
-    /// Knows how to get and renew the own ones; no object is ever asked for.
+    /// Obtains and renews the process's own credentials; it never requests an object.
     own: AmazonS3,
     region: String,
     role: Option<Ec2Role>,
-    /// Who gives the credentials of roles.
+    /// The service that issues the credentials of roles.
     pub(super) token_service: HttpUrl,
-    /// Those of the role, with their end.
+    /// The role's credentials, with their expiry.
     assumed: Mutex<Option<(Arc<AwsCredential>, Instant)>>,
 }
 

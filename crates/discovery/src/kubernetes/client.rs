@@ -1,7 +1,7 @@
 //! Clients of API servers.
 //!
-//! Those that `http_config` describes are asked over `http_client`, like all other servers: certificates, proxies and tokens mean
-//! the same everywhere. What a file of `kubectl` says, programs that make credentials among it, is for `kube` to know.
+//! Servers that `http_config` describes are called through `http_client`, like all other servers, so certificates, proxies and
+//! tokens mean the same everywhere. `kube` interprets `kubectl`'s files, including the programs that they name for credentials.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,10 +28,10 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// How long an answer may take; a page of a large list is a few megabytes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns a client of an API server. Its namespace is the one that is meant where none is named.
+/// Returns a client of an API server. Its namespace is the default for configurations that name none.
 ///
 /// # Errors
-/// When nothing says where it is, or a file cannot be read.
+/// When the server's address is unknown, or a file cannot be read.
 pub(super) async fn connect(server: &KubernetesServer) -> Result<Client, String> {
     match server {
         KubernetesServer::NotInCluster => Err(
@@ -101,7 +101,7 @@ pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, Error>>) -
     answer.unwrap_or_else(|_| Err(Error::Service("no answer in time".into())))
 }
 
-/// Tells in one line why a request failed.
+/// Describes in one line why a request failed.
 pub(crate) fn reason(error: &Error) -> String {
     match error {
         Error::Api(status) => format!("{} {}: {}", status.code, status.reason, status.message),

@@ -43,7 +43,7 @@ impl KubernetesClusters {
     /// Returns the client of an API server.
     ///
     /// # Errors
-    /// When nothing says where it is, or a file cannot be read.
+    /// When the server's address is unknown, or a file cannot be read.
     pub(crate) async fn get(&self, server: &KubernetesServer) -> Result<Arc<KubernetesCluster>, String> {
         let mut known = self.known.lock().await;
         if let Some(cluster) = known.get(server).and_then(Weak::upgrade) {
@@ -59,7 +59,7 @@ impl KubernetesClusters {
 }
 
 impl KubernetesCluster {
-    /// Returns the watch of these objects; a new one where nobody has it yet.
+    /// Returns the watch of these objects; starts it if it is not running yet.
     pub(crate) fn watch<K: ObjectKind>(&self, scope: WatchScope) -> Arc<ObjectWatch<K::Facts>> {
         let mut watches = self.watches.lock();
         watches.retain(|_, watch| watch.strong_count() > 0);

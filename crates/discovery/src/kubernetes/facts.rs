@@ -10,7 +10,7 @@ pub(crate) use endpoints::ServiceEndpoints;
 pub(crate) use labelled::LabelFacts;
 pub(crate) use pod::{ContainerFacts, PodFacts};
 
-/// What all labels of this mechanism begin with.
+/// The prefix of all labels of this mechanism.
 pub(crate) const META: &str = "__meta_kubernetes_";
 /// The label of an object's namespace.
 pub(crate) const NAMESPACE: &str = "__meta_kubernetes_namespace";

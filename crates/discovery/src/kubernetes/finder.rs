@@ -36,7 +36,7 @@ impl KubernetesFinder {
         Self { discovery: discovery.clone(), clusters: clusters.clone() }
     }
 
-    /// Finds for ever.
+    /// Discovers targets until it is dropped.
     pub(crate) async fn run(self, sink: &mut FinderOutput) {
         let cluster = loop {
             match self.clusters.get(&self.discovery.server).await {
@@ -68,7 +68,7 @@ enum RoleWatch {
 
 /// The watches in one namespace, or in all. If one namespace is inaccessible, the others still work.
 struct NamespaceWatches {
-    /// Of all its watches.
+    /// The state of each of its watches.
     changes: Vec<watch::Receiver<WatchState>>,
     main: RoleWatch,
     services: Option<Arc<ObjectWatch<LabelFacts>>>,
@@ -90,7 +90,7 @@ struct DiscoveryView {
     places: Vec<NamespaceWatches>,
     nodes: Option<Arc<ObjectWatch<LabelFacts>>>,
     namespaces: Option<Arc<ObjectWatch<LabelFacts>>>,
-    /// Of nodes and namespaces.
+    /// The state of the watches of nodes and namespaces.
     changes: Vec<watch::Receiver<WatchState>>,
     made: HashMap<ObjectKey, MadeGroup>,
 }
@@ -116,8 +116,8 @@ impl DiscoveryView {
         Self { places, nodes, namespaces, changes, made: HashMap::new(), discovery }
     }
 
-    /// Returns whether targets can be made: everything was listed once, but for places that cannot be looked into. The fault is
-    /// why some of the objects cannot be followed now.
+    /// Returns whether targets can be made: everything was listed once, except for inaccessible namespaces. The fault is why
+    /// some of the objects cannot be followed now.
     fn state(&mut self) -> WatchState {
         let shared = state_of(&mut self.changes);
         let places = self.places.iter_mut().map(|place| state_of(&mut place.changes));
@@ -129,7 +129,7 @@ impl DiscoveryView {
         }
     }
 
-    /// Waits until any object or state is another one than at the last look.
+    /// Waits until any object or state has changed since it was last read.
     async fn changed(&mut self) {
         let all = self.places.iter_mut().flat_map(|place| &mut place.changes).chain(&mut self.changes);
         let changes = all.map(|changes| Box::pin(changes.changed()));

@@ -10,7 +10,7 @@ use kube::{Api, Error};
 
 use super::client::{connect, in_time, reason};
 
-/// What an API server answers when there is such an object.
+/// The status that an API server returns if the object already exists.
 const CONFLICT: u16 = 409;
 
 /// Creates a Secret with one entry in the namespace of this process; returns whether there was none of that name.

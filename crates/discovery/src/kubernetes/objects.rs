@@ -23,7 +23,7 @@ pub(crate) trait ObjectKind:
 
     fn metadata(&self) -> &Metadata;
 
-    /// Takes out what is kept.
+    /// Extracts the facts to keep.
     fn into_facts(self) -> Self::Facts;
 }
 
@@ -38,7 +38,7 @@ lenient! {
         annotations: BTreeMap<String, String>,
         owner_references: Vec<Owner>,
     }
-    /// Who made an object.
+    /// The owner of an object.
     Owner { kind: String, name: String, controller: bool, }
 
     Pod { metadata: Metadata, spec: PodSpec, status: PodStatus, }
@@ -121,7 +121,7 @@ lenient! {
 }
 
 impl Metadata {
-    /// Returns who controls the object.
+    /// Returns the object's controller.
     pub(crate) fn controller(&self) -> Option<&Owner> {
         self.owner_references.iter().find(|owner| owner.controller)
     }

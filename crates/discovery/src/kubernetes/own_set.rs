@@ -1,9 +1,9 @@
-//! The StatefulSet that this process's pod belongs to: whether the pod comes back after it stopped, and which of its
-//! neighbours nobody reaches.
+//! The StatefulSet that this process's pod belongs to: whether the pod comes back after it stopped, and which of its neighbours
+//! are unreachable.
 //!
-//! A node that loses power keeps its pods ready until Kubernetes misses it, 50 seconds later with the usual settings, and
-//! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then.
-//! The kubelet of a node that lives corrects it within ten seconds.
+//! A node that loses power keeps its pods ready until Kubernetes notices, 50 seconds later with the usual settings, and
+//! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
+//! kubelet of a live node corrects it within ten seconds.
 
 use config::discovery::KubernetesServer;
 use k8s_openapi::jiff::Timestamp;
@@ -21,7 +21,7 @@ use crate::lenient::lenient;
 const REASON: &str = "NornCannotReachPod";
 /// The label of nodes with their availability zone.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// What an API server answers when there is no such object.
+/// The status that an API server returns if the object does not exist.
 const NOT_FOUND: u16 = 404;
 
 /// What becomes of a pod that stops.
@@ -51,7 +51,7 @@ lenient! {
 }
 
 impl OwnSet {
-    /// Makes the handle of a set, of which `pod` is one of the pods, in the namespace of this process. Asks nothing yet.
+    /// Makes the handle of a set, of which `pod` is one of the pods, in the namespace of this process. Sends no request yet.
     ///
     /// # Errors
     /// When this process does not run in Kubernetes.
@@ -61,10 +61,10 @@ impl OwnSet {
         Ok(Self { client, namespace, name: set.to_owned(), pod: pod.to_owned() })
     }
 
-    /// Tells what becomes of this process's pod when it stops now.
+    /// Returns what becomes of this process's pod when it stops now.
     ///
     /// # Errors
-    /// When the API server does not say.
+    /// When the request to the API server fails.
     pub async fn after_stop(&self) -> Result<AfterStop, String> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", self.namespace);
         let request = Request::new(path).get(&self.name, &GetParams::default());
@@ -77,10 +77,10 @@ impl OwnSet {
     }
 
     /// Returns the availability zone of the node that this process's pod runs on, empty when the node names none. Needed before
-    /// Kubernetes 1.35, which tells pods by a label.
+    /// Kubernetes 1.35, which passes it to pods in a label.
     ///
     /// # Errors
-    /// When the API server does not say.
+    /// When the request to the API server fails.
     pub async fn zone(&self) -> Result<String, String> {
         let pod: Pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), &self.pod).await?;
         let mut node: Node = self.get("/api/v1/nodes", &pod.spec.node_name).await?;
@@ -93,7 +93,7 @@ impl OwnSet {
         answer.map_err(|error| reason(&error))
     }
 
-    /// Has Services send nobody to a pod any more, until its kubelet says that it is ready.
+    /// Has Services stop sending clients to a pod, until its kubelet says that it is ready.
     ///
     /// # Errors
     /// When the API server refuses, or does not answer.
@@ -120,7 +120,7 @@ fn ordinal(pod: &str) -> Option<u32> {
 }
 
 fn after_stop(set: &StatefulSet, ordinal: Option<u32>) -> AfterStop {
-    // The API server fills in 1 where nobody says.
+    // The API server fills in 1 by default.
     let start = set.spec.ordinals.start;
     let replicas = set.spec.replicas.unwrap_or(1);
     if set.metadata.deletion_timestamp.is_some() || replicas == 0 {

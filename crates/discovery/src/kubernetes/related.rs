@@ -1,4 +1,4 @@
-//! What an object refers to, as it was when its targets were made: they are made anew when any of it is another one.
+//! The objects that an object referred to when its targets were made: the targets are rebuilt when any of them changes.
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use super::facts::{ContainerFacts, LabelFacts, OwnerFacts, PodFacts, ServiceEndp
 use super::related::RelatedObjects;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, is_ipv6, join_host_port};
 
-/// The one label of containers that endpoints do not tell.
+/// The only container label that endpoint targets do not get.
 const CONTAINER_ID: &str = "__meta_kubernetes_pod_container_id";
 
 /// Makes the group of a node, a service or an ingress.
@@ -46,7 +46,7 @@ pub(crate) fn of_pod(pod: &PodFacts, related: &RelatedObjects, attach: AttachMet
     TargetGroup { targets, labels: labels.build() }
 }
 
-/// Adds the names of what made a pod.
+/// Adds the names of a pod's owners.
 fn add_makers(labels: &mut LabelMap, pod: &PodFacts, maker: Option<&OwnerFacts>, attach: AttachMetadata) {
     let Some((kind, name)) = &pod.controller else { return };
     if attach.job && kind == "Job" {

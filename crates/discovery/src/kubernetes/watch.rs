@@ -25,14 +25,14 @@ use crate::metrics::{DiscoveryMetrics, KubernetesEvent};
 const PAGE_OBJECTS: u32 = 500;
 /// How many objects are kept: a server whose pages have no end must not fill the memory.
 const OBJECTS_MAX: usize = 2_000_000;
-/// When the server ends a watch that goes on.
+/// The time after which the server ends a watch.
 const WATCH_SECONDS: u32 = 290;
-/// How much later a connection without any word counts as dead.
+/// The extra time after which a silent connection counts as dead.
 const SILENCE_SPARE: Duration = Duration::from_secs(10);
 /// The pause after the first failure; it doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A connection that lived so long was a good one.
+/// A connection that lasted this long counts as healthy.
 const GOOD_CONNECTION: Duration = Duration::from_secs(5);
 
 /// Namespace (empty if there is none) and name.
@@ -45,7 +45,7 @@ pub(crate) type WatchedObjects<F> = Arc<BTreeMap<ObjectKey, Arc<F>>>;
 pub(crate) struct WatchState {
     /// Whether all objects were listed once.
     pub(crate) is_complete: bool,
-    /// Why nothing is heard from the server now.
+    /// Why the watch is currently failing.
     pub(crate) fault: Option<Arc<str>>,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct WatchState {
 pub(crate) fn state_of(changes: &mut [watch::Receiver<WatchState>]) -> WatchState {
     let states = changes.iter_mut().map(|changes| changes.borrow_and_update().clone());
     let none = WatchState { is_complete: true, fault: None };
-    // Each of them is looked at, or those behind the first would count as new again.
+    // Every state is read; otherwise those after the first would count as changed again.
     states.fold(none, |all, one| WatchState {
         is_complete: all.is_complete && one.is_complete,
         fault: all.fault.or(one.fault),
@@ -126,7 +126,7 @@ struct WatchTask<F> {
     pause: Duration,
 }
 
-/// What a server answers that no longer knows the version it is asked for.
+/// The status that a server returns if it no longer knows the requested version.
 const GONE: u16 = 410;
 
 impl<F: PartialEq + Send + Sync + 'static> WatchTask<F> {
@@ -149,7 +149,7 @@ impl<F: PartialEq + Send + Sync + 'static> WatchTask<F> {
                         }
                     }
                     Err(Error::Api(status)) if status.code == GONE => {
-                        // A server that says so again and again must not be asked for everything without a pause.
+                        // A server that keeps returning that status must not be asked for the full list without a pause.
                         self.wait().await;
                         break;
                     }
@@ -186,7 +186,7 @@ impl<F: PartialEq + Send + Sync + 'static> WatchTask<F> {
         }
     }
 
-    /// Applies what the server tells, until the connection ends; returns the last version.
+    /// Applies the server's events, until the connection ends; returns the last version.
     async fn watch<K: ObjectKind<Facts = F>>(&mut self, version: &str) -> Result<String, Error> {
         let mut version = version.to_owned();
         let mut wanted = WatchParams::default().timeout(WATCH_SECONDS);

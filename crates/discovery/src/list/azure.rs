@@ -1,4 +1,4 @@
-//! Virtual machines of Azure, those of scale sets among them.
+//! Virtual machines of Azure, including those of scale sets.
 
 use bytes::Bytes;
 use config::discovery::{AzureLogin, AzureMethod};
@@ -15,7 +15,7 @@ use crate::group::{ADDRESS, join_host_port};
 /// The versions of the APIs.
 const COMPUTE: &str = "api-version=2024-07-01";
 const NETWORK: &str = "api-version=2024-05-01";
-/// The server that gives tokens to machines.
+/// The server that issues tokens to machines.
 const MACHINE: &str = "http://169.254.169.254/metadata/identity/oauth2/token";
 
 pub(super) async fn look(
@@ -23,7 +23,7 @@ pub(super) async fn look(
     login: &AzureLogin,
     port: u16,
 ) -> Result<Vec<ListedTarget>, String> {
-    // A token is not for connections that anybody can read.
+    // Never send a token over an unencrypted connection.
     if asker.server.scheme == config::UrlScheme::Https {
         let token = token(asker, login).await.map_err(|error| format!("cannot get a token: {error}"))?;
         asker.set_header(AUTHORIZATION, &format!("Bearer {token}"))?;
@@ -83,7 +83,7 @@ async fn token(asker: &mut ListClient, login: &AzureLogin) -> Result<String, Str
     Ok(text(&answer["access_token"]).to_owned())
 }
 
-/// Asks for the token of an application, which proves who it is.
+/// Requests a token with an application's credentials.
 async fn exchange(
     asker: &mut ListClient,
     login: &AzureLogin,
@@ -116,7 +116,7 @@ async fn all(asker: &mut ListClient, path_and_query: &str) -> Result<Vec<Value>,
     Ok(found)
 }
 
-/// Creates a target of a machine; `None` for one that is switched off or has no address.
+/// Creates a target from a machine; `None` for one that is switched off or has no address.
 async fn target(
     asker: &mut ListClient,
     machine: &Value,

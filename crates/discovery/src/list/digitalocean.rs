@@ -28,7 +28,7 @@ async fn all(asker: &mut ListClient, list: &str) -> Result<Vec<Value>, String> {
     Ok(found)
 }
 
-/// Creates a target of a cluster of databases, by its address within the private network if it has one.
+/// Creates a target from a database cluster, by its address within the private network if it has one.
 fn database_target(database: &Value, port: u16) -> ListedTarget {
     let mut labels = found(
         "__meta_digitalocean_db_",
@@ -56,7 +56,7 @@ fn database_target(database: &Value, port: u16) -> ListedTarget {
     labels.build()
 }
 
-/// Creates a target of a droplet; `None` while it has no address.
+/// Creates a target from a droplet; `None` while it has no address.
 fn droplet_target(droplet: &Value, port: u16) -> Option<ListedTarget> {
     let networks = &droplet["networks"];
     items(&networks["v4"]).next()?;

@@ -35,7 +35,7 @@ lenient! {
         #[serde(rename = "Networks")]
         networks: BTreeMap<String, Option<Endpoint>>,
     }
-    /// A container's place in a network.
+    /// A container's endpoint in a network.
     Endpoint {
         #[serde(rename = "NetworkID")]
         network_id: String,
@@ -120,10 +120,10 @@ pub(super) async fn look(
     Ok(targets)
 }
 
-/// Returns the places of a container in networks: its own, or those of the container whose network it shares.
+/// Returns the network endpoints of a container: its own, or those of the container whose network it shares.
 fn endpoints<'a>(container: &'a Container, all: &'a [Container], only_first: bool) -> Vec<&'a Endpoint> {
     let mut owner = container;
-    // Each container is looked at once, even where they name one another.
+    // Each container is visited once, even if they refer to one another.
     for _ in all {
         let shared = owner.host.network_mode.strip_prefix("container:");
         let Some(id) = shared.filter(|_| owner.settings.networks.is_empty()) else { break };

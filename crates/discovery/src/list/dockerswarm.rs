@@ -50,7 +50,7 @@ fn by_id(objects: &[Value]) -> BTreeMap<&str, &Value> {
     objects.iter().map(|object| (text(&object["ID"]), object)).collect()
 }
 
-/// Returns an address without the length of its network.
+/// Returns an address without its prefix length.
 fn ip(address: &Value) -> &str {
     text(address).split('/').next().unwrap_or_default()
 }
@@ -87,7 +87,7 @@ fn node_target(node: &Value, port: u16) -> ListedTarget {
     ));
     let manager = &node["ManagerStatus"];
     if manager.is_object() {
-        // The server leaves out what is false.
+        // The server omits fields that are false.
         let is_leader = manager["Leader"].as_bool().unwrap_or(false);
         labels.set("__meta_dockerswarm_node_manager_leader", is_leader.to_string());
     }

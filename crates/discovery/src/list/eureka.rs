@@ -90,7 +90,7 @@ fn target(application: &str, instance: &Instance) -> ListedTarget {
     for (prefix, metadata) in
         [("datacenterinfo_metadata", &instance.datacenter.metadata), ("metadata", &instance.metadata)]
     {
-        // What begins so is an attribute of the element itself.
+        // A name with this prefix is an attribute of the element itself.
         for (name, value) in metadata.iter().filter(|(name, _)| !name.starts_with('@')) {
             set(&format!("{prefix}_{}", sanitized(name)), value);
         }

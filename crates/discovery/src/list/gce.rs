@@ -16,13 +16,13 @@ use serde_json::Value;
 use super::{ListClient, ListedTarget, PAGES_MAX, add_map, enclosed, found, items, text};
 use crate::group::{ADDRESS, LabelMap, join_host_port, sanitized};
 
-/// The server that gives tokens to machines.
+/// The server that issues tokens to machines.
 const MACHINE: &str =
     "http://metadata.google.internal/computeMetadata/v1/instance/service-accounts/default/token";
 
-/// The server that gives tokens to accounts.
+/// The server that issues tokens to accounts.
 const GOOGLE_TOKENS: &str = "https://oauth2.googleapis.com/token";
-/// What a token allows.
+/// The scope of a token.
 const SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 
 /// Which instances to list, and the credentials.
@@ -39,7 +39,7 @@ pub(super) async fn look(
     place: &GceQuery<'_>,
     port: u16,
 ) -> Result<Vec<ListedTarget>, String> {
-    // A token is not for connections that anybody can read.
+    // Never send a token over an unencrypted connection.
     if asker.server.scheme == config::UrlScheme::Https && !asker.has_own_login {
         let file = match place.login {
             GoogleLogin::File(file) => Some(file),
@@ -74,7 +74,8 @@ pub(super) async fn look(
     Ok(targets)
 }
 
-/// Reads a file with an account: a service's, which signs, or a person's, as `gcloud auth application-default login` writes it.
+/// Reads a credentials file: of a service account, which signs, or of a user, as `gcloud auth application-default login` writes
+/// it.
 fn account(text: &str) -> Result<HttpClient, String> {
     let file: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let secret = |name: &str| SecretSource::Inline(Secret::new(self::text(&file[name])));
@@ -127,7 +128,7 @@ async fn token(asker: &mut ListClient) -> Result<String, String> {
     Ok(text(&answer["access_token"]).to_owned())
 }
 
-/// Creates a target of an instance; `None` without a network.
+/// Creates a target from an instance; `None` without a network.
 fn target(instance: &Value, place: &GceQuery<'_>, port: u16) -> Option<ListedTarget> {
     let interface = items(&instance["networkInterfaces"]).next()?;
     let mut labels = found(

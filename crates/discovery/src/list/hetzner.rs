@@ -61,7 +61,7 @@ fn cloud_target(server: &Value, networks: &BTreeMap<String, &str>, port: u16) ->
             ("hcloud_image_os_flavor", "/image/os_flavor"),
         ],
     );
-    // The location stands in the data centre, or beside it in newer answers.
+    // The location is inside the data centre, or beside it in newer answers.
     let location = found(
         "__meta_hetzner_hcloud_",
         &server["location"],

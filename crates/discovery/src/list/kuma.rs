@@ -13,7 +13,7 @@ use crate::group::{ADDRESS, LabelMap};
 
 /// Type URL of the requested resources.
 const RESOURCE: &str = "type.googleapis.com/kuma.observability.v1.MonitoringAssignment";
-/// How much longer than it may wait for news the control plane may take for its answer.
+/// How much longer than the fetch timeout the control plane may take to answer.
 pub(super) const SPARE: Duration = Duration::from_secs(15);
 
 /// The last response; the control plane repeats it only after a change.

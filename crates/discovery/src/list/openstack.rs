@@ -61,7 +61,7 @@ pub(super) async fn look(
     }
 }
 
-/// Asks for a token, which all further requests carry; returns what it is for.
+/// Asks for a token, which all further requests carry; returns the token's description.
 async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> Result<Value, String> {
     let read = async |source| read_source(source).await.map_err(|error| error.to_string());
     let password = read(&login.password).await?;
@@ -107,7 +107,7 @@ async fn authenticate(asker: &mut ListClient, login: &OpenStackLogin) -> Result<
     serde_json::from_slice(&answer).map_err(|error| format!("{url}: {error}"))
 }
 
-/// Returns where a service is, by the catalogue that comes with a token.
+/// Returns the URL of a service, from the catalogue that comes with a token.
 fn endpoint(token: &Value, kind: &str, place: &OpenStackQuery<'_>) -> Result<String, String> {
     let services = items(&token["token"]["catalog"]).filter(|service| service["type"] == kind);
     let mut endpoints = services.flat_map(|service| items(&service["endpoints"]));
@@ -204,7 +204,7 @@ fn instance_targets(server: &Value, floating: &FloatingAddresses<'_>, port: u16)
     targets
 }
 
-/// Creates a target of a load balancer; `None` for one that does not offer metrics.
+/// Creates a target from a load balancer; `None` for one that does not offer metrics.
 fn balancer_target(balancer: &Value, listeners: &[Value], floating: &[Value]) -> Option<ListedTarget> {
     let is_own = |listener: &&Value| items(&listener["loadbalancers"]).any(|one| one["id"] == balancer["id"]);
     let listener = listeners.iter().filter(is_own).find(|listener| listener["protocol"] == "PROMETHEUS")?;

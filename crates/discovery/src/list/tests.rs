@@ -52,7 +52,7 @@ async fn found(section: &str, answers: &[(&'static str, &'static str)]) -> Vec<S
     groups.flat_map(all).collect()
 }
 
-/// Checks that there are so many targets as lines, and that each has the labels of its line, written without `__meta_`.
+/// Checks that there are as many targets as lines, and that each has the labels of its line, written without `__meta_`.
 #[track_caller]
 fn check(found: &[String], expected: &[&str]) {
     assert_eq!(found.len(), expected.len(), "{found:#?}");

@@ -1,14 +1,14 @@
 //! Resources that name files of this process.
 //!
-//! Whoever may create a resource could have any file sent to a server of theirs as a password: the token of this process's account
-//! above all. So only resources of some namespaces may name files.
+//! Any user who may create a resource could have any file sent to their own server as a password, above all the token of this
+//! process's account. So only resources of some namespaces may name files.
 
 use serde_json::{Value, json};
 
 /// Maps whose keys are the user's own.
 const FREE_MAPS: [&str; 5] = ["labels", "node_meta", "params", "proxy_connect_header", "relabel_configs"];
 
-/// Makes sure that jobs of a namespace name no files, unless it may, and that no relabeling leads them to a socket of this machine.
+/// Checks that jobs of a namespace name no files, unless it may, and that no relabeling leads them to a socket of this machine.
 ///
 /// # Errors
 /// With the key that names one.

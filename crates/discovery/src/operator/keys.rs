@@ -1,5 +1,5 @@
-//! The operator writes Prometheus's keys in another case, and names secrets where Prometheus has their text. This puts both
-//! right, for any part of a specification.
+//! The operator writes Prometheus's keys in another case, and names secrets where Prometheus has their text. This converts
+//! both, for any part of a specification.
 
 use serde_json::{Map, Value};
 
@@ -60,8 +60,8 @@ pub(super) fn convert(value: &Value, namespace: &str, secrets: &ReadSecrets) -> 
     }
 }
 
-/// Returns whether a value says the same as leaving it out. Go's clients write out what they leave empty: `null`, `{}`, references
-/// to secrets without a name.
+/// Returns whether a value means the same as leaving it out. Go's clients write out what they leave empty: `null`, `{}`,
+/// references to secrets without a name.
 pub(super) fn is_blank(value: &Value) -> bool {
     const KEYS: [&str; 5] = ["name", "key", "optional", "secret", "configMap"];
     match value {

@@ -23,7 +23,7 @@ pub(super) struct ResourceFacts {
     pub(super) spec: Value,
 }
 
-/// A kind of resources, by the name that people know.
+/// A kind of resources, by its user-facing name.
 pub(super) trait OperatorResource: ObjectKind<Facts = ResourceFacts> {
     const KIND: &'static str;
 }
@@ -86,7 +86,7 @@ impl ObjectKind for NamespaceLabels {
     }
 }
 
-/// Writes an event on a resource that is left out. Who may not write events still has the log and the metric.
+/// Writes an event on a resource that is left out. Without permission to write events, the log and the metric still report it.
 pub(super) async fn tell(cluster: &KubernetesCluster, kind: &str, resource: &ResourceFacts, fault: &str) {
     let version = if kind == ScrapeConfigResource::KIND { "v1alpha1" } else { "v1" };
     let now = Some(Time(Timestamp::from(model::TimestampMs::now())));

@@ -41,7 +41,7 @@ const RESOURCE_KEYS: [&str; 11] = [
     "selectorMechanism",
     "serviceDiscoveryRole",
     "targetLabels",
-    // Without name there is none, and with one `unread` tells.
+    // Without a name there is no class; with one, `unread` warns.
     "scrapeClass",
 ];
 /// Keys of an endpoint that are not keys of a job.
@@ -64,7 +64,7 @@ pub(super) fn rule_file(resource: &ResourceFacts, enforced: &EnforcedLimits) -> 
     json!({ "groups": groups }).to_string()
 }
 
-/// Returns what a monitor says that has no effect, one sentence each.
+/// Returns a warning for each setting of a monitor that has no effect.
 pub(super) fn unread(resource: &ResourceFacts) -> Vec<String> {
     let keys = resource.spec.as_object().into_iter().flatten();
     let unread = keys.filter(|(key, value)| match key.as_str() {
@@ -74,7 +74,7 @@ pub(super) fn unread(resource: &ResourceFacts) -> Vec<String> {
     unread.map(|(key, _)| format!("spec.{key} has no effect in Norn")).collect()
 }
 
-/// Gives a job's targets and samples the namespace of their resource, behind the user's own rules.
+/// Gives a job's targets and samples the namespace of their resource, after the user's own rules.
 pub(super) fn enforce_namespace(job: &mut Value, resource: &ResourceFacts, label: &str) {
     if label.is_empty() {
         return;
@@ -176,7 +176,7 @@ pub(super) fn pod_monitor(resource: &ResourceFacts, secrets: &ReadSecrets) -> Re
     endpoints(&spec["podMetricsEndpoints"])?.iter().enumerate().map(endpoint).collect()
 }
 
-/// Translates a `Probe`: one job, whose targets are asked about by its prober.
+/// Translates a `Probe`: one job, whose targets are probed by its prober.
 pub(super) fn probe(resource: &ResourceFacts, secrets: &ReadSecrets) -> Result<Vec<Value>, String> {
     let spec = &resource.spec;
     let prober = &resource.spec["prober"];
@@ -299,7 +299,7 @@ impl<'a> JobBuilder<'a> {
         self.keys.insert(key.to_owned(), value);
     }
 
-    /// Takes all keys of a part of the specification but some.
+    /// Copies all keys of a part of the specification, except those in `without`.
     fn take(&mut self, part: &Value, without: &[&str]) -> Result<(), String> {
         let mut part = part.clone();
         if let Some(part) = part.as_object_mut() {
@@ -311,7 +311,7 @@ impl<'a> JobBuilder<'a> {
         Ok(())
     }
 
-    /// Takes what an endpoint says, and what its resource says for all.
+    /// Applies the settings of an endpoint, and those that its resource sets for all endpoints.
     fn endpoint(&mut self, endpoint: &Value) -> Result<(), String> {
         let mut shared = Map::new();
         for key in JOB_KEYS {
@@ -414,7 +414,7 @@ impl<'a> JobBuilder<'a> {
         }
     }
 
-    /// Adds the user's own rules behind all others.
+    /// Adds the user's own rules after all others.
     fn finish(mut self, part: &Value) -> Result<Value, String> {
         let own = convert(&part["relabelings"], &self.resource.namespace, self.secrets)?;
         self.rules.extend(own.as_array().into_iter().flatten().cloned());

@@ -88,7 +88,7 @@ impl BodyFraming {
 }
 
 impl ChunkState {
-    /// Takes a byte, or the data of a chunk; returns how many bytes, and what comes next. `bytes` is not empty.
+    /// Consumes a byte, or the data of a chunk; returns how many bytes, and what comes next. `bytes` is not empty.
     fn take(self, bytes: &[u8]) -> (usize, BodyFraming) {
         let next = match (self, bytes[0]) {
             (Self::Data(left), _) => {
@@ -150,7 +150,7 @@ mod tests {
             (BodyFraming::Chunked(ChunkState::Size(0)), "0a;x=y\r\n0123456789\r\n1\na\n0\r\nA: b\r\n\r\n"),
         ] {
             let bytes = format!("{body}GET / HTTP/1.1\r\n");
-            // Cut anywhere, the answer is the same.
+            // The result is the same wherever the body is split.
             for cut in 0..=body.len() {
                 let mut left = framing;
                 assert_eq!(left.take(&bytes.as_bytes()[..cut]), cut, "{body:?} cut at {cut}");

@@ -25,14 +25,14 @@ pub(super) struct RewrittenHead {
 
 /// Returns how many bytes the head at the start of `bytes` has, its empty line included; `from` bytes were searched before.
 pub(super) fn length(bytes: &[u8], from: usize) -> Option<usize> {
-    // The end may have begun three bytes before what is new.
+    // The terminator may begin up to three bytes before the new data.
     let start = from.saturating_sub(3);
     let mut line_starts = bytes[start..].iter().enumerate().filter(|(_, byte)| **byte == b'\n');
     line_starts.find_map(|(at, _)| {
         let next = start + at + 1;
         let rest = &bytes[next..];
         let has_empty_line = rest.starts_with(b"\n") || rest.starts_with(b"\r\n");
-        // Empty lines before a request are none of its head's end.
+        // Empty lines before a request do not end its head.
         let is_behind_head = !bytes[..next].trim_ascii().is_empty();
         (has_empty_line && is_behind_head).then(|| next + if rest[0] == b'\n' { 1 } else { 2 })
     })
@@ -84,7 +84,7 @@ fn unfold(head: &[u8]) -> Vec<Cow<'_, [u8]>> {
     for line in head.split(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         match lines.len() {
-            // What continues the request line is malformed.
+            // A continuation of the request line is malformed.
             2.. if line.starts_with(b" ") || line.starts_with(b"\t") => {
                 let before = lines.last_mut().expect("there are two").to_mut();
                 before.push(b' ');
@@ -97,7 +97,7 @@ fn unfold(head: &[u8]) -> Vec<Cow<'_, [u8]>> {
     lines
 }
 
-/// Escapes what a URL of the `http` crate may not hold, control characters excepted: Go refuses those too.
+/// Escapes the characters that a URL of the `http` crate may not hold, except control characters: Go refuses those too.
 fn escape(target: &[u8]) -> Cow<'_, [u8]> {
     let is_escaped = |byte: &u8| matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..);
     if !target.iter().any(is_escaped) {
@@ -131,13 +131,13 @@ mod tests {
             ("GET /q?a={b=\"c\"}>1 HTTP/1.1\r\n\r\n", "GET /q?a={b=%22c%22}%3E1 HTTP/1.1\r\n\r\n"),
             ("GET /q?a=b#c<`é HTTP/1.1\r\n\r\n", "GET /q?a=b%23c%3C%60%C3%A9 HTTP/1.1\r\n\r\n"),
             ("GET http://h:1/\"?a=\"b HTTP/1.1\r\n\r\n", "GET http://h:1/%22?a=%22b HTTP/1.1\r\n\r\n"),
-            // Line ends and empty lines as some write them.
+            // Line ends and empty lines as some clients send them.
             ("\r\nGET / HTTP/1.1\nA: b\n\n", "GET / HTTP/1.1\r\nA: b\r\n\r\n"),
             (
                 "GET / HTTP/1.1\r\nA: b,\r\n  c\r\n\td\r\nE: f\r\n\r\n",
                 "GET / HTTP/1.1\r\nA: b, c d\r\nE: f\r\n\r\n",
             ),
-            // What Go refuses is left to hyper.
+            // Requests that Go refuses are left to hyper.
             ("GET /a b HTTP/1.1\r\n\r\n", "GET /a b HTTP/1.1\r\n\r\n"),
             ("nonsense\r\n\r\n", "nonsense\r\n\r\n"),
             ("GET / HTTP/1.1\r\n A: b\r\n\r\n", "GET / HTTP/1.1\r\n A: b\r\n\r\n"),

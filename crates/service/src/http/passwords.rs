@@ -15,8 +15,8 @@ type Digest = [u8; 32];
 
 /// Checks passwords, and caches the results.
 pub(super) struct PasswordChecker {
-    /// Part of each digest, so that outsiders cannot compute one. Made for the first password: the first random number of the
-    /// cryptographic library takes it tens of milliseconds.
+    /// Part of each digest, so that outsiders cannot compute one. Created for the first password: the first random number of
+    /// the cryptographic library takes tens of milliseconds.
     key: LazyLock<[u8; 32]>,
     verdicts: Arc<Mutex<CheckedPasswords>>,
     /// Locked while a password is checked.

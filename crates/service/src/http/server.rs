@@ -46,7 +46,7 @@ struct ClientIdentity {
     has_certificate: bool,
 }
 
-/// Serves until `closing` is cancelled and all requests under way are answered.
+/// Serves until `closing` is cancelled and all requests in flight are answered.
 pub(super) async fn run(
     mut listener: LimitedListener,
     router: Router,

@@ -17,7 +17,7 @@ enum LogValue {
     Text(String),
 }
 
-/// Fields in the order given, the message apart.
+/// Fields in the order given, with the message kept separately.
 #[derive(Clone, Default)]
 pub(super) struct LogFields {
     message: String,

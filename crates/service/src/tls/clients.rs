@@ -28,7 +28,7 @@ impl ClientCertificates {
     /// Returns the verifier for these rules.
     ///
     /// # Errors
-    /// When an authority is none, or there is none.
+    /// When an authority is invalid, or the list is empty.
     pub(super) fn verifier(
         self,
         provider: Arc<CryptoProvider>,

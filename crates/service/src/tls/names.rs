@@ -18,7 +18,7 @@ const DNS: u8 = 0x82;
 const URI: u8 = 0x86;
 const IP: u8 = 0x87;
 
-/// Returns a certificate's alternative names: hosts, addresses, URIs and mailboxes. What is damaged has none.
+/// Returns a certificate's alternative names: hosts, addresses, URIs and mailboxes. A damaged certificate has none.
 pub fn alternative_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     names(certificate).unwrap_or_default()
 }
@@ -65,7 +65,7 @@ impl<'a> Iterator for DerElements<'a> {
         let (&[tag, length], mut rest) = self.0.split_first_chunk()?;
         let mut length = usize::from(length);
         if length >= 0x80 {
-            // So many bytes hold the length itself.
+            // The long form: this many bytes hold the length itself.
             let (bytes, after) =
                 rest.split_at_checked(length - 0x80).filter(|(bytes, _)| bytes.len() <= 4)?;
             length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));

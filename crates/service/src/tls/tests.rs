@@ -82,7 +82,7 @@ async fn certificates_of_clients_are_taken_by_authority_and_name() {
     let (certificate, key) = authority.sign("norn.example");
     let good = authority.sign("ingester.norn");
     let stranger = other.sign("ingester.norn");
-    // It signed itself.
+    // A self-signed certificate.
     let alone = rcgen::generate_simple_self_signed(vec!["alone".to_owned()]).unwrap();
     let alone = (alone.cert.pem(), alone.signing_key.serialize_pem());
     let authorities =

@@ -11,7 +11,7 @@ use crate::cli::ClusterFlags;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 
-/// What the first clusters are called; further ones have numbers.
+/// The names of the first clusters; further ones have numbers.
 const NAMES: [&str; 3] = ["eu", "us", "asia"];
 
 impl ClusterPlan {
@@ -57,7 +57,7 @@ impl ClusterPlan {
     }
 }
 
-/// Returns what all processes are told.
+/// Returns the flags that all processes get.
 fn arguments(flags: &ClusterFlags, command: &str, directory: &Path) -> Vec<String> {
     let mut arguments = vec![
         command.to_owned(),

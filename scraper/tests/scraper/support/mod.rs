@@ -197,7 +197,7 @@ impl ScraperCluster {
         self.faults.leaderless.store(1 << shard, Ordering::SeqCst);
     }
 
-    /// Refuses appends as those of processes whose memberships have ended, or takes them again.
+    /// Refuses appends as those of processes whose memberships have ended, or accepts them again.
     pub(crate) fn set_deposed(&self, deposed: bool) {
         self.faults.deposes.store(deposed, Ordering::SeqCst);
     }

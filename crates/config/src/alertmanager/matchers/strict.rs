@@ -90,7 +90,7 @@ fn quoted_length(text: &str) -> Option<usize> {
     None
 }
 
-/// Undoes the escapes of Go's `strconv.Quote`; `None` for others, and for what is no UTF-8 then.
+/// Undoes the escapes of Go's `strconv.Quote`; `None` for others, and for a result that is not UTF-8.
 fn unquote(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;

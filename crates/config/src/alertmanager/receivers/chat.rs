@@ -1,4 +1,4 @@
-//! `slack_configs`, `msteamsv2_configs`, `msteams_configs`, `telegram_configs` and `discord_configs`.
+//! Chat receivers: `slack_configs`, `msteamsv2_configs`, `msteams_configs`, `telegram_configs` and `discord_configs`.
 
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, defaults, text, text_or};
 use crate::check::{KeyPath, SpannedText};
@@ -7,49 +7,49 @@ use crate::{HttpAuthentication, Secret, SecretSource, raw};
 /// Slack, or a compatible service. All texts are templates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlackConfig {
-    /// Where messages go.
+    /// URL to which messages are posted.
     pub url: SecretSource,
-    /// A channel or person, where the URL allows to name one.
+    /// A channel or user, if the URL allows naming one.
     pub channel: String,
-    /// Who seems to write.
+    /// The displayed name of the sender.
     pub username: String,
     /// The colour of the bar.
     pub color: String,
     /// Title of the message.
     pub title: String,
-    /// Where the heading leads to.
+    /// Link target of the title.
     pub title_link: String,
-    /// Above the attachment.
+    /// Text above the attachment.
     pub pretext: String,
-    /// In the attachment.
+    /// Text in the attachment.
     pub text: String,
     /// The message itself, above the attachment.
     pub message_text: String,
-    /// Pairs in a table.
+    /// Fields shown as a table.
     pub fields: Vec<SlackField>,
-    /// Below the attachment.
+    /// Text below the attachment.
     pub footer: String,
-    /// For clients that show no attachments.
+    /// Text for clients that show no attachments.
     pub fallback: String,
-    /// For whoever answers to actions.
+    /// Id passed to the handler of actions.
     pub callback_id: String,
-    /// A picture of the writer, by its name.
+    /// The sender's icon, as the name of an emoji.
     pub icon_emoji: String,
-    /// A picture of the writer.
+    /// URL of the sender's icon.
     pub icon_url: String,
-    /// A picture below.
+    /// URL of an image below the text.
     pub image_url: String,
-    /// A small picture beside.
+    /// URL of a thumbnail beside the text.
     pub thumb_url: String,
     /// Whether names become links.
     pub links_names: bool,
-    /// In which parts marks are understood.
+    /// The parts in which Markdown is rendered.
     pub markdown_in: Vec<String>,
     /// Buttons below the message.
     pub actions: Vec<SlackAction>,
 }
 
-/// A pair in a table.
+/// A field in the table of a Slack message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlackField {
     /// Heading of the field.
@@ -71,7 +71,7 @@ pub struct SlackAction {
     pub url: String,
     /// Its colour, by name.
     pub style: String,
-    /// What is sent when it is pressed.
+    /// Name that the button sends when it is pressed.
     pub name: String,
     /// Value that the button sends.
     pub value: String,
@@ -86,16 +86,16 @@ pub struct SlackConfirmation {
     pub text: String,
     /// Heading of the dialog.
     pub title: String,
-    /// What stands on the button that goes on.
+    /// Label of the confirm button.
     pub ok_text: String,
-    /// What stands on the other one.
+    /// Label of the cancel button.
     pub dismiss_text: String,
 }
 
 /// A channel of Microsoft Teams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TeamsConfig {
-    /// Where messages go.
+    /// URL to which messages are posted.
     pub url: SecretSource,
     /// The heading; a template.
     pub title: String,
@@ -118,16 +118,16 @@ pub struct TelegramConfig {
     pub thread_id: Option<i64>,
     /// The text; a template.
     pub message: String,
-    /// Whether nobody's phone makes a sound.
+    /// Whether the message is delivered without a sound.
     pub is_quiet: bool,
-    /// How marks are understood: `HTML`, `Markdown`, `MarkdownV2` or empty.
+    /// The markup of the message: `HTML`, `Markdown`, `MarkdownV2` or empty.
     pub parse_mode: String,
 }
 
 /// A channel of Discord.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiscordConfig {
-    /// Where messages go.
+    /// URL to which messages are posted.
     pub url: SecretSource,
     /// Above the card; a template.
     pub content: String,
@@ -135,9 +135,9 @@ pub struct DiscordConfig {
     pub title: String,
     /// The body; a template.
     pub message: String,
-    /// Who seems to write.
+    /// The displayed name of the sender.
     pub username: String,
-    /// A picture of the writer.
+    /// URL of the sender's avatar.
     pub avatar_url: String,
 }
 
@@ -248,7 +248,7 @@ impl IntegrationContext<'_, '_> {
             self.faults.add(place, "missing type or text in Slack action configuration");
         }
         match (action.url.is_empty(), action.name.is_empty()) {
-            // A button that leads somewhere sends nothing.
+            // A button with a link sends nothing.
             (false, _) => {
                 SlackAction { name: String::new(), value: String::new(), confirmation: None, ..action }
             }

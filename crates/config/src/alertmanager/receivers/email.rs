@@ -1,4 +1,4 @@
-//! `email_configs`.
+//! `email_configs`: receivers that send email over SMTP.
 
 use std::collections::BTreeMap;
 
@@ -9,21 +9,21 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::http_client::{self, HttpClient, TlsClient};
 use crate::{SecretSource, ValueSources, raw};
 
-/// The port where TLS begins with the connection.
+/// The port with implicit TLS.
 const PORT_WITH_TLS: u16 = 465;
 
 /// Recipient, server and content of emails.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EmailConfig {
-    /// Who gets it: addresses, separated by commas; a template.
+    /// The recipients: addresses, separated by commas; a template.
     pub to: String,
-    /// Who sends it: one address; a template.
+    /// The sender: one address; a template.
     pub from: String,
-    /// The name that this side gives itself.
+    /// The host name sent in the SMTP greeting.
     pub hello: String,
     /// Address of the SMTP server.
     pub smarthost: SmtpServer,
-    /// Who logs in, if anybody does.
+    /// User name for SMTP authentication, if any.
     pub username: Option<String>,
     /// Password for SMTP authentication.
     pub password: Option<SecretSource>,
@@ -51,7 +51,7 @@ pub enum EmailThread {
     Off,
     /// All emails of a group.
     All,
-    /// Those of one day.
+    /// The emails of a group on one day.
     Daily,
 }
 

@@ -1,4 +1,4 @@
-//! `pagerduty_configs` and `opsgenie_configs`.
+//! Incident management receivers: `pagerduty_configs` and `opsgenie_configs`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::alertmanager::YamlTree;
 use crate::check::{KeyPath, SpannedText};
 use crate::{SecretSource, raw};
 
-/// What PagerDuty is told of a group in any case.
+/// The details that are always sent to PagerDuty.
 const PAGERDUTY_DETAILS: [(&str, &str); 4] = [
     ("firing", "{{ .Alerts.Firing | toJson }}"),
     ("resolved", "{{ .Alerts.Resolved | toJson }}"),
@@ -22,15 +22,15 @@ const PAGERDUTY_DETAILS: [(&str, &str); 4] = [
 pub struct PagerdutyConfig {
     /// Which service, and by which API.
     pub key: PagerdutyKey,
-    /// Where its second API is.
+    /// URL of the Events API v2.
     pub url: String,
     /// Name of the sender.
     pub client: String,
-    /// Where to look at who tells.
+    /// Link back to the sender.
     pub client_url: String,
-    /// What has happened, in a line.
+    /// One-line summary of the incident.
     pub description: String,
-    /// More of it.
+    /// Further details of the incident.
     pub details: BTreeMap<String, YamlTree>,
     /// Images in the incident.
     pub images: Vec<PagerdutyImage>,
@@ -44,16 +44,16 @@ pub struct PagerdutyConfig {
     pub class: String,
     /// Which part of the source is broken.
     pub component: String,
-    /// What the source belongs to.
+    /// The group to which the source belongs.
     pub group: String,
 }
 
 /// The service to notify, and the API version. The key is a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PagerdutyKey {
-    /// `service_key`, for the first API.
+    /// `service_key`, for API v1.
     Service(SecretSource),
-    /// `routing_key`, for the second one.
+    /// `routing_key`, for API v2.
     Routing(SecretSource),
 }
 
@@ -62,7 +62,7 @@ pub enum PagerdutyKey {
 pub struct PagerdutyImage {
     /// URL of the image.
     pub src: String,
-    /// What stands in its place.
+    /// Alternative text of the image.
     pub alt: String,
     /// Target of the link.
     pub href: String,
@@ -80,13 +80,13 @@ pub struct PagerdutyLink {
 /// Opsgenie. All texts are templates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpsgenieConfig {
-    /// Who tells; a template, also in a file.
+    /// The API key; a template, even when read from a file.
     pub key: SecretSource,
-    /// Where its API is, with a slash at the end.
+    /// URL of the API, with a trailing slash.
     pub api_url: String,
-    /// What has happened, in a line.
+    /// One-line summary of the alert.
     pub message: String,
-    /// More of it.
+    /// Longer description of the alert.
     pub description: String,
     /// Source of the alert.
     pub source: String,
@@ -94,11 +94,11 @@ pub struct OpsgenieConfig {
     pub details: BTreeMap<String, String>,
     /// The affected system.
     pub entity: String,
-    /// Who shall care.
+    /// The people and teams responsible for the alert.
     pub responders: Vec<OpsgenieResponder>,
-    /// What can be done, separated by commas.
+    /// Available actions, separated by commas.
     pub actions: String,
-    /// Separated by commas.
+    /// Tags, separated by commas.
     pub tags: String,
     /// A first note.
     pub note: String,
@@ -115,7 +115,7 @@ pub struct OpsgenieResponder {
     pub id: String,
     /// Name, if used.
     pub name: String,
-    /// By user name.
+    /// User name, if used.
     pub username: String,
     /// `team`, `teams`, `user`, `escalation` or `schedule`.
     pub kind: String,

@@ -1,4 +1,4 @@
-//! `webhook_configs`.
+//! `webhook_configs`: receivers that post JSON to a URL.
 
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, check_url};
 use crate::alertmanager::YamlTree;
@@ -8,11 +8,11 @@ use crate::{SecretSource, raw};
 /// A server that accepts Alertmanager's webhook messages.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebhookConfig {
-    /// Where it is; a template, also in a file.
+    /// The URL; a template, even when read from a file.
     pub url: SecretSource,
-    /// How many alerts one message has at most; 0 for all.
+    /// The maximum number of alerts per message; 0 for all.
     pub alerts_max: u64,
-    /// What is sent in place of the usual message; its texts are templates.
+    /// A custom body in place of the usual message; its texts are templates.
     pub payload: Option<YamlTree>,
 }
 

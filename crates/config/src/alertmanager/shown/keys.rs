@@ -1,4 +1,4 @@
-//! Which keys are shown, in which order, and what stands there when nothing is written: those of Alertmanager 0.34.
+//! The keys that are shown, their order and their defaults, as in Alertmanager 0.34.
 
 /// A key, and how its value is shown.
 pub(super) struct ShownKey(pub(super) &'static str, pub(super) ShownValue);
@@ -11,15 +11,15 @@ pub(super) enum ShownValue {
     Always(&'static str),
     /// The value, or this text.
     Text(&'static str),
-    /// That there is one.
+    /// Only that a value is set.
     Secret,
     /// The value, that of this key in `global`, or this YAML unless it is empty.
     Global(&'static str, &'static str),
-    /// That there is one, here or at this key in `global`.
+    /// Only that a value is set, here or at this key in `global`.
     GlobalSecret(&'static str),
     /// `http_config`, or that of `global`.
     Http,
-    /// `tls_config`, or what stands at this key in `global`.
+    /// `tls_config`, or the value of this key in `global`.
     Tls(&'static str),
     /// A sorted list of matchers.
     Matchers,
@@ -122,7 +122,7 @@ pub(super) const TLS: &[ShownKey] = &[
     ShownKey("max_version", Given),
 ];
 
-/// Below a route are routes.
+/// Routes contain routes.
 static ROUTE: [ShownKey; 13] = [
     ShownKey("receiver", Given),
     ShownKey("group_by", Given),

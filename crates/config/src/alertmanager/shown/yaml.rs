@@ -10,12 +10,12 @@ pub(super) enum YamlOutput {
 }
 
 impl YamlOutput {
-    /// Takes a value that is written as it stands.
+    /// Creates a value that is written verbatim.
     pub(super) fn scalar(written: &str) -> Self {
         Self::Scalar(written.to_owned())
     }
 
-    /// Takes a text, which is put into quotes unless it is a plain word.
+    /// Creates a text, which is quoted unless it is a plain word.
     pub(super) fn text(text: &str) -> Self {
         let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic())
             && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-./@".contains(&b))

@@ -1,4 +1,4 @@
-//! The sections of clouds where a token has to be asked for first.
+//! Discovery sections of clouds whose API needs a token from a login first.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use crate::raw;
 
 /// How often instances are listed by default.
 const REFRESH_MS: u64 = 60_000;
-/// The same for Azure, whose API counts requests.
+/// The default refresh interval for Azure, whose API limits requests.
 const AZURE_REFRESH_MS: u64 = 300_000;
 /// The port of targets by default.
 const PORT: u16 = 80;
@@ -26,9 +26,9 @@ pub struct AzureLogin {
     pub tenant_id: String,
     /// The group of resources to look in; empty for all.
     pub resource_group: String,
-    /// The server that gives tokens, `host`.
+    /// The host that issues tokens.
     pub login_host: &'static str,
-    /// How a token is got.
+    /// How a token is obtained.
     pub method: AzureMethod,
 }
 
@@ -44,13 +44,13 @@ pub enum AzureMethod {
         /// Secret of the application.
         client_secret: SecretSource,
     },
-    /// By a token that the cluster writes into a file of this pod. What the pod does not know is empty.
+    /// By a token that the cluster writes into a file of this pod. Values that the pod does not provide are empty.
     WorkloadIdentity {
         /// The tenant that the application belongs to.
         tenant_id: String,
         /// Id of the managed identity's application.
         client_id: String,
-        /// Where the token is, which is renewed now and then.
+        /// The file with the token, which is renewed periodically.
         token_file: PathBuf,
     },
     /// From the machine this process runs on; by the identity with this id, if one is named.
@@ -66,7 +66,7 @@ pub enum GoogleLogin {
     Default(Option<PathBuf>),
 }
 
-/// Clouds of Azure by name: its resource manager, and the server that gives tokens.
+/// Clouds of Azure by name: its resource manager, and the server that issues tokens.
 const AZURE_CLOUDS: [(&str, &str, &str); 6] = [
     ("AZURECHINACLOUD", "https://management.chinacloudapi.cn", "login.chinacloudapi.cn"),
     ("AZURECLOUD", "https://management.azure.com", "login.microsoftonline.com"),
@@ -193,7 +193,7 @@ pub(crate) fn azure(
         }
         "ManagedIdentity" => of_machine(text(raw.client_id)),
         "WorkloadIdentity" => from_file(),
-        // The first that the environment has, as Azure's own library looks for them.
+        // Uses the first credentials that the environment has, in the order of Azure's own library.
         "SDK" if !variable("AZURE_CLIENT_SECRET").is_empty() => AzureMethod::OAuth {
             tenant_id: Some(tenant_id.clone())
                 .filter(|id| !id.is_empty())

@@ -10,11 +10,11 @@ use crate::http_client::{self, HttpAuthentication, HttpClient, Secret, SecretSou
 use crate::http_url::HttpUrl;
 use crate::raw;
 
-/// How long to wait between two looks when nobody says; Eureka and Marathon have 30 seconds, Kuma 15.
+/// The default time between two refreshes; Eureka and Marathon have 30 seconds, Kuma 15.
 const REFRESH_MS: u64 = 60_000;
 /// The port of targets by default.
 const PORT: u16 = 80;
-/// How long Kuma may wait for news by default.
+/// How long Kuma may wait for changes by default.
 const KUMA_FETCH_TIMEOUT_MS: u64 = 120_000;
 
 /// Returns a text, or a default where the key is not given; a blank one is empty.
@@ -22,7 +22,7 @@ fn or(text: Option<SpannedText>, default: &str) -> String {
     text.map_or_else(|| default.to_owned(), |text| text.value)
 }
 
-/// Reads where the server is; what is missing is a fault.
+/// Reads the server's URL; a missing one is a fault.
 pub(super) fn server(text: &str, place: &KeyPath, faults: &mut ConfigFaults) -> Option<HttpUrl> {
     let url = HttpUrl::parse(text.trim()).map_err(|error| faults.add(place, error)).ok()?;
     let path_and_query = url.path_and_query.trim_end_matches('/').to_owned();
@@ -60,7 +60,7 @@ fn docker_host(
         return None;
     };
     if let Some(socket) = host.strip_prefix("unix://") {
-        // As with Prometheus, what is said about HTTP holds for servers behind a network.
+        // As in Prometheus, the HTTP settings apply only to servers on a network.
         *http = HttpClient { unix_socket: Some(PathBuf::from(socket)), ..HttpClient::default() };
         return server("http://localhost", place, faults);
     }

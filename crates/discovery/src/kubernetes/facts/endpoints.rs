@@ -1,4 +1,4 @@
-//! The endpoints of services, as either API tells them.
+//! The endpoints of services, as either API reports them.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use crate::kubernetes::objects::{
     Address, Endpoint, EndpointPort, EndpointSlice, Endpoints, Metadata, ObjectKind, Reference,
 };
 
-/// Where a pod, a node or nothing stands behind an address.
+/// One address of a service, with the pod or node behind it, if any.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct EndpointFacts {
     /// The labels of the target, without its address and port.

@@ -11,7 +11,7 @@ use crate::kubernetes::objects::{Ingress, Metadata, Namespace, Node, ObjectKind,
 pub(crate) struct LabelFacts {
     pub(crate) labels: LabelSet,
     pub(crate) targets: Vec<LabelSet>,
-    /// Of a service with addresses of both families, which one comes first; empty for all else.
+    /// The primary address family of a dual-stack service; empty otherwise.
     pub(crate) first_family: String,
 }
 

@@ -9,12 +9,12 @@ use crate::kubernetes::objects::{Container, Metadata, ObjectKind, Pod};
 /// What is kept of a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PodFacts {
-    /// All of the pod's labels, its namespace among them.
+    /// All of the pod's labels, including its namespace.
     pub(crate) labels: LabelSet,
     /// Empty while it has none.
     pub(crate) ip: String,
     pub(crate) node: String,
-    /// Kind and name of who made it.
+    /// Kind and name of its controller.
     pub(crate) controller: Option<(String, String)>,
     pub(crate) containers: Vec<ContainerFacts>,
 }
