@@ -72,7 +72,7 @@ impl IngesterConfig {
     pub const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(3600);
     /// The default series limit per shard: four times the size that the design aims at.
     pub const SERIES_MAX: u64 = 2_000_000;
-    /// Ten minutes, as Prometheus's scrape and receive paths have it.
+    /// Ten minutes, as in Prometheus's scrape and receive paths.
     pub const FUTURE_MS_MAX: i64 = 600_000;
     /// Fifteen seconds: a query that takes longer to reach the head starts again with a new view.
     pub const PUBLISH_GRACE: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! Brings the members of a Raft group in line with its placement. Runs beside each replica, acts on the leader.
+//! Brings the members of a Raft group in line with its placement. Runs beside each replica, but acts only while it is the leader.
 //!
 //! A reconciler of small steps, each safe by itself: a future voter starts as a learner, and votes once it has caught up; then
 //! the leader reports the voters, and a node that is no longer in the placement deletes its replica. A leader that dies between

@@ -24,7 +24,7 @@ pub(crate) struct ShardLabel {
     shard: u32,
 }
 
-/// What became of a sample.
+/// The outcome of a sample.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ResultLabel {
     result: &'static str,
@@ -59,7 +59,7 @@ pub(crate) struct IngesterMetrics {
 }
 
 service::metrics! {
-    /// What the control state says of the cluster as a whole; the same on each ingester.
+    /// Metrics of the whole cluster, from the control state; the same on each ingester.
     pub(crate) struct ClusterMetrics in "norn_cluster" {
         /// What members of the cluster may write: norn admin level explains it
         level: Gauge = "level",
@@ -76,7 +76,7 @@ impl ClusterMetrics {
 }
 
 service::metrics! {
-    /// What became of samples, with Prometheus's names, without its label `type`.
+    /// Metrics of appended and refused samples, with Prometheus's names, without its label `type`.
     struct AppendMetrics in "prometheus_tsdb" {
         /// Samples appended by shards led here
         appended: Counter = "head_samples_appended",
@@ -90,7 +90,7 @@ service::metrics! {
 }
 
 service::metrics! {
-    /// What the heads of this node did with exemplars, with Prometheus's names.
+    /// Metrics of the exemplars in this node's heads, with Prometheus's names.
     struct ExemplarMetrics in "prometheus_tsdb_exemplar" {
         /// Exemplars appended to heads
         appended: Counter = "exemplars_appended",

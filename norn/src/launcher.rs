@@ -185,7 +185,7 @@ async fn start(
 
 /// How a cluster ended.
 enum ClusterEnd {
-    /// By a signal: whatever still runs is to be stopped.
+    /// A signal arrived: the remaining processes must be stopped.
     Stopped,
     /// All processes have ended. The launcher does not manage processes that the user restarts from now on.
     Ended,

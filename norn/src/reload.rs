@@ -47,7 +47,7 @@ const REQUESTS_MAX: usize = 16;
 /// The result of a reload: the fault, if there is one.
 type ReloadResult = Result<(), String>;
 
-/// Whether the last reload worked, under Prometheus's names.
+/// Metrics of the last reload, under Prometheus's names.
 #[derive(Clone, Default)]
 struct ReloadMetrics {
     successful: Gauge,
@@ -92,7 +92,7 @@ pub(crate) struct ConfigReloader {
     alerting: AlertingConfig,
     limits: Option<SeriesLimits>,
     log_level: Option<config::LogLevel>,
-    /// The log's level where the file names none.
+    /// The log level if the file sets none.
     usual_log_level: LogLevel,
     features: FeatureFlags,
     remote_read: Vec<RemoteRead>,
@@ -211,7 +211,7 @@ impl ConfigReloader {
     /// Reloads if the files differ from the configuration in force. A persistent fault is logged once.
     fn look(&mut self) {
         if let Some(alertmanager) = &mut self.alertmanager {
-            // Its fault is in the log.
+            // The reload logs its own fault.
             drop(alertmanager.reload(false));
         }
         if self.file.is_none() {
@@ -224,7 +224,7 @@ impl ConfigReloader {
                     show(&self.shown, &config);
                 }
             }
-            // Its fault is in the log.
+            // The reload logs its own fault.
             Ok((config, rules)) => drop(self.apply(config, rules)),
             Err(fault) => drop(self.failed(fault)),
         }

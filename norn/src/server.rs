@@ -28,7 +28,7 @@ pub(crate) struct ServerAddress {
 /// Headers with values that are known beforehand.
 pub(crate) type FixedHeaders<'a> = &'a [(HeaderName, &'static str)];
 
-/// Why there is no answer, as a sentence that names the server.
+/// Why there is no answer, as a message that names the server.
 #[derive(Debug)]
 pub(crate) struct ServerError {
     /// The status of the answer; none when there was no answer.

@@ -52,7 +52,7 @@ pub(crate) const STANDALONE: &str = "standalone";
 /// Which roles run in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessMode {
-    /// All roles.
+    /// All roles in one process.
     Standalone,
     /// One role of a cluster.
     Role(MemberRole),

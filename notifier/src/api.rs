@@ -1,7 +1,7 @@
-//! Alertmanager's API, version 2, as its `openapi.yaml` of release 0.34 has it.
+//! Alertmanager's API, version 2, as its `openapi.yaml` of release 0.34 defines it.
 //!
-//! Every replica answers from its copy of the book. Faults have the status and the form that clients of Alertmanager know: a
-//! wrong type is 400, a missing field 422 with a code, a fault of content 400 with a sentence.
+//! Every replica answers from its copy of the book. Errors have the status and the form that clients of Alertmanager expect: a
+//! wrong type is 400, a missing field 422 with a code, invalid content 400 with a message.
 
 mod alerts;
 mod body;
@@ -114,7 +114,7 @@ fn answer(value: &impl Serialize) -> Response {
     (headers, message::to_json(value)).into_response()
 }
 
-/// Writes a time as the API has it: always with milliseconds.
+/// Formats a time for the API: always with milliseconds.
 fn time(time: TimestampMs) -> String {
     let time = Timestamp::from_millisecond(time.0).unwrap_or_default();
     format!("{time:.3}")

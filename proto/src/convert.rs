@@ -161,7 +161,7 @@ pub fn target_matchers_from_wire(matchers: &[scrape::TargetMatcher]) -> Result<V
     matchers_from_wire(&matchers.iter().map(convert).collect::<Vec<_>>())
 }
 
-/// Returns a native histogram as remote write and remote read have it.
+/// Converts a native histogram to the format of remote write and remote read.
 pub fn histogram_to_prometheus(timestamp: i64, from: &FloatHistogram) -> Histogram {
     let spans = |spans: &[HistogramSpan]| {
         spans.iter().map(|span| BucketSpan { offset: span.offset, length: span.length }).collect()

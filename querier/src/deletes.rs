@@ -38,7 +38,7 @@ const REACH_ATTEMPT: Duration = Duration::from_secs(2);
 /// The pause before a querier that did not answer is asked again.
 const REACH_PAUSE: Duration = Duration::from_millis(200);
 
-/// Port by which the API deletes series.
+/// Implements the API's interface for deleting series.
 pub(crate) struct SeriesDeletes {
     pub(crate) fleet: Arc<DataFleet>,
     pub(crate) now_ms: fn() -> TimestampMs,

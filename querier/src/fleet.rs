@@ -73,7 +73,7 @@ pub(crate) struct ViewTerms<'a> {
     pub(crate) reads: &'a HeadReads,
 }
 
-/// What one peer answered, and how it read the heads that it was asked for.
+/// One peer's answer, and how it read the requested heads.
 pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
 
 /// The answers to one request, and the missing parts if a partial response is allowed.

@@ -100,7 +100,7 @@ impl RulesSource for RulersPort {
     }
 }
 
-/// Returns groups as the API has them.
+/// Converts groups from wire format to the API's types.
 pub(crate) fn groups_from_wire(groups: Vec<wire::Group>, alerts: AlertList) -> Vec<RuleGroup> {
     groups.into_iter().map(|group| group_from_wire(group, alerts)).collect()
 }

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::fleet::{CallError, SILENCE_MAX, ServedAnswer};
 
-/// What one peer answered, and the memory it takes.
+/// One peer's series, and their memory reservation.
 pub(crate) struct SelectedSeries {
     pub(crate) series: Vec<PartSeries>,
     pub(crate) memory: MemoryReservation,

@@ -182,7 +182,7 @@ fn step(step: wire::RelabelStep) -> RelabelStep {
     }
 }
 
-/// Returns a target as the API has it.
+/// Converts a target from wire format to the API's type.
 pub(crate) fn active(target: wire::Target) -> ActiveTarget {
     ActiveTarget {
         scrape_pool: target.scrape_pool,

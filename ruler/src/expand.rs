@@ -30,7 +30,7 @@ const QUESTIONS_MAX: usize = 10_000;
 const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                            {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
-/// What all templates of a rule see at one slot.
+/// The context of all templates of a rule at one slot.
 pub(crate) struct TemplateExpander {
     pub(crate) rule: AlertingRule,
     pub(crate) external_labels: BTreeMap<String, String>,

@@ -2,8 +2,8 @@
 //!
 //! Rendezvous hashing spreads the groups over the live rulers. The ruler that should have a group takes its lease when it is
 //! free, and a holder gives a group back when another one should have it, as after a ruler joined. A group that stays free for
-//! a grace period, since the one that should have it does not know it, is left over: another takes it, and keeps it for as long
-//! as the same rulers live.
+//! a grace period, because the ruler that should have it does not know the group, is left over: another takes it, and keeps it
+//! for as long as the same rulers live.
 
 use cluster::{ControlState, MemberRole, rendezvous};
 use model::{Epoch, NodeId};

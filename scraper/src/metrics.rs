@@ -40,7 +40,7 @@ struct DropLabels {
 pub(crate) enum DropReason {
     /// The queue was full.
     BufferFull,
-    /// They waited too long in the queue.
+    /// The samples waited too long in the queue.
     TooOld,
     /// The append failed permanently.
     Refused,

@@ -86,7 +86,7 @@ fn run_one(seed: u64, reached: &EventCounts) -> bool {
     while child.try_wait().is_ok_and(|ended| ended.is_none()) {
         if Instant::now() > until {
             println!("seed {seed}: BROKEN: a task never yields, or the run is very slow");
-            // It may have ended just now.
+            // The process may have ended just now.
             drop(child.kill());
             break;
         }

@@ -59,7 +59,7 @@ pub enum AlertmanagerCommand {
         /// More alerts that were notified as resolved.
         resolved: Vec<AlertFingerprint>,
     },
-    /// Puts a silence as it is; for snapshots.
+    /// Stores a silence unchanged; for snapshots.
     Restore(StoredSilence),
     /// Removes expired data.
     Prune {

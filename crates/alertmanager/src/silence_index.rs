@@ -28,7 +28,7 @@ pub struct SilenceIndex {
 }
 
 impl SilenceIndex {
-    /// Takes over the silences of a state. Costs little when few of them have changed.
+    /// Updates the index from a state. Costs little when few of them have changed.
     pub fn refresh(&mut self, state: &AlertmanagerState) {
         let mut kept = std::mem::take(&mut self.compiled);
         self.by_label.clear();

@@ -104,7 +104,7 @@ pub struct RuleMemory {
     withholds_news: bool,
 }
 
-/// What the book knows of an alert.
+/// An alert as it is stored in the book.
 #[derive(Clone, Debug, PartialEq)]
 struct BookedAlert {
     stage: AlertStage,

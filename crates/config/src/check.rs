@@ -44,7 +44,7 @@ pub(crate) struct ConfigFaults {
 }
 
 impl ConfigFaults {
-    /// Starts for a text that may have keys for other programs.
+    /// Creates a collector that ignores unknown keys, for a file that may have keys for other programs.
     pub(crate) fn ignoring_unknown_keys() -> Self {
         Self { ignores_unknown_keys: true, ..Self::default() }
     }
@@ -69,7 +69,7 @@ impl ConfigFaults {
         let message = match nearest(&key.value, &known) {
             Some(meant) => format!("unknown key, did you mean {meant:?}?"),
             None => {
-                // Prometheus's less usual keys would drown the list.
+                // Prometheus's many discovery keys would make the list too long.
                 let usual = known.into_iter().filter(|known| !known.ends_with("_sd_configs"));
                 format!("unknown key, expected one of {}", usual.collect::<Vec<_>>().join(", "))
             }

@@ -7,11 +7,11 @@ use model::histogram::{EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN};
 pub struct HistogramRules {
     /// Whether native histograms are read.
     pub native: bool,
-    /// Whether classic series are stored of histograms that are native, too.
+    /// Whether classic series are also stored for histograms that have a native form.
     pub always_classic: bool,
     /// Whether classic histograms become native ones with custom buckets.
     pub classic_to_custom: bool,
-    /// How many buckets a native histogram may have, 0 for any number; it is made coarser until it has no more.
+    /// The maximum number of buckets of a native histogram, 0 for no limit; its resolution is reduced until it fits.
     pub buckets_max: u64,
     /// The finest exponential schema that is stored.
     pub schema_max: i32,
@@ -29,7 +29,7 @@ impl Default for HistogramRules {
     }
 }
 
-/// Returns the finest schema whose buckets grow by at least a factor; 0 and everything up to 1 allow any.
+/// Returns the finest schema whose buckets grow by at least `factor`; a factor of 1 or less, including 0, allows any schema.
 pub(crate) fn schema_of_factor(factor: f64) -> i32 {
     if factor <= 1.0 {
         return EXPONENTIAL_SCHEMA_MAX;

@@ -92,7 +92,7 @@ pub struct HttpClient {
     pub follow_redirects: bool,
     /// Certificates and names.
     pub tls: TlsClient,
-    /// Proxy settings.
+    /// The proxies to use, and the hosts that bypass them.
     pub proxy: ProxyConfig,
     /// Further headers, each with its values.
     pub headers: Vec<(String, Vec<SecretSource>)>,

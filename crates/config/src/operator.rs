@@ -52,9 +52,9 @@ pub struct EnforcedLimits {
 /// Which objects of a kind are used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceSelection {
-    /// By their labels; `None` for none at all.
+    /// Selects objects by their labels; `None` selects none.
     pub objects: Option<LabelSelector>,
-    /// By the labels of their namespaces; `None` for the process's own namespace.
+    /// Selects namespaces by their labels; `None` for the process's own namespace.
     pub namespaces: Option<LabelSelector>,
 }
 

@@ -1,5 +1,5 @@
-//! Files as people have them: blank values, odd lists, several documents, other files by mistake. Each gives what Prometheus
-//! makes of it, or one line that says what to do.
+//! Real-world files: blank values, odd lists, several documents, other files by mistake. Each gives what Prometheus makes of
+//! it, or one line that says what to do.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Reads configuration files as people have them, and checks what is refused and how it is said.
+//! Reads real-world configuration files, and checks what is refused and with which message.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Reads rule files as people have them, and checks what is refused and how it is said.
+//! Reads real-world rule files, and checks what is refused and with which message.
 
 use config::ConfigError;
 use config::rules::{RuleConfig, parse};

@@ -33,7 +33,7 @@ fn is_known(path: &str) -> bool {
     };
     match read {
         Ok(()) => true,
-        // That something is missing beside the key says nothing of the key.
+        // A missing sibling key says nothing about this key.
         Err(ConfigError::Invalid(faults)) => {
             !faults.iter().any(|fault| fault.message.contains("unknown key"))
         }

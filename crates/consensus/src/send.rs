@@ -25,7 +25,7 @@ use crate::wire::{self, SnapshotPart, SnapshotPosition, SnapshotReply};
 
 /// Maximum bytes of a snapshot in one message.
 const PART_BYTES: u64 = 1 << 20;
-/// How often the receiver may request the same part again before the snapshot counts as damaged on this node.
+/// How many times the receiver may request the same part again before the snapshot counts as damaged on this node.
 const REPEATS_MAX: u32 = 3;
 /// How long the log is kept for a replica that stopped requesting parts: it may return, or be installing the snapshot.
 const KEPT_AFTER_PART: Duration = Duration::from_secs(60);

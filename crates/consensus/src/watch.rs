@@ -1,7 +1,7 @@
 //! Background tasks of a running group: publish leader changes, take due snapshots, pause a leader without a quorum,
 //! depose a leader whose successor does not take over, and finish interrupted membership changes.
 //!
-//! They end when the group stops; [`crate::RaftGroup::stop`] waits for that.
+//! The tasks end when the group stops; [`crate::RaftGroup::stop`] waits for that.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@
 //! 3. A `KubernetesFinder` joins the objects of a role with what they refer to (`related`), and makes groups of them
 //!    (`targets`). Only groups whose objects changed are rebuilt.
 //!
-//! In addition, `own_set` tells an ingester what becomes of its pod, and `new_secret` stores a new cluster key.
+//! In addition, `own_set` tells an ingester whether its pod comes back after a stop, and `new_secret` stores a new cluster key.
 //!
 //! Source of all labels: Prometheus `discovery/kubernetes/`.
 

@@ -1,8 +1,8 @@
 //! Remembers where pushed series are stored, by a fingerprint of their encoded labels.
 //!
-//! It does not keep the labels, which would need most of the memory. So two series with equal fingerprints would be
-//! confused. Fingerprints are 128 bits of XXH3 with a random seed per process: among ten million series, two are equal
-//! with a probability of about 10^-25.
+//! The cache does not keep the labels, which would need most of the memory. So two series with equal fingerprints would be
+//! confused. Fingerprints are 128 bits of XXH3 with a random seed per process: among ten million series, two are equal with a
+//! probability of about 10^-25.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};

@@ -2,7 +2,7 @@
 //!
 //! `service::spans` keeps the spans that ended. One worker takes them every few seconds, or sooner when there are many, and
 //! sends them (`collector`) until the collector accepts them or `ATTEMPTS_MAX` requests have failed. Spans that end meanwhile
-//! wait there, within its bound: an unreachable collector costs spans, and nothing else.
+//! wait there, up to a limit: an unreachable collector costs spans, and nothing else.
 
 mod collector;
 

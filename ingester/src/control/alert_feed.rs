@@ -1,7 +1,8 @@
 //! The alert book and the notifiers' state, as applied by this replica: changed by the state machine, read by services.
 //!
-//! They are not part of the control state: that would send every alert to every member. Notifiers follow them here: first both
-//! states, then each command as it is applied. A follower that lags too far starts over, so the queue of commands is bounded.
+//! These states are not part of the control state: that would send every alert to every member. Notifiers follow them here:
+//! first both states, then each command as it is applied. A follower that lags too far starts over, so the queue of commands is
+//! bounded.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -33,7 +33,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(3);
 /// How long a member that is gone and holds nothing is remembered.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// The reconciler; runs on every ingester and acts on the leader.
+/// The reconciler; runs on every ingester but acts only while it is the leader.
 pub(crate) struct ControlLeader {
     pub(crate) group: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,

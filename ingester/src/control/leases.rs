@@ -76,7 +76,7 @@ impl LeaseTable {
         heard.get(&member.node).is_some_and(|heard| heard.epoch == member.epoch && heard.has_key)
     }
 
-    /// Returns what a member runs, if this leader has heard that in its present membership.
+    /// Returns a member's release, if it has reported it to this leader in its present membership.
     pub(crate) fn software(&self, member: &ClusterMember) -> Option<MemberRelease> {
         let heard = self.heard.lock();
         heard.get(&member.node).filter(|heard| heard.epoch == member.epoch)?.software.clone()

@@ -22,7 +22,7 @@ const VERSIONS_KEPT: usize = 10;
 /// The pause after a failed write or delete.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The writer of manifests; runs on every ingester and acts on the leader.
+/// The writer of manifests; runs on every ingester but acts only while it is the leader.
 pub(crate) struct ManifestWriter {
     pub(crate) group: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,

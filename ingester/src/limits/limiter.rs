@@ -1,4 +1,4 @@
-//! Keeps the limits in a shard's log equal to what the control state says. Runs on every replica, acts on the leader.
+//! Keeps the limits in a shard's log in line with the control state. Runs on every replica, but acts only while it is the leader.
 
 use std::sync::Arc;
 use std::time::Duration;

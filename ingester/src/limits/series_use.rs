@@ -120,7 +120,7 @@ impl SeriesUse {
 
     /// Says why series of a batch were refused, and counts their samples.
     pub(crate) fn refusals(&self, shard: ShardId, batch: &[u8], outcome: &BatchOutcome) -> Vec<LimitRefusal> {
-        // It was decoded before it was proposed, and again when it was applied.
+        // The batch was decoded before it was proposed, and again when it was applied.
         let Ok(batch) = AppendBatch::decode(batch) else {
             return Vec::new();
         };

@@ -12,7 +12,7 @@ use storage::StorageError;
 use super::{now_ms, unavailable};
 use crate::control::feed::ControlFeed;
 
-/// The port of Pushgateway's API.
+/// Implements the interface behind Pushgateway's API.
 pub(super) struct PushedGroupsPort {
     pub(super) control: RaftGroup,
     pub(super) feed: Arc<ControlFeed>,

@@ -12,7 +12,7 @@ use storage::StorageError;
 
 use super::now_ms;
 
-/// The port of the intake.
+/// Implements the interface by which the push intake elects replicas.
 pub(super) struct HaPairsPort {
     control: RaftGroup,
     session: Arc<ClusterSession>,
@@ -34,7 +34,7 @@ impl HaPairsPort {
         [agreed, answered].into_iter().flatten().max_by_key(|elected| elected.heard_ms)
     }
 
-    /// Returns the elected replica, if hearing `replica` now changes nothing.
+    /// Returns the elected replica, if samples from `replica` would change nothing now.
     fn standing(&self, pair: &str, replica: &str, now_ms: TimestampMs) -> Option<String> {
         self.known(pair).filter(|elected| elected.stands(replica, now_ms)).map(|elected| elected.replica)
     }

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::control::feed::ControlFeed;
 
-/// The worker; runs on every ingester and acts on the leader of the control group.
+/// The worker; runs on every ingester but acts only while it leads the control group.
 pub(crate) struct PushedGroupSampler {
     pub(super) control: RaftGroup,
     pub(super) feed: Arc<ControlFeed>,
@@ -91,7 +91,7 @@ fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (WriteRequest, H
                 HistogramForm::Classic,
                 family.samples.as_bytes(),
             );
-            // It was written by a push that was checked, so it can be read.
+            // The push that wrote this text was validated, so it parses.
             while let Ok(Some(entry)) = parser.next_entry() {
                 if let (ExpositionEntry::Sample(sample), Ok(labels)) = (entry, parser.labels())
                     && let SampleValue::Float(value) = sample.value

@@ -19,7 +19,7 @@ const CHANGES_MAX: usize = 4096;
 /// A joined entry spans at most one in this many of the changes made since.
 const PRECISION: u64 = 32;
 
-/// What the log of one shard has changed so far.
+/// The changes that the log of one shard has made so far.
 pub(crate) struct ChangeLog(Mutex<CountedChanges>);
 
 struct CountedChanges {

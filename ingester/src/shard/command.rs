@@ -1,4 +1,4 @@
-//! What a shard's log holds. Little endian; documented in `docs/formats/shard-log.md`.
+//! The entries of a shard's log. Little endian; documented in `docs/formats/shard-log.md`.
 
 use batch::{BaseSamples, PACKED_BYTES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};

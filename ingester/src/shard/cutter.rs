@@ -1,4 +1,4 @@
-//! Turns windows into blocks. Runs on every replica, acts on the leader.
+//! Turns windows into blocks. Runs on every replica, but acts only while it is the leader.
 //!
 //! A reconciler over the frozen window that apply reports:
 //! 1. no window frozen: propose `Cut` when the oldest window in the head is over;
@@ -59,7 +59,7 @@ enum StepError {
     Log(#[from] consensus::ConsensusError),
 }
 
-/// What the head looked like when samples last arrived.
+/// The state of the head when samples last arrived.
 struct QuietPeriod {
     samples: u64,
     since: Instant,

@@ -73,7 +73,7 @@ impl HeadDigests {
         Self { directory: directory.to_owned(), jobs, waiting, known: watch::Sender::default() }
     }
 
-    /// Has the digest of a head computed as it is now, at an entry.
+    /// Requests the digest of a head's current state, at an entry.
     pub(crate) fn take(&self, index: u64, head: &Arc<Head>) {
         let Ok(place) = self.jobs.try_reserve() else {
             return self.keep(index, Err("this replica still computes an earlier one".to_owned()));

@@ -39,7 +39,7 @@ pub(crate) struct SealedWindow {
     pub(crate) cut_at_ms: TimestampMs,
 }
 
-/// What apply shares with the rest of the replica.
+/// The state that apply shares with the rest of the replica.
 pub(crate) struct SharedState {
     /// The head; replaced as a whole when a snapshot is installed.
     pub(crate) head: ArcSwap<Head>,

@@ -1,4 +1,5 @@
-//! Gives half of a shard's slots to a new one when it has grown too large. Runs on every replica, acts on the leader.
+//! Gives half of a shard's slots to a new one when it has grown too large. Runs on every replica, but acts only while it is the
+//! leader.
 //!
 //! 1. The head holds too many series: the control group is asked for a new shard.
 //! 2. The new shard has a leader: a handover is proposed to the log. It starts at the next window border that is far enough

@@ -154,7 +154,7 @@ pub(super) fn leaders(status: &ClusterStatus) -> AdminTable {
         let leader = leader(replicas);
         let drains = |node: u64| status.members.iter().any(|member| member.node == node && member.draining);
         let may_lead = |replica: &&ReplicaStatus| replica.live && !replica.leaving && !drains(replica.node);
-        // The control group has no preferred leader.
+        // No preferred leader is shown for the control group: its leader stays.
         let preferred = replicas.iter().find(may_lead).filter(|_| group != "control");
         let term = leader.and_then(|leader| leader.raft.as_ref()).map(|raft| raft.term.to_string());
         vec![

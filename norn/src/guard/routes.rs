@@ -17,7 +17,7 @@ pub(crate) enum RouteRule {
 
 use RouteRule::{Admin, Probe, Read, Write};
 
-/// The routes, as their routers have them.
+/// All routes, with the paths that their routers use.
 pub(crate) const ROUTES: [(&str, RouteRule); 88] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),

@@ -94,7 +94,7 @@ impl ChildProcesses {
     pub(crate) fn signal(&self, names: &[String], signal: Signal) {
         for running in names.iter().filter_map(|name| self.running.get(name)) {
             if let Some(pid) = i32::try_from(running.pid).ok().and_then(Pid::from_raw) {
-                // It may have ended this moment and wait to be reaped; then there is nothing to signal.
+                // The process may just have ended and be waiting to be reaped; then there is nothing to signal.
                 let _ = kill_process(pid, signal);
             }
         }

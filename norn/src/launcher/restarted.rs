@@ -1,8 +1,8 @@
 //! The processes that the user restarted with the command that the launcher prints. They are not its children, but still belong
 //! to the cluster: a stop ends them in the same order.
 //!
-//! They are recognized by their command line, which names the role and the node's own configuration file. A signal goes through
-//! a handle of the process, so never to another process that reused its pid.
+//! These processes are recognized by their command line, which names the role and the node's own configuration file. A signal
+//! goes through a handle of the process, so never to another process that reused its pid.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -43,7 +43,7 @@ impl RestartedProcesses {
 
     pub(crate) fn signal(&self, signal: Signal) {
         for (_, handle) in &self.0 {
-            // One that has ended needs no signal.
+            // A process that has ended needs no signal.
             let _ = pidfd_send_signal(handle, signal);
         }
     }

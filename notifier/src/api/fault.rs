@@ -10,9 +10,9 @@ use crate::book::BookError;
 /// An error response.
 #[derive(Debug)]
 pub(crate) enum ApiFault {
-    /// A sentence, for faults of content.
+    /// A plain message, for invalid content.
     Sentence(StatusCode, String),
-    /// A code with a message, for faults of form.
+    /// A code with a message, for a malformed request.
     Coded(StatusCode, u16, String),
     /// The resource does not exist.
     NotFound,

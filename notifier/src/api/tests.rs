@@ -43,7 +43,7 @@ async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, S
     (status, String::from_utf8(body.to_vec()).expect("text"))
 }
 
-/// Makes answers comparable: times of the present, ids of silences that have no name, and words that are our own.
+/// Makes answers comparable by normalizing current timestamps, ids of unnamed silences, and Norn's own messages.
 fn normal(value: &mut Value, is_present: &dyn Fn(&str) -> bool) {
     match value {
         Value::String(text) => {

@@ -34,7 +34,7 @@ fn of_server(fault: &CertificateError) -> String {
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // They come as `DnsName("a")`.
+            // The names come as `DnsName("a")`.
             let names = presented.iter().map(|name| name.split('"').nth(1).unwrap_or(name));
             let names = names.collect::<Vec<_>>().join(", ");
             format!("its certificate is for {names}, not for {}: set tls.server_name", expected.to_str())

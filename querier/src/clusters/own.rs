@@ -35,7 +35,7 @@ pub(crate) struct OwnCluster {
     own_values: RwLock<BTreeMap<String, OwnValues>>,
 }
 
-/// Returns the earliest time that blocks cover; `None` while the blocks do not determine it.
+/// Returns the earliest time that active blocks cover; `None` while there are none.
 pub(super) fn start_ms(state: &ControlState) -> Option<TimestampMs> {
     state.catalogue.active().map(|meta| meta.range.start).min()
 }

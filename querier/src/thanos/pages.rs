@@ -1,5 +1,5 @@
-//! What a Querier's web pages show: rules, targets, exemplars, metadata, statistics. External labels are on everything, and the
-//! Querier filters by name itself.
+//! The data for a Querier's web pages: rules, targets, exemplars, metadata, statistics. External labels are on everything, and
+//! the Querier filters by name itself.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -196,7 +196,7 @@ impl FollowedSource {
     }
 }
 
-/// What one store sent.
+/// The series that one store sent.
 struct ReceivedSeries {
     series: Vec<(LabelSet, Vec<AggrChunk>)>,
     warnings: Vec<String>,

@@ -29,7 +29,7 @@ pub(super) struct AlertmanagerEndpoints {
     pub(super) active: Vec<AlertmanagerEndpoint>,
     /// URLs of those that relabeling drops.
     pub(super) dropped: Vec<String>,
-    /// Why some are left out, one sentence each.
+    /// Why some Alertmanagers are left out, one message each.
     pub(super) faults: Vec<String>,
     /// Whether some are not known yet.
     pub(super) is_waiting: bool,

@@ -6,12 +6,12 @@ use model::{LabelSet, TimestampMs};
 
 use super::{AlertGroup, NotificationPlan};
 
-/// For each group that is done with its last step: when that was. It holds for the routes of one configuration.
+/// For each group that is done with its last step: the time of that step. Valid only for the routes of one configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LastSteps(HashMap<(usize, LabelSet), TimestampMs>);
 
 impl LastSteps {
-    /// Takes over what a plan says of its groups, and forgets those that are gone.
+    /// Records the steps of a plan's groups, and forgets those that are gone.
     pub fn note(&mut self, plan: &NotificationPlan) {
         let done = plan.groups.iter().filter(|group| group.is_done);
         self.0 =

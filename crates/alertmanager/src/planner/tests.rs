@@ -15,7 +15,7 @@ const GROUP_WAIT: i64 = 7;
 const GROUP_INTERVAL: i64 = 10;
 const REPEAT_INTERVAL: i64 = 40;
 
-/// All times of these tests are in ms, where people would have minutes.
+/// All times of these tests are in ms, in place of the usual minutes.
 fn config(more: &str) -> AlertmanagerConfig {
     let text = format!(
         "
@@ -224,7 +224,7 @@ proptest! {
                 match event {
                     ModelEvent::Fires(name, length) => {
                         world.post(now, now + length, &[("alertname", name)]);
-                        // A moving end is remembered when half of the known one is used up.
+                        // A moving end is stored once half of the time until the known end has passed.
                         let known = world.state.alerts().find(|alert| alert.labels.get("alertname") == name);
                         model.post(now, known.expect("it was posted").ends_at.0, name);
                     }
@@ -338,7 +338,7 @@ fn an_end_that_comes_late_for_its_step_is_told_by_the_next_one() {
     world.post(0, 1000, &[("alertname", "a")]);
     assert_eq!(world.look(7), [(7, vec!["a".to_owned()], vec![])]);
     assert_eq!(world.look(17), []);
-    // Rules' alerts end at the time of an evaluation, which may be that of a step, and are known to a moment later.
+    // Rules' alerts end at the time of an evaluation, which may be that of a step, and their end becomes known a moment later.
     let fires = world.state.alerts().next().expect("it fires");
     let over = PostedAlert { ends_at: TimestampMs(17), end_known_at: None, ..PostedAlert::clone(fires) };
     let plan_at = |now| {

@@ -18,7 +18,7 @@ pub enum DeliveryVerdict {
     Refused(String),
 }
 
-/// What Slack answers to a message of an app.
+/// Slack's response to an app's message.
 #[derive(Deserialize)]
 struct SlackAnswer {
     ok: bool,

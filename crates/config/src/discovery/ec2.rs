@@ -8,7 +8,7 @@ use crate::raw;
 
 /// How often instances are listed.
 const REFRESH_MS: u64 = 60_000;
-/// The port of targets by default.
+/// The default port of targets.
 const PORT: u16 = 80;
 
 /// Instances of Amazon's EC2.
@@ -43,7 +43,7 @@ pub struct Ec2Role {
     pub external_id: String,
 }
 
-/// A condition on instances, as `DescribeInstances` has them.
+/// A filter of `DescribeInstances`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ec2Filter {
     /// Attribute to filter by.

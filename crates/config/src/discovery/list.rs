@@ -16,7 +16,7 @@ use crate::http_url::HttpUrl;
 /// A server that lists targets.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ListDiscovery {
-    /// What kind of server it is, with what only this kind needs to know.
+    /// The kind of server, with its own settings.
     pub kind: ListKind,
     /// URL of the server; the path has no trailing slash.
     pub server: HttpUrl,

@@ -124,7 +124,7 @@ pub(super) fn build(
     }
 }
 
-/// Reads a time as RFC 3339 has it.
+/// Reads a time in RFC 3339 format.
 fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFaults) -> Option<TimestampMs> {
     let text = given(text)?;
     match text.value.parse::<jiff::Timestamp>() {

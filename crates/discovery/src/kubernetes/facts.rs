@@ -1,4 +1,4 @@
-//! What is kept of each object: its labels, and what other objects need to know of it.
+//! The facts kept of each object: its labels, and what other objects need to know of it.
 
 mod endpoints;
 mod labelled;

@@ -12,7 +12,7 @@ use crate::lenient::lenient;
 pub(crate) trait ObjectKind:
     for<'de> Deserialize<'de> + Clone + std::fmt::Debug + Send + Sync + 'static
 {
-    /// What of an object is kept.
+    /// The facts kept of an object.
     type Facts: PartialEq + Send + Sync + 'static;
     /// The name for metrics and messages.
     const NAME: &'static str;
@@ -28,7 +28,7 @@ pub(crate) trait ObjectKind:
 }
 
 lenient! {
-    /// What all objects have.
+    /// The metadata common to all objects.
     Metadata {
         name: String,
         namespace: String,

@@ -24,10 +24,10 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The status that an API server returns if the object does not exist.
 const NOT_FOUND: u16 = 404;
 
-/// What becomes of a pod that stops.
+/// The fate of a pod that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterStop {
-    /// It is started again.
+    /// The pod is restarted.
     Returns,
     /// The set has fewer replicas now: the pod is gone for good, others stay.
     Removed,

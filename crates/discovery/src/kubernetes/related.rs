@@ -9,9 +9,9 @@ use super::facts::{LabelFacts, OwnerFacts, PodFacts};
 pub(crate) struct RelatedObjects {
     pub(crate) namespace: Option<Arc<LabelFacts>>,
     pub(crate) service: Option<Arc<LabelFacts>>,
-    /// One for each endpoint, or the one of a pod.
+    /// The node of each endpoint, or of the pod.
     pub(crate) nodes: Vec<Option<Arc<LabelFacts>>>,
-    /// One for each endpoint.
+    /// The pod of each endpoint.
     pub(crate) pods: Vec<Option<Arc<PodFacts>>>,
     /// The replica set or the job that made each of the pods, or a pod that has targets of its own.
     pub(crate) makers: Vec<Option<Arc<OwnerFacts>>>,

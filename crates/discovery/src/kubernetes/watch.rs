@@ -37,7 +37,7 @@ const GOOD_CONNECTION: Duration = Duration::from_secs(5);
 
 /// Namespace (empty if there is none) and name.
 pub(crate) type ObjectKey = (String, String);
-/// What is kept of all objects, by key.
+/// The facts of all objects, by key.
 pub(crate) type WatchedObjects<F> = Arc<BTreeMap<ObjectKey, Arc<F>>>;
 
 /// Status of a watch.

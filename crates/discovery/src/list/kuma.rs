@@ -45,7 +45,7 @@ pub(super) async fn look(
         status => return Err(format!("{url}: {status}")),
     }
     let answer: Value = serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))?;
-    // Protobuf's JSON has names in either case.
+    // Protobuf's JSON may write names in camel case or snake case.
     let either = |one: &str, other: &str| text(answer.get(one).unwrap_or(&answer[other])).to_owned();
     *known = LastResponse {
         version: either("versionInfo", "version_info"),

@@ -1,4 +1,4 @@
-//! The resources as the API server has them. Their specification stays JSON: it is translated key by key.
+//! The resources as the API server stores them. Their specification stays JSON: it is translated key by key.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::kubernetes::{KubernetesCluster, Metadata, ObjectKind, in_time, reason};
 
-/// What is kept of a resource.
+/// The facts kept of a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ResourceFacts {
     pub(super) namespace: String,

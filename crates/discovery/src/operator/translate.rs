@@ -242,7 +242,7 @@ fn probe_params(spec: &Value) -> Value {
 /// Reference to a port of a pod or service.
 enum PortReference {
     Name(String),
-    /// In the pod. Only this one names no endpoint.
+    /// A port number in the pod. Only this kind names no endpoint.
     Number(Value),
     /// Name or number in the pod.
     Target(Value),

@@ -85,7 +85,7 @@ impl<T: Send + Sync + 'static> FollowedValue<T> {
     /// Checks the files twice per second until the token is cancelled.
     ///
     /// # Errors
-    /// It never fails.
+    /// Never fails.
     pub async fn follow(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         while shutdown.run_until_cancelled(tokio::time::sleep(LOOK_INTERVAL)).await.is_some() {
             let followed = Arc::clone(&self);

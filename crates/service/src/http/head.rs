@@ -157,7 +157,7 @@ mod tests {
             &format!("GET /q?{query} HTTP/1.1\r\nContent-Type: text/plain\r\nA: b\r\n\r\n"),
             &format!("GET /q HTTP/1.1\r\nA: b\r\n{form}"),
         );
-        // With a body, long parameters are in there already.
+        // A request with a body already carries its long parameters there.
         let with_body = format!("POST /q?{query} HTTP/1.1\r\nContent-Length: 1\r\n\r\n");
         check(&with_body, &with_body);
     }

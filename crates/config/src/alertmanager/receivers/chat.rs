@@ -69,7 +69,7 @@ pub struct SlackAction {
     pub text: String,
     /// Target of the link.
     pub url: String,
-    /// Its colour, by name.
+    /// Colour of the button, by name.
     pub style: String,
     /// Name that the button sends when it is pressed.
     pub name: String,
@@ -99,7 +99,7 @@ pub struct TeamsConfig {
     pub url: SecretSource,
     /// The heading; a template.
     pub title: String,
-    /// For lists of messages; a template. Only connectors have it.
+    /// Summary shown in lists of messages; a template. Only connectors have it.
     pub summary: String,
     /// The body; a template.
     pub text: String,
@@ -129,7 +129,7 @@ pub struct TelegramConfig {
 pub struct DiscordConfig {
     /// URL to which messages are posted.
     pub url: SecretSource,
-    /// Above the card; a template.
+    /// Text above the card; a template.
     pub content: String,
     /// The heading; a template.
     pub title: String,

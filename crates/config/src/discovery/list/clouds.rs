@@ -14,7 +14,7 @@ use crate::raw;
 const REFRESH_MS: u64 = 60_000;
 /// The default refresh interval for Azure, whose API limits requests.
 const AZURE_REFRESH_MS: u64 = 300_000;
-/// The port of targets by default.
+/// The default port of targets.
 const PORT: u16 = 80;
 
 /// Credentials for Azure, and the subscription.
@@ -35,7 +35,7 @@ pub struct AzureLogin {
 /// How to get a token for Azure.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AzureMethod {
-    /// By an application's id and secret.
+    /// Uses an application's id and secret.
     OAuth {
         /// The tenant that the application belongs to.
         tenant_id: String,
@@ -44,7 +44,7 @@ pub enum AzureMethod {
         /// Secret of the application.
         client_secret: SecretSource,
     },
-    /// By a token that the cluster writes into a file of this pod. Values that the pod does not provide are empty.
+    /// Uses a token that the cluster writes into a file of this pod. Values that the pod does not provide are empty.
     WorkloadIdentity {
         /// The tenant that the application belongs to.
         tenant_id: String,
@@ -53,7 +53,7 @@ pub enum AzureMethod {
         /// The file with the token, which is renewed periodically.
         token_file: PathBuf,
     },
-    /// From the machine this process runs on; by the identity with this id, if one is named.
+    /// Gets the token from the machine this process runs on, for the identity with this id if one is named.
     ManagedIdentity(Option<String>),
 }
 

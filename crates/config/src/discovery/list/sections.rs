@@ -12,7 +12,7 @@ use crate::raw;
 
 /// The default time between two refreshes; Eureka and Marathon have 30 seconds, Kuma 15.
 const REFRESH_MS: u64 = 60_000;
-/// The port of targets by default.
+/// The default port of targets.
 const PORT: u16 = 80;
 /// How long Kuma may wait for changes by default.
 const KUMA_FETCH_TIMEOUT_MS: u64 = 120_000;

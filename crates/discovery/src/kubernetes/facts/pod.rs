@@ -6,7 +6,7 @@ use super::{META, NAMESPACE, add_metadata};
 use crate::group::LabelMap;
 use crate::kubernetes::objects::{Container, Metadata, ObjectKind, Pod};
 
-/// What is kept of a pod.
+/// The facts kept of a pod.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PodFacts {
     /// All of the pod's labels, including its namespace.
@@ -19,7 +19,7 @@ pub(crate) struct PodFacts {
     pub(crate) containers: Vec<ContainerFacts>,
 }
 
-/// What is kept of a container.
+/// The facts kept of a container.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ContainerFacts {
     /// Name, image, id, and whether it runs before the others.
