@@ -4,15 +4,19 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use head::HeadSeries;
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_series};
 use service::WorkSize;
-use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
+use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
 use crate::reads::HeadRead;
 use crate::store_service::on_head;
+
+/// Maximum number of heads that one select reads at a time. Their series count against the query's memory only once they are read.
+const HEADS_IN_FLIGHT_MAX: usize = 4;
 
 /// The heads of one request.
 pub(crate) struct HeadsOfRequest {
@@ -21,28 +25,44 @@ pub(crate) struct HeadsOfRequest {
     pub(crate) series_max: usize,
 }
 
+impl HeadsOfRequest {
+    /// Selects from one head; returns the series and the memory reserved for them.
+    async fn select_from(
+        &self,
+        HeadRead { head, from_ms, .. }: &HeadRead,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<(Vec<PartSeries>, MemoryReservation), StorageError> {
+        let matchers = self.external.localize(&request.matchers);
+        let from_ms = *from_ms;
+        let SelectRequest { range, wanted, .. } = *request;
+        let series_max = self.series_max;
+        let size = WorkSize::small_if(head.selects_quickly(&matchers));
+        let selected = on_head(head, from_ms, size, move |head| {
+            let selection = head.selection(&matchers, range, from_ms)?;
+            let series = match wanted {
+                WantedSamples::All => selection.all(head, series_max)?,
+                WantedSamples::Newest => selection.newest_only().all(head, series_max)?,
+            };
+            let part = |HeadSeries { labels, chunks }| PartSeries { labels, chunks };
+            let series: Vec<PartSeries> = series.into_iter().map(part).collect();
+            let bytes: u64 = series.iter().map(PartSeries::size_bytes).sum();
+            Ok((series, bytes))
+        });
+        let (series, bytes) = selected.await.map_err(storage_error)?;
+        Ok((series, memory.reserve(bytes)?))
+    }
+}
+
 #[async_trait]
 impl SeriesSelector for HeadsOfRequest {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
+        let selects: Vec<_> = self.heads.iter().map(|read| self.select_from(read, request, memory)).collect();
+        let mut selects = stream::iter(selects).buffered(HEADS_IN_FLIGHT_MAX);
         let mut parts = Vec::with_capacity(self.heads.len());
         let mut held = memory.empty();
-        for HeadRead { head, from_ms, .. } in self.heads.iter() {
-            let matchers = self.external.localize(&request.matchers);
-            let from_ms = *from_ms;
-            let range = request.range;
-            let wanted = request.wanted;
-            let series_max = self.series_max;
-            let size = WorkSize::small_if(head.selects_quickly(&matchers));
-            let series = on_head(head, from_ms, size, move |head| {
-                let selection = head.selection(&matchers, range, from_ms)?;
-                match wanted {
-                    WantedSamples::All => selection.all(head, series_max),
-                    WantedSamples::Newest => selection.newest_only().all(head, series_max),
-                }
-            });
-            let part = |HeadSeries { labels, chunks }| PartSeries { labels, chunks };
-            let part: Vec<PartSeries> = series.await.map_err(storage_error)?.into_iter().map(part).collect();
-            held.grow(part.iter().map(PartSeries::size_bytes).sum())?;
+        while let Some((part, reserved)) = selects.try_next().await? {
+            held.absorb(reserved);
             parts.push(part);
         }
         let series = merge_series(parts, &self.external, &request.matchers).await?;

@@ -37,11 +37,11 @@ use self::matched::{SeriesBounds, matched};
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
-use crate::engine::{Engine, on_pool};
+use crate::engine::{Engine, on_pool, on_workers};
 use crate::error::QueryError;
 use crate::exec::{
-    FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode, decode_whole,
-    is_order_sensitive,
+    EvalWorkers, FrameError, PartialResult, PushedNode, QueryBudget, RemoteResult, TablePiece, decode,
+    decode_whole, is_order_sensitive,
 };
 use crate::plan::{NodePlan, NodeTask, QueryPlan};
 
@@ -158,7 +158,10 @@ impl QueryPushdown<'_> {
                 }
                 None => None,
             };
-            let read = frames.map(|frames| self.read(&frames, tasks, plan, &mut run)).transpose()?.flatten();
+            let read = match frames {
+                Some(frames) => self.read(frames, tasks, plan, &mut run).await?,
+                None => None,
+            };
             parts = match read {
                 Some(parts) => {
                     run.owner = evaluator.map_or(String::new(), |evaluator| evaluator.name());
@@ -217,22 +220,27 @@ impl QueryPushdown<'_> {
     }
 
     /// Decodes an answer. `None` when it cannot be used.
-    fn read(
+    async fn read(
         &self,
-        answer: &FragmentResult,
+        answer: FragmentResult,
         tasks: &[NodeTask],
         plan: &QueryPlan,
         run: &mut PushedRun,
     ) -> Result<Option<Vec<PartialResult>>, QueryError> {
         run.bytes = answer.frames.iter().map(|frame| frame.len() as u64).sum();
-        match decode(&answer.frames, self.expr, tasks, &self.budget.memory) {
+        let expr = Arc::clone(self.expr);
+        let budget = Arc::clone(self.budget);
+        let tasks = tasks.to_vec();
+        let selects = plan.selects.len();
+        let read = move || match decode(&answer.frames, &expr, &tasks, &budget.memory) {
             Ok(mut parts) => {
                 parts.iter_mut().for_each(|part| name_warnings(&answer.origin, &mut part.warnings));
-                Ok(parts.iter().all(|part| part.selected.len() == plan.selects.len()).then_some(parts))
+                Ok(parts.iter().all(|part| part.selected.len() == selects).then_some(parts))
             }
             Err(FrameError::Memory(error)) => Err(error.into()),
             Err(_) => Ok(None),
-        }
+        };
+        on_workers(EvalWorkers::for_bytes(run.bytes), read).await
     }
 
     /// Evaluates tasks from raw samples.

@@ -189,6 +189,10 @@ impl MemoryReservation {
     /// # Errors
     /// Fails like [`QueryMemory::reserve`]; what was held stays held.
     pub fn grow(&mut self, bytes: u64) -> Result<(), MemoryError> {
+        // Workers ask for each series, and the counters are shared between them.
+        if bytes == 0 {
+            return Ok(());
+        }
         self.memory.take(bytes)?;
         self.bytes += bytes;
         self.peak = self.peak.max(self.bytes);
@@ -208,8 +212,6 @@ impl MemoryReservation {
     /// Fails like [`QueryMemory::reserve`]; what was held stays held.
     pub fn resize(&mut self, bytes: u64) -> Result<(), MemoryError> {
         match bytes.checked_sub(self.bytes) {
-            // Workers ask for each series, and the counters are shared between them.
-            Some(0) => Ok(()),
             Some(more) => self.grow(more),
             None => {
                 self.shrink(self.bytes - bytes);

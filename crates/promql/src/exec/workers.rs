@@ -37,7 +37,7 @@ impl EvalWorkers {
 
     /// Chooses for encoding or copying this many bytes.
     pub(crate) fn for_bytes(bytes: u64) -> Self {
-        Self::for_nanos((bytes as usize).saturating_mul(CELL_NANOS))
+        Self::for_nanos((bytes as usize).saturating_mul(BYTE_NANOS))
     }
 
     fn for_nanos(nanos: usize) -> Self {

@@ -3,10 +3,10 @@
 //! Both sides' match groups become dense ids once, from labels. A group is then computed row against row; the checks
 //! that only one series of a side is there at a time look at steps, but only where a group has several series.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::OnceLock;
 
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use model::LabelSet;
 use storage::MemoryReservation;
 
@@ -343,17 +343,12 @@ impl GroupMatcher<'_> {
         let matching = &self.binary.matching;
         let drops = !self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool);
         let one_to_one = matching.cardinality == MatchCardinality::OneToOne;
+        let is_included = |name: &str| matching.include.iter().any(|label| label == name);
         let kept = many.filtered(|name| {
-            let listed = matching.labels.iter().any(|label| label == name);
-            !(drops && NAME_LABELS.contains(&name)) && (!one_to_one || matching.on == listed)
+            let is_listed = || matching.labels.iter().any(|label| label == name);
+            let is_dropped = drops && NAME_LABELS.contains(&name);
+            !is_dropped && !is_included(name) && (!one_to_one || matching.on == is_listed())
         });
-        if matching.include.is_empty() {
-            return kept;
-        }
-        let mut builder = kept.to_builder();
-        for name in &matching.include {
-            builder.set(name, one.get(name));
-        }
-        builder.build()
+        if matching.include.is_empty() { kept } else { kept.with_defaults(&one.filtered(is_included)) }
     }
 }

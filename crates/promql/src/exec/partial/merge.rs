@@ -268,38 +268,59 @@ impl PieceMerger<'_> {
     /// became equal.
     fn union(&self, pieces: Vec<TablePiece>) -> Result<VectorRows, QueryError> {
         let steps = self.steps;
-        let mut index = RowIndex::default();
+        let rows = pieces.iter().flat_map(|piece| {
+            piece.table.rows.series.iter().enumerate().map(move |(row, series)| (series, piece, row))
+        });
+        let mut rows: Vec<(&SeriesMeta, &TablePiece, usize)> = rows.collect();
+        // Most pieces are sorted, and the stable sort merges such runs.
+        rows.sort_by(|a, b| a.0.labels.cmp(&b.0.labels));
+        let of_series: Vec<_> = rows.chunk_by(|a, b| a.0.labels == b.0.labels).collect();
+        self.meter.check_cells(of_series.len(), steps)?;
+        self.meter.charge(of_series.len() * steps * size_of::<f64>())?;
         let mut vector = VectorRows::new(steps);
-        for TablePiece { first, table } in pieces {
-            let mut table = table.rows;
-            for (from, series) in std::mem::take(&mut table.series).into_iter().enumerate() {
-                let row = index.row(series);
-                if vector.values.len() < index.series.len() * steps {
-                    self.meter.check_cells(index.series.len(), steps)?;
-                    self.meter.charge(steps * size_of::<f64>())?;
-                    vector.values.resize(index.series.len() * steps, ABSENT);
+        vector.values = vec![ABSENT; of_series.len() * steps];
+        vector.series.reserve(of_series.len());
+        for (row, parts) in of_series.into_iter().enumerate() {
+            let drop_name = parts.iter().any(|(series, ..)| series.drop_name);
+            vector.series.push(SeriesMeta { labels: parts[0].0.labels.clone(), drop_name });
+            match parts {
+                [(_, TablePiece { first, table }, from)] if table.rows.cells(*from).is_none() => {
+                    let values = table.rows.row(*from);
+                    vector.row_mut(row)[*first..][..values.len()].copy_from_slice(values);
                 }
-                for (step, value) in table.row(from).iter().enumerate() {
-                    let held = table.histogram(from, step);
-                    if is_absent(*value) && held.is_none() {
-                        continue;
-                    }
-                    if vector.has(row, first + step) {
-                        return Err(QueryError::same_labelset());
-                    }
-                    vector.row_mut(row)[first + step] = *value;
-                    if let Some(held) = held {
-                        self.put_histogram(&mut vector, row, first + step, Arc::clone(held))?;
-                    }
-                }
+                _ => parts
+                    .iter()
+                    .try_for_each(|(_, piece, from)| self.put_row(&mut vector, row, piece, *from))?,
             }
         }
-        vector.series = index.series;
         if vector.has_histograms() {
             vector.histograms.resize(vector.series.len(), None);
         }
-        self.meter.charge(vector.values.len() * size_of::<f64>())?;
-        Ok(vector.sorted())
+        Ok(vector)
+    }
+
+    /// Copies the samples of a piece's row into a row that may have samples of other pieces.
+    fn put_row(
+        &self,
+        vector: &mut VectorRows,
+        row: usize,
+        TablePiece { first, table }: &TablePiece,
+        from: usize,
+    ) -> Result<(), QueryError> {
+        for (step, value) in table.rows.row(from).iter().enumerate() {
+            let histogram = table.rows.histogram(from, step);
+            if is_absent(*value) && histogram.is_none() {
+                continue;
+            }
+            if vector.has(row, first + step) {
+                return Err(QueryError::same_labelset());
+            }
+            vector.row_mut(row)[first + step] = *value;
+            if let Some(histogram) = histogram {
+                self.put_histogram(vector, row, first + step, Arc::clone(histogram))?;
+            }
+        }
+        Ok(())
     }
 
     /// Puts a histogram into a table that is being built.
