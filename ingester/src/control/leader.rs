@@ -56,6 +56,7 @@ impl ControlLeader {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), IngesterError> {
         let mut leadership = self.group.leadership();
+        let mut states = self.feed.subscribe();
         let mut term_led = None;
         // Why the cluster was not founded, and when.
         let mut obstacle: Option<(String, Instant)> = None;
@@ -65,6 +66,8 @@ impl ControlLeader {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(round) => {}
+                // Each step of founding a cluster follows from the one before.
+                Ok(()) = states.changed(), if !has_shards => {}
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },
             }
             if !self.group.is_leader() {
@@ -165,7 +168,7 @@ impl ControlLeader {
             state.members.values().filter(|member| !member.live && !state.holds_replicas(member.node))
         {
             if member.draining || away.get(&member.node).is_some_and(|away| *away >= FORGET_AFTER) {
-                info!(role = %member.role, name = member.name, node = %member.node, "left for good");
+                info!(role = %member.role, name = member.name, node = %member.node, "member removed");
                 commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
             }
         }
@@ -212,7 +215,7 @@ impl ControlLeader {
             Ok(applied) => match ControlResponse::decode(&applied.response) {
                 Ok(ControlResponse::Refused(fault)) => warn!(%fault, ?command, "control command refused"),
                 Ok(_) => {}
-                Err(fault) => warn!(fault, "control command answered with bytes that are no answer"),
+                Err(fault) => warn!(fault, "malformed response to a control command"),
             },
             Err(error) => debug!(%error, "control command not committed; it is planned again"),
         }
