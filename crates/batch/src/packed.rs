@@ -66,7 +66,7 @@ pub fn unpack(bytes: &[u8]) -> Result<Bytes, BatchError> {
 }
 
 /// Compresses the encoded batches of a log entry, against the samples that the leader has applied. CPU-bound.
-pub fn pack_entry(batches: &[Bytes], shard: &impl BaseSamples) -> Bytes {
+pub fn pack_entry(batches: &[Bytes], shard: &dyn BaseSamples) -> Bytes {
     let mut streams = BatchStreams::default();
     for batch in batches {
         let decoded = AppendBatch::decode(batch).unwrap_or_default();
@@ -90,7 +90,7 @@ pub fn pack_entry(batches: &[Bytes], shard: &impl BaseSamples) -> Bytes {
 pub fn unpack_entry(
     bytes: &[u8],
     batches_max: usize,
-    shard: &impl BaseSamples,
+    shard: &dyn BaseSamples,
 ) -> Result<Vec<AppendBatch>, BatchError> {
     let streams = BatchStreams::decompress(bytes)?;
     let mut structure = ByteCursor::new(&streams.structure);
@@ -198,7 +198,7 @@ impl<'a> PackedBatch<'a> {
     fn decode(
         mut self,
         numbers: &mut ByteCursor<'_>,
-        shard: &impl BaseSamples,
+        shard: &dyn BaseSamples,
     ) -> Result<AppendBatch, BatchError> {
         let mut bytes = Vec::with_capacity(self.size_bytes());
         bytes.extend_from_slice(self.front);
@@ -217,7 +217,7 @@ impl<'a> PackedBatch<'a> {
     }
 
     /// Sets the value of each sample that has a base to that of the base.
-    fn put_bases(&mut self, samples: &mut [BatchSample], shard: &impl BaseSamples) -> Result<(), ReadError> {
+    fn put_bases(&mut self, samples: &mut [BatchSample], shard: &dyn BaseSamples) -> Result<(), ReadError> {
         let mut positions = Vec::with_capacity(samples.len());
         let mut wanted = Vec::with_capacity(samples.len());
         let mut start = 0;

@@ -245,7 +245,7 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
     let mut last_start_ms = TimestampMs::ZERO;
     while !column.is_at_end() {
         let position = next.checked_add(column.unsigned()?).filter(|position| *position < samples as u64);
-        let position = position.ok_or_else(|| column.malformed("a histogram lies past the last sample"))?;
+        let position = position.ok_or_else(|| column.malformed("a histogram is past the last sample"))?;
         next = position + 1;
         let form = column.byte()?;
         if form == 0 || form > WIDE_START | WIDE_HISTOGRAM {

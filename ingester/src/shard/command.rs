@@ -156,7 +156,7 @@ impl ShardCommand {
     }
 
     /// Encodes an entry for a cluster of this level: as small as all of its members can read it. `head` is the leader's.
-    pub(crate) fn encode_at(&self, level: ClusterLevel, head: &impl BaseSamples) -> Bytes {
+    pub(crate) fn encode_at(&self, level: ClusterLevel, head: &dyn BaseSamples) -> Bytes {
         let Self::Append { stamp_ms, ref batches, newest } = *self else { return self.encode() };
         let size_bytes: usize = batches.iter().map(Bytes::len).sum();
         if level < LEVEL_COMPRESSED || !PACKED_BYTES.contains(&size_bytes) {
