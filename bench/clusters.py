@@ -2,10 +2,10 @@
 """Measures queries over three clusters that are a long way off, and what happens when one of them is dead or silent.
 
     bench/clusters.py --promload PATH --data DIR [--norn PATH] [--thanos PATH] [--series 100000] [--minutes 120]
-                      [--round-trip-ms 80] [--repeat 5] [--peer PATH]
+                      [--round-trip-ms 80] [--megabits 1000] [--repeat 5] [--peer PATH]
 
-Each cluster is a `norn standalone` with its own samples; between them and the querier over them a relay delays, counts, stalls and
-cuts. With --thanos, a Thanos Querier in distributed mode asks the same clusters by the same way; with --peer, one cluster runs that
+Each cluster is a `norn standalone` with its own samples; between them and the querier over them a relay delays, throttles, counts, stalls
+and cuts. With --thanos, a Thanos Querier in distributed mode asks the same clusters by the same way; with --peer, one cluster runs that
 release. What was ingested into DIR stays there and is used again by the next run. Only processes started here are stopped.
 
 All clusters share this machine, so queries over all of them are also timed with relays that let one cluster work at a time. What the
@@ -17,6 +17,7 @@ import asyncio
 import fcntl
 import json
 import os
+import socket
 import statistics
 import subprocess
 import sys
@@ -34,8 +35,10 @@ QUERIES = ["sum_rate_by_job_instant", "sum_rate_by_job_1h", "histogram_quantile_
            "api_label_values_pod"]
 PATIENCE_SECONDS = 2
 # How HTTP/2 begins, and what a frame of it is.
-PREFACE_BYTES, HEAD_BYTES = 24, 9
-DATA, HEADERS, RESET, END_STREAM = 0, 1, 3, 1
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+HEAD_BYTES = 9
+DATA, HEADERS, RESET, SETTINGS, PING = 0, 1, 3, 4, 6
+END_STREAM = 1
 # A message without content: its length. Who sends it listens for news, and is no work.
 EMPTY_BYTES = 5
 
@@ -45,7 +48,7 @@ class Relay:
 
     def __init__(self, args, target):
         self.port = free_port()
-        arguments = [sys.executable, __file__, "--relay", str(self.port), target, os.path.join(args.data, "turn")]
+        arguments = [sys.executable, __file__, "--relay", str(self.port), target, os.path.join(args.data, "turn"), str(args.megabits)]
         self.process = subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.say(f"open {args.round_trip_ms}")
 
@@ -78,11 +81,13 @@ class Turns:
                 fcntl.flock(self.file, fcntl.LOCK_UN)
 
 
-async def relay(port, target, turn_file):
-    """Passes frames on, each direction half of the delay later, until its standard input ends."""
+async def relay(port, target, turn_file, megabits):
+    """Passes frames on, each direction half of the delay later and at a limited rate, until its standard input ends."""
     way = {"delay": 0.0, "is_open": asyncio.Event(), "bytes": 0, "connections": set()}
     way["is_open"].set()
     turns = Turns(turn_file)
+    # By direction: when the link has sent all that it was given.
+    link_free_at = {False: 0.0, True: 0.0}
 
     async def pump(reader, writer, connection, is_answer):
         queue = asyncio.Queue(maxsize=4096)
@@ -101,7 +106,7 @@ async def relay(port, target, turn_file):
         delivery = asyncio.create_task(deliver())
         try:
             if not is_answer:
-                await queue.put((0.0, None, 0, await reader.readexactly(PREFACE_BYTES)))
+                await queue.put((0.0, None, 0, await reader.readexactly(len(PREFACE))))
             while True:
                 head = await reader.readexactly(HEAD_BYTES)
                 data = head + await reader.readexactly(int.from_bytes(head[:3]))
@@ -109,7 +114,8 @@ async def relay(port, target, turn_file):
                 way["bytes"] += len(data) if is_answer else 0
                 if kind == RESET or is_answer and kind in (DATA, HEADERS) and flags & END_STREAM:
                     turns.end((connection, stream))
-                await queue.put((time.monotonic() + way["delay"], kind, stream, data))
+                link_free_at[is_answer] = max(link_free_at[is_answer], time.monotonic()) + len(data) * 8 / (float(megabits) * 1e6)
+                await queue.put((link_free_at[is_answer] + way["delay"], kind, stream, data))
         except (OSError, asyncio.IncompleteReadError):
             pass
         await queue.put(None)
@@ -245,23 +251,40 @@ def fetch(url, row, at):
     return (time.monotonic() - began) * 1000
 
 
-def ask_alone(args, clusters, row, at):
-    """Returns the median of what the slowest cluster takes by itself, ms. They take turns, as below, so that each finds the processor's
-    caches filled by the others."""
-    return statistics.median(max(fetch(cluster.url, row, at) for cluster in clusters) for _ in range(args.repeat))
+def ask_by_turns(args, clusters, relays, url, row, at):
+    """Returns three medians, ms: the slowest cluster by itself, all of them with a machine for each, and the difference of the two.
 
-
-def ask_by_turns(args, relays, url, row, at):
-    """Returns the median of what a query would take with a machine for each cluster, ms."""
+    Both are timed in each round, since the speed of a shared machine changes from second to second. By themselves the clusters take
+    turns too, so that each finds the processor's caches filled by the others."""
     for relay in relays:
         relay.say("turns on")
-    times = []
+    rounds = []
     for _ in range(args.repeat):
+        alone = max(fetch(cluster.url, row, at) for cluster in clusters)
         took = fetch(url, row, at)
         busy = [relay.say("count")[1] for relay in relays]
-        times.append(took - sum(busy) + max(busy))
+        apart = took - sum(busy) + max(busy)
+        rounds.append((alone, apart, apart - alone))
     for relay in relays:
         relay.say("turns off")
+    return [statistics.median(column) for column in zip(*rounds)]
+
+
+def round_trip_ms(args, relay):
+    """Returns the median time of an HTTP/2 ping through a relay, which is a little more than its delay."""
+    times = []
+    with socket.create_connection(("127.0.0.1", relay.port), timeout=60) as connection, connection.makefile("rb") as answers:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.sendall(PREFACE + bytes([0, 0, 0, SETTINGS, 0, 0, 0, 0, 0]))
+        for _ in range(args.repeat):
+            began = time.monotonic()
+            connection.sendall(bytes([0, 0, 8, PING, 0, 0, 0, 0, 0]) + bytes(8))
+            kind = None
+            while kind != PING:
+                head = answers.read(HEAD_BYTES)
+                kind = head[3]
+                answers.read(int.from_bytes(head[:3]))
+            times.append((time.monotonic() - began) * 1000)
     return statistics.median(times)
 
 
@@ -289,19 +312,19 @@ def cell(value):
 
 def measure_queries(args, clusters, relays, over, thanos, at):
     """Prints a row a query: alone and over all, with the bytes that the last cluster sent for one execution."""
+    round_trip = round_trip_ms(args, relays[0])
+    print(f"A round trip takes {round_trip:.1f} ms")
     titles = ["slowest cluster alone, ms", "all three, ms", "with a machine for each, ms",
               "the latter less alone and a round trip, ms", "kB from one cluster"]
     titles += ["Thanos, ms", "kB from one cluster to Thanos"] if thanos else []
     print(f"\n| query | {' | '.join(titles)} |\n|{'---|' * (len(titles) + 1)}")
     sums = [0, 0]
     for name, row in queries(args).items():
-        alone = ask_alone(args, clusters, row, at)
         relays[-1].say("count")
         far = ask(args, over.url, row, at)
         sent = [relays[-1].say("count")[0] / (args.repeat + 1)]
-        apart = ask_by_turns(args, relays, over.url, row, at)
-        more = apart - alone - args.round_trip_ms
-        cells = [alone, far, apart, more, sent[0] / 1000]
+        alone, apart, more = ask_by_turns(args, clusters, relays, over.url, row, at)
+        cells = [alone, far, apart, more - round_trip, sent[0] / 1000]
         relays[-1].say("count")
         if thanos:
             theirs = ask(args, thanos.url, row, at)
@@ -312,13 +335,17 @@ def measure_queries(args, clusters, relays, over, thanos, at):
     print(f"\nFrom one cluster for all of them: {sums[0] / 1000:.0f} kB; to Thanos {sums[1] / 1000:.0f} kB")
 
 
-def measure_losses(args, relays, over, doubled, at):
-    """Prints what a query takes while a cluster is dead or silent."""
+def measure_losses(args, relays, over, over_two, doubled, at):
+    """Prints what one more cluster costs, and what a query takes while a cluster is dead or silent."""
     query, part = "sum(up)", {"time": at, "partial_response": "true"}
     print("\n| one cluster of three | ms |\n|---|---|")
-    two = median_of(args, over.url, 'sum(up{region=~"eu|us"})', time=at)
-    print(f"| asked of two, the third is left out by its label | {two:.1f} |")
-    print(f"| asked of all three | {median_of(args, over.url, query, time=at):.1f} |", flush=True)
+    # A query that is no work, so that three clusters need not wait for two cores.
+    of_two, of_all = 'sum(absent_metric{region=~"eu|us"})', "sum(absent_metric)"
+    cases = {"only two are configured": (over_two, of_two), "the third is left out by its label": (over, of_two), "all three are asked": (over, of_all)}
+    rounds = [[time_one(querier.url, text, time=at)[0] for querier, text in cases.values()] for _ in range(5 * args.repeat)]
+    for case, times in zip(cases, zip(*rounds)):
+        print(f"| a query without series: {case} | {statistics.median(times):.2f} |")
+    print(f"| `{query}` of all three | {median_of(args, over.url, query, time=at):.1f} |", flush=True)
     relays[-1].say("cut")
     began = time.monotonic()
     while time_one(over.url, query, time=at)[1] == 200:
@@ -350,6 +377,7 @@ def main():
     parser.add_argument("--series", type=int, default=100_000, help="of each cluster")
     parser.add_argument("--minutes", type=int, default=120)
     parser.add_argument("--round-trip-ms", type=int, default=80)
+    parser.add_argument("--megabits", type=int, default=1000, help="per second, of each relay in each direction")
     parser.add_argument("--repeat", type=int, default=5)
     args = parser.parse_args()
     os.makedirs(args.data, exist_ok=True)
@@ -365,12 +393,14 @@ def main():
         second = Relay(args, addresses[-1])
         over = start_over(args, "over", [(name, [relay]) for name, relay in zip(NAMES, relays)])
         programs.append(over)
+        over_two = start_over(args, "over-two", [(name, [relay]) for name, relay in zip(NAMES[:2], relays)])
+        programs.append(over_two)
         doubled = start_over(args, "doubled", [(NAMES[-1], [relays[-1], second])])
         programs.append(doubled)
         thanos = start_thanos(args, relays) if args.thanos else None
         programs += [thanos] if thanos else []
         measure_queries(args, programs[:3], relays, over, thanos, at)
-        measure_losses(args, relays, over, doubled, at)
+        measure_losses(args, relays, over, over_two, doubled, at)
     finally:
         for program in reversed(programs):
             program.stop()

@@ -2,27 +2,30 @@
 """What closed doors cost: the same writes and queries to two small clusters, one open, one with TLS and users for HTTP and with certificates and
 a key between its processes.
 
-    bench/doors.py --norn PATH [--rounds 300] [--series 5000]
+    bench/doors.py --promload PATH --norn PATH [--series 50000] [--minutes 30] [--repeat 10]
 
-Each has three ingesters and a querier. Requests go to both by turns over connections that stay open, so whatever else the machine does meets both
-alike. Processor time is that of all processes of a cluster. Everything runs on 127.0.0.1 and stops by itself. Needs Python 3 and openssl.
+Each has three ingesters and a querier. The requests are those of beside.py and of the standard set of queries.py; the load generator speaks no
+TLS, so they are recorded from it first. They go to both clusters by turns over connections that stay open, so whatever else the machine does
+meets both alike. Processor time is that of all processes of a cluster. Everything runs on 127.0.0.1 and stops by itself. Needs Python 3 and openssl.
 """
 
 import argparse
 import http.client
-import json
+import http.server
 import os
 import ssl
+import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-import urllib.parse
 
 from beside import cpu_seconds
-from explosion import free_ports, snappy, write_request
+from explosion import free_ports
 
 PROCESSES = ["ingester-0", "ingester-1", "ingester-2", "querier"]
+QUERIER = PROCESSES.index("querier")
 PORTS = 3 * len(PROCESSES)
 # The user `me` with the password `secret`.
 WEB = """
@@ -30,7 +33,6 @@ tls_server_config: {cert_file: own.pem, key_file: own.key}
 basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//EmViS}
 """
 HEADERS = {"Authorization": "Basic bWU6c2VjcmV0"}
-QUERIES = ["load", "sum by (pod) (rate(load[5m]))", "count(load)"]
 FIRST_ANSWER_SECONDS_MAX = 120
 
 
@@ -52,7 +54,7 @@ def certificates(directory):
 class Cluster:
     """Three ingesters and a querier, open or closed."""
 
-    def __init__(self, norn, directory, first, is_closed):
+    def __init__(self, norn, directory, first, is_closed, shards=3):
         self.first, self.is_closed, self.processes, self.connections = first, is_closed, [], {}
         self.context = ssl.create_default_context(cafile=f"{directory}/ca.pem") if is_closed else None
         ingesters = ", ".join(f"{{name: ingester-{at}, address: '127.0.0.1:{first + 2 * at}'}}" for at in range(3))
@@ -63,7 +65,7 @@ class Cluster:
             otlp = "" if name == "querier" else f", otlp_listen_address: '127.0.0.1:{first + 2 * len(PROCESSES) + at}'"
             config = f"""
 norn:
-  cluster: {{name: local, {tls if is_closed else ''}shards: 3, ingesters: [{ingesters}]}}
+  cluster: {{name: local, {tls if is_closed else ''}shards: {shards}, ingesters: [{ingesters}]}}
   node: {{name: {name}, zone: {name}, grpc_listen_address: '127.0.0.1:{first + 2 * at}', http_listen_address: '127.0.0.1:{first + 2 * at + 1}'{otlp}}}
   storage: {{path: {home}/data}}
   objstore: {{type: FILESYSTEM, config: {{directory: {os.path.dirname(home)}/objects}}}}
@@ -89,12 +91,8 @@ norn:
             connection.close()
             return 0, str(error).encode(), 0
 
-    def write(self, turn, body):
-        headers = {"Content-Encoding": "snappy", "Content-Type": "application/x-protobuf"}
-        return self.ask(turn % 3, "POST", "/api/v1/write", body, headers)
-
-    def query(self, turn):
-        return self.ask(3, "GET", "/api/v1/query?" + urllib.parse.urlencode({"query": QUERIES[turn % len(QUERIES)]}))
+    def is_answering(self):
+        return self.ask(QUERIER, "GET", "/api/v1/query?query=up")
 
     def cpu(self):
         return sum(cpu_seconds(process.pid) for process in self.processes)
@@ -118,25 +116,74 @@ def until_answered(cluster, what, ask):
     sys.exit(f"{what} of the {'closed' if cluster.is_closed else 'open'} cluster: {status} {text[:300]}")
 
 
-def compare(clusters, rounds, action):
-    """Has both do the same by turns; returns the median latency in ms and the processor time in ms of each."""
+def record(args, answer, command, path, *words):
+    """Returns the requests that the load generator sends, as method, path, body and headers; `answer` gives each its response."""
+    requests = []
+
+    class Recorder(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            requests.append((self.command, self.path, body, {name: value for name, value in self.headers.items() if name.lower() != "host"}))
+            text = answer(*requests[-1])
+            self.send_response(200)
+            self.send_header("Content-Length", len(text))
+            self.end_headers()
+            self.wfile.write(text)
+
+        do_POST = do_GET
+
+        def log_message(self, *_):
+            pass
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}{path}"
+        subprocess.run([args.promload, command, "--url", url, *map(str, words)], capture_output=True)
+        server.shutdown()
+    return requests or sys.exit(f"promload {command} sent nothing")
+
+
+def compare(clusters, requests):
+    """Sends each request to both by turns; returns the latencies in ms, and the processor time in seconds, of each cluster."""
     before, times = [cluster.cpu() for cluster in clusters], [[], []]
-    for turn in range(rounds):
+    for turn, request in enumerate(requests):
         # Who comes first changes, since the second one finds warm caches.
         for at in (0, 1) if turn % 2 else (1, 0):
-            status, text, seconds = action(clusters[at], turn)
+            status, text, seconds = clusters[at].ask(*request)
             if not 200 <= status < 300:
                 sys.exit(f"{status} {text[:300]}")
-            times[at].append(seconds)
-    cpu = [(cluster.cpu() - start) * 1000 / rounds for cluster, start in zip(clusters, before)]
-    return [sorted(of)[len(of) // 2] * 1000 for of in times], cpu
+            times[at].append(seconds * 1000)
+    return times, [cluster.cpu() - start for cluster, start in zip(clusters, before)]
+
+
+def measure(args, clusters):
+    """Returns the rows of the table: what was measured, of the open cluster and of the closed one."""
+    start = int(time.time()) // 60 * 60 - args.minutes * 60
+    writes = record(args, lambda *_: b"", "ingest", "/api/v1/write", "--series", args.series, "--start", start,
+                    "--duration", f"{args.minutes}m", "--concurrency", 1)
+    for cluster in clusters:
+        until_answered(cluster, "the first write", lambda: cluster.ask(0, *writes[0]))
+        until_answered(cluster, "the first query", cluster.is_answering)
+    write_times, write_cpu = compare(clusters, [(turn % QUERIER, *request) for turn, request in enumerate(writes)])
+    queries = record(args, lambda *request: clusters[0].ask(QUERIER, *request)[1], "query", "", "--at", start + args.minutes * 60,
+                     "--repeat", 1, "--param", "nocache=1")
+    queries = list({request[:3]: request for request in queries}.values())
+    query_times, query_cpu = compare(clusters, [(QUERIER, *request) for request in queries for _ in range(args.repeat)])
+    medians = lambda times: [statistics.median(times[at:at + args.repeat]) for at in range(0, len(times), args.repeat)]
+    return [(f"{len(writes)} writes, median latency, ms", *map(statistics.median, write_times)),
+            ("their processor time, s", *write_cpu),
+            (f"{len(queries)} queries, sum of median latencies, ms", *(sum(medians(times)) for times in query_times)),
+            ("their processor time, s", *query_cpu)]
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--norn", required=True)
-    parser.add_argument("--rounds", type=int, default=300)
-    parser.add_argument("--series", type=int, default=5000)
+    parser.add_argument("--promload", required=True)
+    for name, default in [("series", 50_000), ("minutes", 30), ("repeat", 10)]:
+        parser.add_argument(f"--{name}", type=int, default=default)
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         certificates(directory)
@@ -145,22 +192,13 @@ def main():
         first = free_ports(2 * PORTS)
         clusters = [Cluster(args.norn, directory, first + at * PORTS, is_closed) for at, is_closed in enumerate([False, True])]
         try:
-            labels = [[("__name__", "load"), ("id", str(at)), ("pod", f"p{at % 50}")] for at in range(args.series)]
-            # Written beforehand, so that the machine's time goes to the servers.
-            start = int(time.time() * 1000) - args.rounds * 100
-            bodies = [snappy(write_request(labels, start + turn * 100)) for turn in range(args.rounds)]
-            for cluster in clusters:
-                until_answered(cluster, "the first write", lambda: cluster.write(0, bodies[0]))
-                until_answered(cluster, "the first query", lambda: cluster.query(0))
-            rows = [("write", compare(clusters, args.rounds, lambda cluster, turn: cluster.write(turn, bodies[turn]))),
-                    ("query", compare(clusters, args.rounds, lambda cluster, turn: cluster.query(turn)))]
+            rows = measure(args, clusters)
         finally:
             for cluster in clusters:
                 cluster.stop()
-    print("| | open, ms | closed, ms | more |\n|---|---|---|---|")
-    for name, (latency, cpu) in rows:
-        for what, (is_open, is_closed) in (("median latency", latency), ("processor time", cpu)):
-            print(f"| {name}, {what} | {is_open:.2f} | {is_closed:.2f} | {100 * (is_closed / is_open - 1):+.1f} % |")
+    print("| | open | closed | more |\n|---|---|---|---|")
+    for name, is_open, is_closed in rows:
+        print(f"| {name} | {is_open:.2f} | {is_closed:.2f} | {100 * (is_closed / is_open - 1):+.1f} % |")
 
 
 if __name__ == "__main__":

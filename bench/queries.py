@@ -2,19 +2,23 @@
 """Asks Norn and its peers the same queries about the same samples and prints latency, CPU and memory side by side.
 
     bench/queries.py --promload PATH --data DIR [--norn PATH] [--prometheus PATH] [--victoria-metrics PATH]
-                     [--series 100000] [--minutes 120] [--repeat 5] [--only NAME]... [--set NAME]... [--match TEXT]
+                     [--series 100000] [--minutes 120] [--repeat 5] [--rounds 3] [--only NAME]... [--set NAME]... [--match TEXT]
 
 Sets: `standard` is promload's own, `heavy` is heavy_queries.tsv. Each is asked at two times: 65 minutes behind the border of a
-two-hour window, when Norn has the last hour in memory, and 37 minutes behind it, when half of that hour lies in a block. What was ingested into DIR stays there and is used again by the
-next run, as are the answers of systems that a run leaves out with --only: measuring Norn again is cheap. A system is restarted between
-the load and the queries, so that no garbage of the load counts. CPU is that of the server, as /proc has it, per execution; peak
-memory is the most that was resident while the set ran. Only processes started here are stopped.
+two-hour window, when Norn has the last hour in memory, and 37 minutes behind it, when half of that hour is in a block. All systems run at
+once and get each query by turns, at both times and in several rounds, since the speed of a shared machine changes from second to second.
+
+What was ingested into DIR stays there and is used again by the next run. A system is restarted between the load and the queries, so that no
+garbage of the load counts. CPU is that of the server, as /proc has it, per execution; peak memory is the most that was resident while the
+queries of a set ran. Only processes started here are stopped.
 """
 
 import argparse
+import contextlib
 import json
 import os
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -113,45 +117,34 @@ def ask(args, server, at, line):
     with tempfile.NamedTemporaryFile("w", suffix=".tsv") as one:
         one.write(line + "\n")
         one.flush()
+        server.forget_peak()
         before = cpu_seconds(server.pid)
         _, result = promload(args, "query", "--url", server.url, "--file", one.name, "--at", at, "--repeat", args.repeat,
                              "--param", "nocache=1")
         used = cpu_seconds(server.pid) - before
     row = result["queries"][0]
     row["cpu_ms"] = used * 1000 / (args.repeat + 1)
+    row["peak_mb"] = memory_mb(server.pid)[0]
     return row
 
 
-def measure(args, name):
-    data = os.path.join(args.data, name)
-    at = load(args, name, data)
-    results = {}
-    with Server(args, name, data) as server:
-        settle(server.pid)
-        for set_name, lines in sets(args):
-            for position in POSITIONS:
-                server.forget_peak()
-                before_mb = memory_mb(server.pid)[1]
-                rows = [ask(args, server, at - (POSITIONS[0] - position) * 60, line) for line in lines]
-                results[title(set_name, position)] = {"rows": rows, "before_mb": before_mb, "peak_mb": memory_mb(server.pid)[0]}
-    return results
+def combined(rounds):
+    """Returns one row for the rounds of a query."""
+    if failed := [row for row in rounds if "error" in row]:
+        return failed[0]
+    figures = {"p50_ms": statistics.median, "cpu_ms": statistics.mean, "peak_mb": max}
+    return rounds[0] | {key: combine(row[key] for row in rounds) for key, combine in figures.items()}
 
 
-def title(set_name, position):
-    return f"{set_name}, {position} min behind a border"
-
-
-def answers(args, name):
-    """Measures a system, or takes what an earlier run measured."""
-    path = os.path.join(args.data, f"{name}.answers.json")
-    known = json.load(open(path)) if os.path.exists(path) else {}
-    if not args.only or name in args.only:
-        fresh = measure(args, name)
-        if not args.match:
-            known.update(fresh)
-            json.dump(known, open(path, "w"))
-        return fresh
-    return known
+def measure(args, servers, at, lines):
+    """Returns the rows of a set by position, system and query."""
+    rows = {position: {name: {} for name in servers} for position in POSITIONS}
+    turns = [(position, name) for position in POSITIONS for name in servers]
+    for line in lines:
+        rounds = [[ask(args, servers[name], at - (POSITIONS[0] - position) * 60, line) for position, name in turns] for _ in range(args.rounds)]
+        for (position, name), of_turn in zip(turns, zip(*rounds)):
+            rows[position][name][line.split("\t")[0]] = combined(of_turn)
+    return rows
 
 
 def cell(row):
@@ -168,23 +161,22 @@ def verdict(row, reference):
     return "differ"
 
 
-def table(set_name, found, reference):
-    """Prints one set: a row a query, then the sums."""
-    names = list(found)
-    rows = {name: {row["name"]: row for row in found[name][set_name]["rows"]} for name in names}
+def table(set_name, rows, reference):
+    """Prints one set: a row for each query, then the sums."""
+    names = list(rows)
     print(f"\n| {set_name}: p50 ms (server CPU ms) | " + " | ".join(names) + " | norn / best peer | answers beside Prometheus |")
     print("|" + "---|" * (len(names) + 3))
     for query, mine in rows["norn"].items():
-        of = {name: rows[name].get(query, {"error": "not asked"}) for name in names}
+        of = {name: rows[name][query] for name in names}
         peers = [row["p50_ms"] for name, row in of.items() if not name.startswith("norn") and "p50_ms" in row]
         ratio = f"{mine['p50_ms'] / max(min(peers), 0.05):.2f}" if peers and "p50_ms" in mine else ""
         same = verdict(mine, of[reference]) if reference in of else ""
         print(f"| {query} | " + " | ".join(cell(of[name]) for name in names) + f" | {ratio} | {same} |")
     for title, total in [("sum of p50, s", "p50_ms"), ("CPU of a pass, s", "cpu_ms")]:
-        sums = [sum(row.get(total, 0) for row in found[name][set_name]["rows"] if row["name"] in rows["norn"]) for name in names]
+        sums = [sum(row.get(total, 0) for row in rows[name].values()) for name in names]
         print(f"| **{title}** | " + " | ".join(f"{value / 1000:.3f}" for value in sums) + " | | |")
-    for title, key in [("resident before, MB", "before_mb"), ("resident peak, MB", "peak_mb")]:
-        print(f"| **{title}** | " + " | ".join(f"{found[name][set_name][key]:.0f}" for name in names) + " | | |")
+    peaks = [max(row.get("peak_mb", 0) for row in rows[name].values()) for name in names]
+    print("| **resident peak, MB** | " + " | ".join(f"{peak:.0f}" for peak in peaks) + " | | |", flush=True)
     for query, mine in rows["norn"].items():
         if "error" in mine:
             print(f"{query}: {mine['error']}", file=sys.stderr)
@@ -201,15 +193,21 @@ def main():
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--minutes", type=int, default=120)
     parser.add_argument("--repeat", type=int, default=5)
-    parser.add_argument("--only", action="append", help="measure only this system, and show what is known of the others")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--only", action="append", help="beside Norn, measure only this system")
     parser.add_argument("--set", action="append", choices=["standard", "heavy"], help="only this set")
-    parser.add_argument("--match", default="", help="only queries whose name contains this; not kept")
+    parser.add_argument("--match", default="", help="only queries whose name contains this")
     args = parser.parse_args()
     os.makedirs(args.data, exist_ok=True)
-    found = {name: answers(args, name) for name in commands(args, 0, "", "")}
-    for set_name in (title(name, position) for name, _ in sets(args) for position in POSITIONS):
-        if set_name in found.get("norn", {}):
-            table(set_name, {name: known for name, known in found.items() if set_name in known}, "prometheus")
+    names = [name for name in commands(args, 0, "", "") if not args.only or name in ["norn", *args.only]]
+    at = min(load(args, name, os.path.join(args.data, name)) for name in names)
+    with contextlib.ExitStack() as running:
+        servers = {name: running.enter_context(Server(args, name, os.path.join(args.data, name))) for name in names}
+        for server in servers.values():
+            settle(server.pid)
+        for set_name, lines in sets(args):
+            for position, rows in measure(args, servers, at, lines).items():
+                table(f"{set_name}, {position} min behind a border", rows, "prometheus")
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Runs `norn standalone` at a usual size and at ten times that, and prints how time and memory grow.
 
-    bench/scale.py --promload PATH [--norn PATH] [--promtool PATH] [--only series|blocks|rules|queries]...
+    bench/scale.py --promload PATH [--norn PATH] [--promtool PATH] [--only series|listings|blocks|rules|queries]...
 
 series:  500,000 and 5,000,000 series get 12 samples each, and are counted by a query.
+listings: 100,000 and 1,000,000 series; the slowest of some listings whose selectors have a regular expression.
 blocks:  200 and 2,000 imported blocks; a restart, and a query that reads them all.
 rules:   1,000 and 10,000 recording rules over 10,000 series, each evaluated once in 30 seconds.
 queries: 10 and 100 range queries at once over 100,000 series.
@@ -23,7 +24,7 @@ import time
 import urllib.parse
 import urllib.request
 
-from beside import STOP_SECONDS_MAX, cpu_seconds, free_port, memory_mb, promload, wait_ready
+from beside import STOP_SECONDS_MAX, cpu_seconds, free_port, memory_mb, promload, settle, wait_ready
 from explosion import wait_until
 
 SHARDS = 10
@@ -31,6 +32,9 @@ RULE_INTERVAL_SECONDS = 30
 RULES_OF_GROUP = 10
 # Further apart than the longest block, so that the compactor leaves them as they are.
 BLOCK_DISTANCE_SECONDS = 15 * 86400
+LISTINGS = [("labels", '{pod=~".*a.*"}'), ("label/__name__/values", '{__name__=~".*a.*"}'), ("label/pod/values", '{job=~".*a.*"}'),
+            ("series", '{__name__=~"u.", pod=~".*auth.*"}')]
+LISTING_REPEATS = 10
 
 
 class Standalone:
@@ -93,6 +97,21 @@ def series(args, directory, count):
     return norn.figures
 
 
+def listings(args, directory, count):
+    with Standalone(args, directory) as norn:
+        norn.ingest(count, 1)
+        settle(norn.process.pid)
+        figures = []
+        for path, selector in LISTINGS:
+            with norn.measured():
+                for _ in range(LISTING_REPEATS):
+                    if not norn.get(path, **{"match[]": selector}):
+                        sys.exit(f"{path} of {selector} is empty")
+            seconds, cpu, memory = norn.figures
+            figures.append((seconds / LISTING_REPEATS, cpu / LISTING_REPEATS, memory))
+    return max(figures)
+
+
 def blocks(args, directory, count):
     pods, times = 200, count // SHARDS
     first = int(time.time()) - (times + 1) * BLOCK_DISTANCE_SECONDS
@@ -142,7 +161,7 @@ def queries(args, directory, count):
     return norn.figures
 
 
-USUAL = {series: 500_000, blocks: 200, rules: 1_000, queries: 10}
+USUAL = {series: 500_000, listings: 100_000, blocks: 200, rules: 1_000, queries: 10}
 
 
 def main():
@@ -160,7 +179,7 @@ def main():
         for count in (usual, 10 * usual):
             with tempfile.TemporaryDirectory(prefix="norn-bench-") as directory:
                 figures.append(load(args, directory, count))
-        cells = [f"{small:.1f}, {large:.1f} ({large / small:.1f})" for small, large in zip(*figures)]
+        cells = [f"{small:.3g}, {large:.4g} ({large / small:.1f})" for small, large in zip(*figures)]
         print(f"| {usual:,} {load.__name__} | " + " | ".join(cells) + " |", flush=True)
 
 
