@@ -41,7 +41,7 @@ service::metrics! {
     pub(crate) struct MergeMetrics in "norn_compactor_merge" {
         /// 1 while this compactor merges blocks
         pub(crate) running: Gauge = "running",
-        /// Merges under way in the cluster
+        /// Merges running in the cluster
         pub(crate) jobs_open: Gauge = "jobs_open",
         /// Merges that could begin, as last planned here
         pub(crate) jobs_planned: Gauge = "jobs_planned",

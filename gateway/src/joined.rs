@@ -55,9 +55,9 @@ impl<K: Clone + Eq + Hash, T: Clone> SingleFlight<K, T> {
     {
         let flight = {
             let mut flights = self.flights.lock();
-            let under_way = flights.get(&key).and_then(WeakShared::upgrade);
+            let in_progress = flights.get(&key).and_then(WeakShared::upgrade);
             // Work that is already done may be older than the caller's request.
-            under_way.filter(|flight| flight.peek().is_none()).unwrap_or_else(|| {
+            in_progress.filter(|flight| flight.peek().is_none()).unwrap_or_else(|| {
                 let flight = work().map(|outcome| outcome.map_err(Arc::new)).boxed().shared();
                 flights.extend(flight.downgrade().map(|weak| (key.clone(), weak)));
                 flight

@@ -145,7 +145,7 @@ impl StoreService {
         BlockFaults { catalogue: self.catalogue.clone() }
     }
 
-    async fn place(&self) -> InFlight {
+    async fn permit(&self) -> InFlight {
         let permit = Arc::clone(&self.selects).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         self.metrics.selects_in_flight.inc();
@@ -158,8 +158,8 @@ impl StoreService {
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
             aggregate: aggregate_from_wire(request.aggregate)?,
             resolution: ResolutionRange {
-                wish_ms: request.resolution_wish_ms,
-                most_ms: request.resolution_most_ms,
+                preferred_ms: request.resolution_wish_ms,
+                coarsest_ms: request.resolution_most_ms,
             },
             series_max: if request.series_limit == 0 {
                 self.select_series_max
@@ -169,7 +169,7 @@ impl StoreService {
             bytes_max: self.select_bytes_max,
         };
         let asked = self.asked(request.scope).await?;
-        let in_flight = self.place().await;
+        let in_flight = self.permit().await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
         let memory = self.engine.memory().query(u64::MAX);
         let SelectedSeries { series, mut memory } =
@@ -194,7 +194,7 @@ impl StoreService {
             series_max: if series_limit == 0 { self.select_series_max } else { series_limit as usize },
             bytes_max: self.select_bytes_max,
         };
-        let in_flight = self.place().await;
+        let in_flight = self.permit().await;
         let frames = self.engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
         let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
         let frames = frames.into_iter().flatten().map(move |frame| {

@@ -30,7 +30,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before the peers are asked again.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// The number of rounds without progress after which the awaited peers are logged.
-const ROUNDS_PER_WORD: u32 = 25;
+const ROUNDS_PER_LOG: u32 = 25;
 
 /// Determines which node this process is, and records it in the data directory.
 ///
@@ -48,7 +48,7 @@ pub async fn admit(
         if !data.was_dismissed() {
             return Ok(identity);
         }
-        warn!(node = %identity.node, "this node had left the cluster for good: its data directory is emptied, and it joins as a new one");
+        warn!(node = %identity.node, "node was removed from the cluster; emptying its data directory and joining as a new node");
         data.renew()?;
     }
     let admission = AdmissionService { own, first, connector };
@@ -86,7 +86,7 @@ impl AdmissionService<'_> {
                     founding: self.founding(peers.chain([disk_id.to_vec()]).collect()),
                 });
             }
-            if round % ROUNDS_PER_WORD == 0 {
+            if round % ROUNDS_PER_LOG == 0 {
                 let silent = self.peers().zip(&answers).filter(|(_, answer)| answer.is_none());
                 let silent: Vec<&str> = silent.map(|(peer, _)| peer.name.as_str()).collect();
                 let what = if own.is_some() { "all first ingesters" } else { "the cluster to be founded" };

@@ -92,12 +92,12 @@ impl IngestService {
         mut requests: Streaming<AppendRequest>,
         answers: mpsc::Sender<Result<AppendResponse, Status>>,
     ) {
-        let mut under_way: FuturesUnordered<BoxFuture<'static, AppendResponse>> = FuturesUnordered::new();
+        let mut in_progress: FuturesUnordered<BoxFuture<'static, AppendResponse>> = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                Some(answer) = under_way.next() => if answers.send(Ok(answer)).await.is_err() { return },
-                request = requests.message(), if under_way.len() < STREAM_IN_FLIGHT_MAX => {
+                Some(answer) = in_progress.next() => if answers.send(Ok(answer)).await.is_err() { return },
+                request = requests.message(), if in_progress.len() < STREAM_IN_FLIGHT_MAX => {
                     // A broken stream and an ended one are the same: its writer is gone.
                     let Ok(Some(mut request)) = request else { return };
                     let sequence = request.sequence;
@@ -107,7 +107,7 @@ impl IngestService {
                         Ok(()) => self.submit(request).await,
                         Err(refusal) => Err(refusal),
                     };
-                    under_way.push(Box::pin(self.clone().answer(sequence, sent, submitted)));
+                    in_progress.push(Box::pin(self.clone().answer(sequence, sent, submitted)));
                 }
             }
         }

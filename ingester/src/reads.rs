@@ -77,7 +77,7 @@ impl ReadAdmission {
         if !leads && scope.consistency() == Consistency::Leader {
             return Err(not_leader(replica.group.leader().and_then(address).as_deref()));
         }
-        let (how, age) = match self.make_sure(&replica).await {
+        let (how, age) = match self.confirm_current(&replica).await {
             Ok(()) if leads => (How::Leader, Duration::ZERO),
             Ok(()) => (How::Follower, Duration::ZERO),
             Err(refusal) => (How::Stale, recent_enough(&replica, &scope).ok_or(refusal)?),
@@ -93,10 +93,10 @@ impl ReadAdmission {
     }
 
     /// Returns once a replica holds everything that was acknowledged before the call.
-    async fn make_sure(&self, replica: &ShardReplica) -> Result<(), Status> {
+    async fn confirm_current(&self, replica: &ShardReplica) -> Result<(), Status> {
         let barrier = tokio::time::timeout(BARRIER_PATIENCE, replica.group.read_barrier()).await;
         let silent = |_| {
-            let text = format!("shard {} cannot make sure here that it knows everything", replica.shard);
+            let text = format!("shard {} cannot confirm that this replica is up to date", replica.shard);
             status(ErrorKind::Unavailable, text)
         };
         barrier.map_err(silent)?.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))

@@ -41,7 +41,7 @@ impl UnreadableReplicas {
     }
 
     async fn report(&self, replica: String, unreadable: &NewerFormat, over: &CancellationToken) {
-        error!(replica, reason = %unreadable, "replica stopped, the others go on");
+        error!(replica, reason = %unreadable, "replica stopped; other replicas continue");
         let gate = self.context.gate(replica);
         gate.close(unreadable.to_string());
         self.count.inc();

@@ -182,14 +182,14 @@ impl AdminClient<'_> {
             if left == 0 {
                 writeln!(
                     out,
-                    "{} holds nothing any more: stop it for good, or run norn drain --undo {0}",
+                    "{} holds nothing any more: stop it permanently, or run norn drain --undo {0}",
                     member.name
                 )?;
                 return Ok(());
             }
             if Instant::now() >= deadline {
                 let text = format!(
-                    "{} still holds {left} replicas, and others go on taking them over: is there another ingester with room?",
+                    "{} still holds {left} replicas, which are still moving to others: is there another ingester with room?",
                     member.name
                 );
                 return Err(FatalError::failed(text).into());

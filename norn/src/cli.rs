@@ -269,7 +269,7 @@ fn line(error: &clap::Error) -> String {
         ErrorKind::InvalidValue if error.get(ContextKind::ValidValue).is_some() => {
             let given = context(error, ContextKind::InvalidValue).join(" ");
             let known = context(error, ContextKind::ValidValue).join(", ");
-            format!("{given:?} is no value of {}: one of {known}", argument.join(" "))
+            format!("{given:?} is not a valid value for {}: one of {known}", argument.join(" "))
         }
         ErrorKind::UnknownArgument => {
             let advice = match context(error, ContextKind::SuggestedArg).first() {

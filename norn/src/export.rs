@@ -21,7 +21,7 @@ use crate::fault::FatalError;
 use crate::import::progress::SampleProgress;
 use crate::server::ServerAddress;
 use openmetrics::WrittenCounts;
-use remote::{ReadError, RemoteWriteServer};
+use remote::{ReadError, RemoteReadServer};
 
 /// The length of the windows requested for text, ms; a window that is too large for the server is halved.
 const TEXT_WINDOW_MS: i64 = 24 * 3_600_000;
@@ -30,7 +30,7 @@ const WINDOW_MS_MIN: i64 = 60_000;
 
 /// One export in progress.
 struct RunningExport {
-    server: RemoteWriteServer,
+    server: RemoteReadServer,
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
     progress: SampleProgress,
@@ -133,7 +133,7 @@ fn random_id(range: BlockRange) -> io::Result<BlockId> {
 
 impl RunningExport {
     fn new(flags: &ExportFlags) -> Result<Self, FatalError> {
-        let server = RemoteWriteServer(ServerAddress::new(&flags.url, &flags.http)?);
+        let server = RemoteReadServer(ServerAddress::new(&flags.url, &flags.http)?);
         let selector = |text: &String| {
             promql::parse_selector(text)
                 .map_err(|error| FatalError::usage(format!("--match {text:?}: {error}")))

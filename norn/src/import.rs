@@ -206,7 +206,7 @@ impl From<MakeError> for ImportError {
 
 fn stop(what: &str, error: &dyn std::error::Error) -> ImportError {
     ImportError::Stop(FatalError::failed(format!(
-        "{what}: {}: run the same import again, it goes on where it stopped",
+        "{what}: {}: run the same import again, it continues where it stopped",
         service::chain(error)
     )))
 }

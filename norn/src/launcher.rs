@@ -221,7 +221,7 @@ async fn watch(
                 }
                 Some(ended) => {
                     let again = table::again(plan, &ended.name);
-                    println!("{} (pid {}) {}; the others go on. Start it again: {again}", ended.name, ended.pid, ended.how);
+                    println!("{} (pid {}) {}; the others keep running. Start it again: {again}", ended.name, ended.pid, ended.how);
                 }
             },
         }

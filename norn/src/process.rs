@@ -141,7 +141,7 @@ async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
             FatalError::failed(format!("{what}: {reason}: check the disk, then start this node again"))
         }
         noted = dismissed(ingester) => match noted {
-            Ok(()) => FatalError::failed("this node left the cluster for good: start it again to join as a new one"),
+            Ok(()) => FatalError::failed("this node was removed from the cluster: start it again to join as a new one"),
             Err(error) => FatalError::of("ingester", &error),
         },
     }
@@ -167,7 +167,7 @@ async fn listen_for_clusters(
 fn answer_clusters(context: &ServiceContext, listener: Option<ClustersListener>, routes: Option<Routes>) {
     if let (Some(ClustersListener { socket, tls }), Some(routes)) = (listener, routes) {
         let shutdown = context.shutdown().cancelled_owned();
-        let serve = proto::connect::serve_everybody(socket, routes, tls, shutdown);
+        let serve = proto::connect::serve_public(socket, routes, tls, shutdown);
         context.spawn("server for other clusters", serve);
     }
 }

@@ -143,7 +143,7 @@ pub(crate) async fn build(
     access::follow(&credentials, context);
     if credentials.keys.is_none() && credentials.tls.is_none() && settings.node.grpc.is_some() {
         warn!(
-            "there is no cluster key, so whoever reaches the gRPC port can change and delete everything: name one in norn.cluster.key_file"
+            "there is no cluster key, so anyone who reaches the gRPC port can change and delete everything: name one in norn.cluster.key_file"
         );
     }
     let guard = CallGuard::new(credentials.clone());

@@ -182,7 +182,7 @@ pub async fn serve(
 ///
 /// # Errors
 /// When the listener fails for good.
-pub async fn serve_everybody(
+pub async fn serve_public(
     listener: TcpListener,
     routes: Routes,
     tls: Option<Arc<FollowedValue<Acceptor>>>,

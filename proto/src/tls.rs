@@ -116,7 +116,7 @@ impl ClusterTls {
         let name = ServerName::try_from(name).map_err(|_| {
             let cluster = &files.cluster;
             format!(
-                "the cluster's name {cluster:?} cannot stand in a certificate: take letters, digits and -"
+                "the cluster's name {cluster:?} cannot be used in a certificate: use letters, digits and -"
             )
         })?;
         let is_optional = files.is_optional;

@@ -14,7 +14,7 @@ use tonic::server::NamedService;
 use tower::{Service, ServiceExt as _};
 
 /// How many requests are read and answered concurrently: at the maximum size they use 1 GiB together.
-const PLACES: usize = 16;
+const CONCURRENT_CALLS_MAX: usize = 16;
 /// The timeout of one request, including its body.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ pub struct ConcurrencyLimited<S> {
 impl<S> ConcurrencyLimited<S> {
     /// Wraps a service in the limit.
     pub fn new(service: S) -> Self {
-        Self { service, permits: Arc::new(Semaphore::new(PLACES)) }
+        Self { service, permits: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
     }
 }
 
@@ -82,7 +82,8 @@ mod tests {
             let request = Request::builder().uri(path).body(Body::empty()).expect("a request");
             in_turn.clone().oneshot(request)
         };
-        let (endless, good) = futures::join!(join_all((0..PLACES).map(|_| ask("/endless"))), ask("/good"));
+        let (endless, good) =
+            futures::join!(join_all((0..CONCURRENT_CALLS_MAX).map(|_| ask("/endless"))), ask("/good"));
         for answer in endless {
             assert_eq!(answer.expect("an answer").headers()["grpc-status"], "4");
         }

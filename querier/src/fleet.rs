@@ -275,11 +275,11 @@ fn allow_missing<T>(answer: Result<Vec<T>, StorageError>, partial: bool) -> Part
 
 /// Returns the kind of a status; a status from the transport has a source, and means that the peer is unreachable.
 pub(crate) fn kind_of(status: &Status) -> ErrorKind {
-    if is_away(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
+    if is_unreachable(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
 }
 
 /// Returns whether a status comes from the transport: the peer did not answer.
-pub(crate) fn is_away(status: &Status) -> bool {
+pub(crate) fn is_unreachable(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 

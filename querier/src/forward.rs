@@ -53,12 +53,12 @@ const IDLE_MAX: usize = 16;
 const TLS_WANTED: &[u8] = b"Client sent an HTTP request to an HTTPS server.\n";
 
 /// Headers that apply to one connection only, and are not forwarded.
-static OF_CONNECTION: [HeaderName; 7] =
+static HOP_BY_HOP_HEADERS: [HeaderName; 7] =
     [CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE];
 /// Identifies a new silence, so that sending it again creates no duplicate.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The response headers that are passed back to the sender.
-static TOLD: [HeaderName; 6] = [
+static FORWARDED_HEADERS: [HeaderName; 6] = [
     CACHE_CONTROL,
     CONTENT_TYPE,
     RETRY_AFTER,
@@ -121,7 +121,7 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
         Ok(body) => body,
         Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
     };
-    OF_CONNECTION.iter().for_each(|name| drop(parts.headers.remove(name)));
+    HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let push = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
     let addresses = forward.order(&forward.session.state());
@@ -218,11 +218,11 @@ impl PushForwarder {
         let answer =
             connection.send(request).await.map_err(|error| self.failed(address, error.to_string()))?;
         let status = answer.status();
-        let told = TOLD.iter().filter_map(|name| {
+        let reported = FORWARDED_HEADERS.iter().filter_map(|name| {
             let value = answer.header(name);
             Some((name.clone(), HeaderValue::from_str(value).ok().filter(|_| !value.is_empty())?))
         });
-        let told: HeaderMap = told.collect();
+        let reported: HeaderMap = reported.collect();
         let body = connection.read(answer, ANSWER_BYTES_MAX).await;
         let body = body.map_err(|error| self.failed(address, error.to_string()))?;
         if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
@@ -234,7 +234,7 @@ impl PushForwarder {
         drop(late);
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = status;
-        *response.headers_mut() = told;
+        *response.headers_mut() = reported;
         Ok(response)
     }
 

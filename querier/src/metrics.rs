@@ -103,7 +103,7 @@ impl QuerierMetrics {
             ),
             (
                 "norn_querier_queries_failed",
-                "Queries without a result, those whose caller went away included",
+                "Queries without a result, including those whose caller disconnected",
                 &self.failed,
             ),
             (

@@ -47,7 +47,11 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
         version: state.version,
         level: state.level.0,
         next_level,
-        members: state.members.values().map(|told| member(told, software.get(&told.node))).collect(),
+        members: state
+            .members
+            .values()
+            .map(|reported| member(reported, software.get(&reported.node)))
+            .collect(),
         control,
         shards: shards(state, &mut replicas),
         jobs: jobs(state),
@@ -80,26 +84,26 @@ async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusRe
 async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports {
     let ingesters: Vec<&ClusterMember> = state.live(MemberRole::Ingester).collect();
     let answers = join_all(ingesters.iter().map(|ingester| ask(connector, ingester))).await;
-    let mut told = IngesterReports::default();
+    let mut reported = IngesterReports::default();
     for (ingester, answer) in ingesters.into_iter().zip(answers) {
         match answer {
             Ok(status) => {
                 let of_node = |group: GroupStatus| ((group.group, ingester.node), raft(group));
-                told.replicas.extend(status.groups.into_iter().map(of_node));
+                reported.replicas.extend(status.groups.into_iter().map(of_node));
                 // Only the leader of the control group knows the members' releases.
                 if !status.software.is_empty() {
                     let of_member = |one: MemberSoftware| (NodeId(one.node), (one.release, one.level));
-                    told.software = status.software.into_iter().map(of_member).collect();
-                    told.next_level = status.next_level;
+                    reported.software = status.software.into_iter().map(of_member).collect();
+                    reported.next_level = status.next_level;
                 }
             }
             Err(reason) => {
                 let place = format!("ingester {} at {}", ingester.name, ingester.grpc_address);
-                told.warnings.push(format!("{place} does not tell of its replicas: {reason}"));
+                reported.warnings.push(format!("{place} does not report its replicas: {reason}"));
             }
         }
     }
-    told
+    reported
 }
 
 #[async_trait]
@@ -161,14 +165,14 @@ fn member(member: &ClusterMember, software: Option<&(String, u32)>) -> MemberSta
     }
 }
 
-fn replica(state: &ControlState, group: u32, node: NodeId, told: &mut ReplicaStatuses) -> ReplicaStatus {
+fn replica(state: &ControlState, group: u32, node: NodeId, reported: &mut ReplicaStatuses) -> ReplicaStatus {
     let member = state.members.get(&node);
     ReplicaStatus {
         node: node.0,
         name: member.map(|member| member.name.clone()).unwrap_or_default(),
         live: member.is_some_and(|member| member.live),
         leaving: false,
-        raft: told.remove(&(group, node)),
+        raft: reported.remove(&(group, node)),
     }
 }
 
@@ -176,7 +180,7 @@ fn hosted(placement: &GroupPlacement, replica: ReplicaStatus) -> ReplicaStatus {
     ReplicaStatus { leaving: placement.leaving.contains(&NodeId(replica.node)), ..replica }
 }
 
-fn shards(state: &ControlState, told: &mut ReplicaStatuses) -> Vec<ShardStatus> {
+fn shards(state: &ControlState, reported: &mut ReplicaStatuses) -> Vec<ShardStatus> {
     let map = &state.shard_map;
     let mut slots = BTreeMap::<ShardId, u32>::new();
     let ends = map.runs.iter().skip(1).map(|(first, _)| *first).chain([model::ids::SLOT_COUNT]);
@@ -199,7 +203,7 @@ fn shards(state: &ControlState, told: &mut ReplicaStatuses) -> Vec<ShardStatus> 
             blocks,
             block_bytes,
             settled: shard.settled,
-            replicas: shard.hosts().map(|node| hosted(shard, replica(state, id.0, node, told))).collect(),
+            replicas: shard.hosts().map(|node| hosted(shard, replica(state, id.0, node, reported))).collect(),
         }
     };
     map.shards.iter().map(status).collect()

@@ -30,7 +30,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::fleet::{
-    CallError, DataFleet, ServedAnswer, ViewTerms, is_away, is_worth_another_try, kind_of, store_client,
+    CallError, DataFleet, ServedAnswer, ViewTerms, is_unreachable, is_worth_another_try, kind_of,
+    store_client,
 };
 use crate::plan::HeadScope;
 use crate::reads::HeadReads;
@@ -290,7 +291,7 @@ impl DataFleet {
             return LeaderAnswer::Final(StorageError::with_source(kind_of(&status), text, status));
         }
         self.metrics.retries.inc();
-        if is_away(&status) {
+        if is_unreachable(&status) {
             self.replicas.note_silent(&address);
         }
         match leader_address(&status) {

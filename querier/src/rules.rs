@@ -16,7 +16,7 @@ use proto::rules::{
 use session::ClusterSession;
 use storage::StorageError;
 
-use crate::targets::{ANSWER_TIMEOUT, missing, told};
+use crate::targets::{ANSWER_TIMEOUT, missing, reported};
 
 /// Asks the rulers.
 pub(crate) struct RulersPort {
@@ -31,18 +31,18 @@ impl RulersPort {
 
     async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, String> {
         let request = GroupsRequest { without_alerts: alerts == AlertList::LeftOut };
-        told(tokio::time::timeout(ANSWER_TIMEOUT, self.client(ruler)?.groups(request)).await)
+        reported(tokio::time::timeout(ANSWER_TIMEOUT, self.client(ruler)?.groups(request)).await)
     }
 
     async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, String> {
         let mut client = self.client(ruler)?;
-        told(tokio::time::timeout(ANSWER_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
+        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.alertmanagers(AlertmanagersRequest {})).await)
     }
 }
 
 impl RulersPort {
     /// Returns all groups in wire format, sorted, and a warning per ruler that did not answer.
-    pub(crate) async fn told(&self, alerts: AlertList) -> (Vec<wire::Group>, Vec<String>) {
+    pub(crate) async fn reported(&self, alerts: AlertList) -> (Vec<wire::Group>, Vec<String>) {
         let state = self.session.state();
         let rulers: Vec<&ClusterMember> = state.live(MemberRole::Ruler).collect();
         let answers = join_all(rulers.iter().map(|ruler| self.ask(ruler, alerts))).await;
@@ -73,7 +73,7 @@ impl RulersPort {
 #[async_trait]
 impl RulesSource for RulersPort {
     async fn groups(&self, alerts: AlertList, _: &[String]) -> Result<RuleGroups, StorageError> {
-        let (groups, warnings) = self.told(alerts).await;
+        let (groups, warnings) = self.reported(alerts).await;
         Ok(RuleGroups { groups: groups_from_wire(groups, alerts), warnings })
     }
 

@@ -75,7 +75,7 @@ pub(crate) fn convert(frame: SelectFrame) -> Result<Vec<PartSeries>, StorageErro
     let series = read_frame(frame, encoded).map_err(|error| {
         StorageError::with_source(
             ErrorKind::Corrupt,
-            format!("a peer sent what is no answer: {error}"),
+            format!("malformed response from a peer: {error}"),
             error,
         )
     })?;

@@ -34,7 +34,7 @@ pub(crate) struct ScrapersPort {
 impl ScrapersPort {
     async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, String> {
         let mut client = self.client(scraper)?;
-        told(tokio::time::timeout(ANSWER_TIMEOUT, client.targets(TargetsRequest {})).await)
+        reported(tokio::time::timeout(ANSWER_TIMEOUT, client.targets(TargetsRequest {})).await)
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, String> {
@@ -44,7 +44,7 @@ impl ScrapersPort {
 }
 
 /// Returns the answer of a scraper or ruler, or why there is none.
-pub(crate) fn told<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
+pub(crate) fn reported<T>(answer: Result<Result<Response<T>, Status>, Elapsed>) -> Result<T, String> {
     let answer = answer.map_err(|_| format!("no answer within {} seconds", ANSWER_TIMEOUT.as_secs()))?;
     answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
@@ -57,7 +57,7 @@ pub(crate) fn missing(member: &ClusterMember, reason: &str) -> String {
 
 impl ScrapersPort {
     /// Returns all targets in wire format, and a warning per scraper that did not answer.
-    pub(crate) async fn told(&self) -> (TargetsResponse, Vec<String>) {
+    pub(crate) async fn reported(&self) -> (TargetsResponse, Vec<String>) {
         let state = self.session.state();
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let answers = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
@@ -91,9 +91,9 @@ fn target_metadata(entry: wire::TargetMetadata) -> TargetMetadata {
 #[async_trait]
 impl TargetsSource for ScrapersPort {
     async fn targets(&self, _: &[String]) -> Result<Targets, StorageError> {
-        let (told, warnings) = self.told().await;
-        let active = told.active.into_iter().map(active).collect();
-        let dropped = told.dropped.into_iter().map(dropped).collect();
+        let (reported, warnings) = self.reported().await;
+        let active = reported.active.into_iter().map(active).collect();
+        let dropped = reported.dropped.into_iter().map(dropped).collect();
         let mut targets = Targets { active, dropped, warnings };
         // Every scraper discovers everything, so each reports the same dropped targets.
         let key = |target: &DroppedTarget| (target.scrape_pool.clone(), target.discovered_labels.clone());
@@ -118,7 +118,7 @@ impl TargetsSource for ScrapersPort {
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.metadata(request.clone())).await;
-            told(answer)
+            reported(answer)
         };
         let answers = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
@@ -156,7 +156,7 @@ impl TargetsSource for ScrapersPort {
                     return Err(StorageError::new(ErrorKind::NotFound, status.message()));
                 }
                 answer => {
-                    let reason = told(answer).err().unwrap_or_default();
+                    let reason = reported(answer).err().unwrap_or_default();
                     last = StorageError::new(ErrorKind::Unavailable, missing(scraper, &reason));
                 }
             }

@@ -181,9 +181,9 @@ impl ViewWithStores {
                 // Lists omit stores that do not answer, with a warning.
                 let (found, missing) = source.ask_all(Completeness::Partial, may_have, ask_one).await?;
                 warnings.extend(missing);
-                for (values, told) in found {
+                for (values, reported) in found {
                     lists.push(values);
-                    warnings.extend(told);
+                    warnings.extend(reported);
                 }
             }
         }

@@ -284,8 +284,8 @@ impl ClusterView {
             series_limit: self.select_max(request) as u64,
             newest_only: request.wanted == WantedSamples::Newest,
             aggregate: request.aggregate.code(),
-            resolution_wish_ms: request.resolution.wish_ms,
-            resolution_most_ms: request.resolution.most_ms,
+            resolution_wish_ms: request.resolution.preferred_ms,
+            resolution_most_ms: request.resolution.coarsest_ms,
         };
         let call = |client: StoreClient<Channel>, scope| {
             select(client, wire::SelectRequest { scope: Some(scope), ..base.clone() }, memory.clone())

@@ -3,7 +3,7 @@
 //!
 //! 1. [`GroupAlerts::begin`] takes the group over in the book, and continues with the alerts that another ruler left there.
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
-//! 3. [`GroupAlerts::tell`] passes the alerts that are due to the senders. Built-in notifiers read them from the book instead.
+//! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due to the senders. Built-in notifiers read them from the book instead.
 //!
 //! Below the cluster level that introduces the book, alerts exist only in this process.
 
@@ -26,7 +26,7 @@ use crate::expand::{TemplateExpander, generator_url};
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
 use crate::query::LiveQueriers;
-use crate::senders::{AlertSenders, TellRight};
+use crate::senders::{AlertSenders, SendRight};
 use crate::{AlertSettings, RulerError};
 
 /// How often the last slots of rules with alerts are committed to the book, if nothing else changed.
@@ -285,7 +285,7 @@ impl GroupAlerts {
         for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
             if let (_, Err(reason)) = self.session.change_notifications(&command).await? {
                 let group = &self.group.name;
-                warn!(group, %reason, "those who notify do not remember that alerts are over");
+                warn!(group, %reason, "cannot store resolved alerts for notifiers");
             }
         }
         Ok(())
@@ -351,7 +351,7 @@ impl GroupAlerts {
     }
 
     /// Sends a rule's alerts to the Alertmanagers.
-    pub(crate) async fn tell(
+    pub(crate) async fn send_alerts(
         &self,
         place: (usize, &AlertingRule),
         at_ms: TimestampMs,
@@ -361,7 +361,7 @@ impl GroupAlerts {
     }
 
     /// Resends the last state while the rule's query gets no answer: silence would count as a resolution.
-    pub(crate) async fn tell_unanswered(
+    pub(crate) async fn resend_last_state(
         &self,
         place: (usize, &AlertingRule),
         at_ms: TimestampMs,
@@ -385,7 +385,7 @@ impl GroupAlerts {
     }
 
     /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
-    pub(crate) async fn tell_last_word(&self) {
+    pub(crate) async fn send_final(&self) {
         let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
         for (index, rule) in self.group.rules.iter().enumerate() {
             if let (RuleConfig::Alerting(rule), Some(memory)) = (rule, self.memory(index)) {
@@ -405,13 +405,13 @@ impl GroupAlerts {
         }
         let right = membership.map(|membership| {
             let lease = LeaseFence { lease: self.group.lease(), epoch: self.left.epoch.unwrap_or_default() };
-            Arc::new(TellRight { membership, lease })
+            Arc::new(SendRight { membership, lease })
         });
         let url = generator_url(&self.external_url(), &rule.expr);
         let senders = Arc::clone(&self.senders);
         let labels = self.external_labels();
         // Relabeling an alert storm takes long. The work continues even if this future is dropped.
-        let work = service::blocking(move || senders.tell(notices, &labels, &url, right.as_ref()));
+        let work = service::blocking(move || senders.send_alerts(notices, &labels, &url, right.as_ref()));
         if work.await.is_err() {
             warn!(rule = rule.alert, "telling Alertmanagers ended unexpectedly");
         }

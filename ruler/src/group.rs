@@ -118,8 +118,8 @@ impl GroupEvaluator {
     }
 
     /// Sends the firing alerts one last time, because this process has lost the cluster.
-    pub(crate) async fn tell_last_word(&self) {
-        self.alerts.tell_last_word().await;
+    pub(crate) async fn send_final(&self) {
+        self.alerts.send_final().await;
     }
 
     /// Evaluates all rules for one slot, as long as the membership is valid.
@@ -160,7 +160,7 @@ impl GroupEvaluator {
                     file,
                     group,
                     error = chain(&error),
-                    "the alert book was not told of the last evaluation"
+                    "cannot store the last evaluation in the alert book"
                 );
             }
         }
@@ -231,14 +231,14 @@ impl GroupEvaluator {
                     self.status.note_alerts(index, Vec::new());
                 }
                 if error.is_unanswered() {
-                    self.alerts.tell_unanswered((index, rule), slot_ms, membership).await;
+                    self.alerts.resend_last_state((index, rule), slot_ms, membership).await;
                 }
                 return Err(error);
             }
         };
         self.status.note_alerts(index, evaluation.active);
         // Send the alerts first: storing the series of many alerts takes long.
-        self.alerts.tell((index, rule), slot_ms, membership).await;
+        self.alerts.send_alerts((index, rule), slot_ms, membership).await;
         let series = evaluation.series.into_iter();
         let series = series.map(|(labels, value)| (labels, SampleValue::Float(value))).collect();
         self.store(index, series, slot_ms - self.group.query_offset_ms).await

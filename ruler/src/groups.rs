@@ -160,8 +160,8 @@ impl GroupWorkers {
         );
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
         let token = CancellationToken::new();
-        let (tell, left) = oneshot::channel();
-        let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, tell };
+        let (send_alerts, left) = oneshot::channel();
+        let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };
         let worker = GroupWorker { evaluator, schedule, lease: group.lease() };
         context.spawn(format!("rule group {}", group.key()), worker.run(life));
         RunningGroup { group, status, worker: Some(RetireSignal { token, left }) }

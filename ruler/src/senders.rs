@@ -2,7 +2,7 @@
 //!
 //! 1. `places` lists the Alertmanagers; the list changes with the configuration and with discovery.
 //! 2. Each has a `sender` with a `queue` of its own, which holds the newest state of each alert.
-//! 3. [`AlertSenders::tell`] relabels alerts and puts them into all queues.
+//! 3. [`AlertSenders::send_alerts`] relabels alerts and puts them into all queues.
 //!
 //! Source: Prometheus `notifier/`. Unlike there, no alert is dropped because an Alertmanager is unreachable for a while, and
 //! alerts wait until discovery has answered.
@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use self::message::AlertMessage;
-pub(crate) use self::message::TellRight;
+pub(crate) use self::message::SendRight;
 pub(crate) use self::metrics::SendersMetrics;
 use self::places::{AlertmanagerEndpoint, AlertmanagerEndpoints};
 use self::queue::AlertQueue;
@@ -175,12 +175,12 @@ impl AlertSenders {
 
     /// Queues alerts for all Alertmanagers. Without a right, they are the last alerts of a process that has lost the cluster.
     /// The cost grows with alerts times relabeling rules.
-    pub(crate) fn tell(
+    pub(crate) fn send_alerts(
         &self,
         notices: Vec<AlertNotice>,
         external_labels: &BTreeMap<String, String>,
         generator_url: &Arc<str>,
-        right: Option<&Arc<TellRight>>,
+        right: Option<&Arc<SendRight>>,
     ) {
         let now_ms = TimestampMs::now();
         let mut present = self.present.lock();

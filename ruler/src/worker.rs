@@ -49,13 +49,13 @@ pub(crate) struct WorkerLife {
     /// The state of the replaced group, sent once its worker has ended.
     pub(crate) former: Option<oneshot::Receiver<GroupMemory>>,
     /// Passes this worker's state to a successor; without a receiver, its series end.
-    pub(crate) tell: oneshot::Sender<GroupMemory>,
+    pub(crate) send_alerts: oneshot::Sender<GroupMemory>,
 }
 
 impl GroupWorker {
     /// Runs until shutdown, or until the group is retired. An evaluation in progress is dropped then.
     pub(crate) async fn run(mut self, life: WorkerLife) -> Result<(), Infallible> {
-        let WorkerLife { shutdown, retired, former, tell } = life;
+        let WorkerLife { shutdown, retired, former, send_alerts } = life;
         let turns = async {
             if let Some(former) = former {
                 // A worker that ended without sending its state left nothing.
@@ -73,7 +73,7 @@ impl GroupWorker {
             self.evaluator.metrics.held.dec();
             self.evaluator.status.set_held(false);
         }
-        if was_retired && let Err(left) = tell.send(self.evaluator.leave()) {
+        if was_retired && let Err(left) = send_alerts.send(self.evaluator.leave()) {
             let end = async {
                 self.evaluator.end_all(left).await;
                 self.give_up().await;
@@ -169,7 +169,7 @@ impl GroupWorker {
             lapsed = session.wait_lapsed(held.membership) => lapsed,
         };
         if lapsed.is_some_and(|ago| ago < LAST_WORD_WITHIN) {
-            self.evaluator.tell_last_word().await;
+            self.evaluator.send_final().await;
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use http::Request;
-use proto::connect::serve_everybody;
+use proto::connect::serve_public;
 use proto::foreign::{Pings, channel};
 use proto::tls::{Acceptor, Dialer, ListenerFiles, ServerFiles};
 use tests::pki::TestAuthority;
@@ -19,7 +19,7 @@ async fn start(files: Option<ListenerFiles>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     let tls = files.map(|files| Arc::new(Acceptor::open(files).expect("valid files")));
-    tokio::spawn(serve_everybody(listener, Routes::default(), tls, std::future::pending()));
+    tokio::spawn(serve_public(listener, Routes::default(), tls, std::future::pending()));
     address
 }
 

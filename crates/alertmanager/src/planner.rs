@@ -105,7 +105,7 @@ pub enum AlertStatus {
     /// Its receiver is notified at the group's next flush, or as soon as it answers.
     Waiting,
     /// Its receiver has no integration.
-    NobodyToTell,
+    NoIntegration,
 }
 
 /// Reason for a notification.

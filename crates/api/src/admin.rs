@@ -34,6 +34,6 @@ pub(crate) async fn clean_tombstones(served: Arc<QueryApi>, _: Params) -> Result
 
 pub(crate) async fn snapshot(served: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
     admin(&served)?;
-    let text = "snapshots are not supported: blocks lie in the object store, which can be copied at any time";
+    let text = "snapshots are not supported: blocks are in the object store, which can be copied at any time";
     Err(ApiError::NotFound(text.to_owned()))
 }

@@ -134,7 +134,7 @@ impl EmptyQuery<'_> {
             if let (Some(function), Some(counter)) = (meant, counter)
                 && function.args == [ValueType::Matrix]
             {
-                let text = format!("{} is no metric, but {} is a function", name.value, function.name);
+                let text = format!("{} is not a metric, but {} is a function", name.value, function.name);
                 hints.push(Hint { text, query: format!("{}({counter}[5m])", function.name), time_ms: None });
             }
         }

@@ -26,7 +26,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// When a sender may try again.
 const RETRY_AFTER_SECONDS: &str = "1";
 /// Maximum number of limits reported to one sender, besides that of the first refused sample.
-const LIMITS_TOLD_MAX: usize = 5;
+const LIMITS_REPORTED_MAX: usize = 5;
 /// Maximum number of families remembered as stored; beyond it, all are forgotten and stored again.
 const FAMILIES_MAX: usize = 100_000;
 
@@ -77,7 +77,7 @@ pub struct Intake {
     pairs: Arc<dyn HaPairs>,
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
-    told: StoredMetadata,
+    reported: StoredMetadata,
 }
 
 impl Intake {
@@ -88,7 +88,7 @@ impl Intake {
         observer: Arc<dyn PushObserver>,
     ) -> Arc<Self> {
         let slots = Semaphore::new(REQUESTS_MAX);
-        Arc::new(Self { appender, pairs, observer, slots, told: StoredMetadata::default() })
+        Arc::new(Self { appender, pairs, observer, slots, reported: StoredMetadata::default() })
     }
 
     /// Waits until one more request may be held in memory.
@@ -162,7 +162,7 @@ impl Intake {
     }
 
     async fn append(&self, protocol: Protocol, mut request: WriteRequest) -> Result<Pushed, StorageError> {
-        let told = self.told.keep_new(&mut request.metadata);
+        let reported = self.reported.keep_new(&mut request.metadata);
         let exemplars = request.series.iter().map(|series| series.exemplars.len() as u64).sum();
         // If the protocol reports written counts by kind, append each kind separately.
         let apart = match protocol {
@@ -173,7 +173,7 @@ impl Intake {
         let (floats, histograms) = tokio::join!(self.append_some(request), self.append_some(apart));
         let mut outcome = floats?;
         let histograms = histograms?;
-        self.told.note(told);
+        self.reported.note(reported);
         let written = |outcome: &AppendOutcome| outcome.accepted + outcome.duplicate;
         let samples = written(&outcome);
         let histogram_count = written(&histograms);
@@ -319,7 +319,7 @@ fn refusal(outcome: &AppendOutcome) -> Option<String> {
     let mut reasons: Vec<String> = outcome.first_refusal.iter().cloned().collect();
     let is_told = |reason: &str| outcome.first_refusal.as_ref().is_some_and(|first| first.contains(reason));
     let limits = outcome.limit_refusals.iter().filter(|refusal| !is_told(&refusal.reason));
-    reasons.extend(limits.take(LIMITS_TOLD_MAX).map(|refusal| refusal.reason.clone()));
+    reasons.extend(limits.take(LIMITS_REPORTED_MAX).map(|refusal| refusal.reason.clone()));
     if !counts.is_empty() {
         reasons.push(format!("samples refused: {}", counts.join(", ")));
     }

@@ -53,7 +53,7 @@ pub struct ActiveQuery {
     pub memory_bytes: u64,
 }
 
-struct Entry {
+struct RunningQuery {
     text: Arc<str>,
     started_ms: TimestampMs,
     began: Instant,
@@ -62,14 +62,14 @@ struct Entry {
 }
 
 #[derive(Default)]
-struct Active {
+struct RunningQueries {
     last_id: u64,
-    by_id: BTreeMap<u64, Entry>,
+    by_id: BTreeMap<u64, RunningQuery>,
 }
 
 /// Limits how many queries run at once, and how many wait.
-struct Gate {
-    places: Semaphore,
+struct QueryGate {
+    permits: Semaphore,
     queue: Semaphore,
 }
 
@@ -90,10 +90,10 @@ pub struct QueryPorts {
 /// Admits, tracks and cancels the queries of a process.
 pub struct Queries {
     ports: QueryPorts,
-    gate: Gate,
+    gate: QueryGate,
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
-    label_gate: Gate,
-    active: Mutex<Active>,
+    label_gate: QueryGate,
+    active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
 
@@ -115,14 +115,14 @@ fn span_of(asked: Asked<'_>) -> Span {
 }
 
 /// Removes a query from the list and notifies the observer, however the query ends.
-struct Tracked<'a> {
+struct TrackedQuery<'a> {
     queries: &'a Queries,
     id: u64,
     began: Instant,
     report: QueryReport,
 }
 
-impl Drop for Tracked<'_> {
+impl Drop for TrackedQuery<'_> {
     fn drop(&mut self) {
         let entry = self.queries.active.lock().by_id.remove(&self.id).expect("it is there until now");
         if entry.is_waiting {
@@ -147,8 +147,8 @@ impl Drop for Tracked<'_> {
 impl Queries {
     /// Creates an empty list.
     pub fn new(ports: QueryPorts) -> Self {
-        let gate = || Gate {
-            places: Semaphore::new(ports.limits.concurrency_max),
+        let gate = || QueryGate {
+            permits: Semaphore::new(ports.limits.concurrency_max),
             queue: Semaphore::new(ports.limits.queued_max),
         };
         Self { gate: gate(), label_gate: gate(), ports, active: Mutex::default(), ended: Mutex::default() }
@@ -202,7 +202,7 @@ impl Queries {
 
     async fn run_tracked<F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
-        tracked: &mut Tracked<'_>,
+        tracked: &mut TrackedQuery<'_>,
         (reach, timeout): (&Reach, Duration),
         options: QueryOptions,
         control: QueryControl,
@@ -210,8 +210,8 @@ impl Queries {
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let deadline = tracked.began + timeout;
         let turn = self.turn(&self.gate, deadline, timeout);
-        let place = tokio::select! {
-            place = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => place?,
+        let permit = tokio::select! {
+            permit = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => permit?,
             error = control.stopped() => return Err(error.into()),
         };
         tracked.report.queued = tracked.began.elapsed();
@@ -225,7 +225,7 @@ impl Queries {
         let evaluation = info_span!(target: "spans", "promqlEval");
         let view = || self.ports.views.view_of(reach);
         let (mut result, data) = read_fresh(view, run).instrument(evaluation).await?;
-        drop(place);
+        drop(permit);
         tracked.report.reads = data.reads();
         result.warnings.extend(tracked.report.reads.iter().filter_map(ShardRead::warning));
         tracked.report.succeeded = true;
@@ -279,14 +279,14 @@ impl Queries {
         run: impl Fn(V) -> F,
     ) -> Result<T, ApiError> {
         let timeout = self.engine().timeout();
-        let _place = self.turn(&self.label_gate, Instant::now() + timeout, timeout).await?;
+        let _permit = self.turn(&self.label_gate, Instant::now() + timeout, timeout).await?;
         Ok(read_fresh(view, run).await?.0)
     }
 
     /// Returns the queries that run or wait, the oldest first.
     pub fn active(&self) -> Vec<ActiveQuery> {
         let active = self.active.lock();
-        let shown = |(id, entry): (&u64, &Entry)| ActiveQuery {
+        let shown = |(id, entry): (&u64, &RunningQuery)| ActiveQuery {
             id: *id,
             text: Arc::clone(&entry.text),
             started_ms: entry.started_ms,
@@ -309,37 +309,42 @@ impl Queries {
         control.inspect(QueryControl::cancel).is_some()
     }
 
-    fn track(&self, text: &str, control: &QueryControl) -> Tracked<'_> {
+    fn track(&self, text: &str, control: &QueryControl) -> TrackedQuery<'_> {
         self.ports.observer.started();
         let began = Instant::now();
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
-        let entry =
-            Entry { text, started_ms: self.now_ms(), began, is_waiting: true, control: control.clone() };
+        let entry = RunningQuery {
+            text,
+            started_ms: self.now_ms(),
+            began,
+            is_waiting: true,
+            control: control.clone(),
+        };
         let mut active = self.active.lock();
         active.last_id += 1;
         let id = active.last_id;
         active.by_id.insert(id, entry);
         let report = QueryReport { origin: RequestOrigin::current(), ..QueryReport::default() };
-        Tracked { queries: self, id, began, report }
+        TrackedQuery { queries: self, id, began, report }
     }
 
     async fn turn<'a>(
         &self,
-        gate: &'a Gate,
+        gate: &'a QueryGate,
         deadline: Instant,
         timeout: Duration,
     ) -> Result<SemaphorePermit<'a>, ApiError> {
         // A permit is available at once only if no other query waits.
-        if let Ok(place) = gate.places.try_acquire() {
-            return Ok(place);
+        if let Ok(permit) = gate.permits.try_acquire() {
+            return Ok(permit);
         }
         let QueryLimits { concurrency_max, queued_max, .. } = *self.limits();
         let full = |_| ApiError::QueueFull { concurrency_max, queued_max };
         let _waiting = gate.queue.try_acquire().map_err(full)?;
-        let place = tokio::time::timeout_at(deadline, gate.places.acquire()).await;
+        let permit = tokio::time::timeout_at(deadline, gate.permits.acquire()).await;
         let timeout = format_duration_ms(timeout.as_millis() as u64);
-        let place = place.map_err(|_| ApiError::QueueTimeout { timeout, concurrency_max })?;
-        Ok(place.expect("the semaphore is never closed"))
+        let permit = permit.map_err(|_| ApiError::QueueTimeout { timeout, concurrency_max })?;
+        Ok(permit.expect("the semaphore is never closed"))
     }
 }
 

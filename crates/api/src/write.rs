@@ -56,13 +56,13 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
     };
     let mut response = pushed.respond(StatusCode::NO_CONTENT);
     if message == Message::V2 {
-        tell_written(&pushed, response.headers_mut());
+        set_written_headers(&pushed, response.headers_mut());
     }
     response
 }
 
 /// Sets the headers with the written counts; without them, 2.0 senders assume that nothing was written.
-fn tell_written(pushed: &Pushed, headers: &mut HeaderMap) {
+fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
     for (name, count) in [
         ("x-prometheus-remote-write-samples-written", pushed.samples),
         ("x-prometheus-remote-write-histograms-written", pushed.histograms),

@@ -331,10 +331,7 @@ fn check(spec: &BlockSpec, samples: &Samples) -> Result<(), String> {
     let Some(last) = timestamps.last() else { return Ok(()) };
     let range = spec.range;
     if !range.contains(*first) || !range.contains(*last) {
-        return Err(format!(
-            "samples from {first} to {last} lie outside of [{}, {})",
-            range.start, range.end
-        ));
+        return Err(format!("samples from {first} to {last} are outside [{}, {})", range.start, range.end));
     }
     Ok(())
 }

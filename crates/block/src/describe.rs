@@ -82,7 +82,7 @@ pub(crate) fn entry(
     let chunks: ChunksFacts = layout::lookup_json(entries, layout::KV_CHUNKS)?;
     let last: SectionPlace = layout::lookup_json(entries, layout::KV_PAGES)?;
     let tail_start = last.offset.checked_add(last.length).filter(|start| *start <= size_bytes);
-    let tail_start = tail_start.ok_or_else(|| format!("{last:?} lies outside of the file"))?;
+    let tail_start = tail_start.ok_or_else(|| format!("{last:?} is outside the file"))?;
     let is_there = |key: &str| entries.iter().any(|entry| entry.key == key);
     Ok(BlockMeta {
         id: layout::lookup(entries, layout::KV_BLOCK)?.parse()?,

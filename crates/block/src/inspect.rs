@@ -121,7 +121,7 @@ fn embedded(
     let value = file.key_values.iter().find(|(name, _)| name == key).map(|(_, value)| value);
     let value = value.ok_or_else(|| format!("no {key} in the metadata"))?;
     let place: SectionPlace = serde_json::from_str(value).map_err(|e| format!("{key}: {e}"))?;
-    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} lies outside of the file"))?;
+    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} is outside the file"))?;
     Ok((place, section::decode(kind, framed)?))
 }
 

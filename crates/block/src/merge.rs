@@ -133,7 +133,7 @@ pub async fn downsample(
             return Err(unlike("its slots do not make up whole ones"));
         }
         if !input.range.overlaps(&window.closed()) {
-            return Err(unlike("it lies outside of the window"));
+            return Err(unlike("it is outside the window"));
         }
     }
     let spec = BlockSpec { resolution_ms, range: window, ..spec };

@@ -26,7 +26,7 @@ pub(crate) fn read_samples(body: &[u8], out: &mut Samples) -> Result<(), ChunkEr
     let shown = cursor.bytes()?;
     let (encoding, _) = open_container(shown)?;
     if !matches!(encoding, ChunkEncoding::Sealed | ChunkEncoding::SealedWide) {
-        return Err(cursor.malformed("what is wrapped is no sealed chunk").into());
+        return Err(cursor.malformed("the wrapped chunk is not sealed").into());
     }
     let before = out.len();
     decode(shown, out)?;

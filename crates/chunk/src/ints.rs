@@ -255,7 +255,7 @@ fn read_block(cursor: &mut ByteCursor<'_>, codes: &mut [u64]) -> Result<(), Chun
     for _ in 0..patches {
         let position = usize::from(cursor.byte()?);
         let high = cursor.unsigned()?;
-        let code = codes.get_mut(position).ok_or_else(|| cursor.malformed("a patch lies past its block"))?;
+        let code = codes.get_mut(position).ok_or_else(|| cursor.malformed("a patch is past its block"))?;
         *code |= high.checked_shl(width).unwrap_or(0);
     }
     Ok(())

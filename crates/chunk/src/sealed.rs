@@ -165,7 +165,7 @@ fn read_decimals(
     let mut next = 0u64;
     for _ in 0..exceptions {
         let position = next.checked_add(cursor.unsigned()?).filter(|position| *position < samples as u64);
-        let position = position.ok_or_else(|| cursor.malformed("an exception lies past the last sample"))?;
+        let position = position.ok_or_else(|| cursor.malformed("an exception is past the last sample"))?;
         values[start + position as usize] = f64::from_bits(cursor.word()?);
         next = position + 1;
     }

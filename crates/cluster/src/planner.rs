@@ -32,15 +32,15 @@ pub fn plan(state: &ControlState, is_lost: &dyn Fn(NodeId) -> bool) -> Vec<Contr
     if let Some(next) = planner.next(control, voters, &BTreeMap::new(), true) {
         changes.push((GroupName::Control, control.epoch, next));
     }
-    let mut under_way = state.shard_map.shards.values().filter(|shard| !shard.settled).count();
+    let mut in_progress = state.shard_map.shards.values().filter(|shard| !shard.settled).count();
     for (id, shard) in &state.shard_map.shards {
-        let may_move = under_way == 0;
+        let may_move = in_progress == 0;
         let load = planner.load.clone();
         let wanted = (settings.replicas as usize).max(1);
-        let next = planner.next(shard, wanted, &load, may_move).filter(|_| under_way < CHANGES_MAX);
+        let next = planner.next(shard, wanted, &load, may_move).filter(|_| in_progress < CHANGES_MAX);
         if let Some(next) = next {
             planner.note(shard, &next);
-            under_way += usize::from(shard.settled);
+            in_progress += usize::from(shard.settled);
             changes.push((GroupName::Shard(*id), shard.epoch, next));
         }
     }

@@ -459,7 +459,7 @@ impl ControlState {
             return if own { Ok(ControlResponse::Leased { epoch: lease.epoch }) } else { Err(fault()) };
         }
         if self.leases.len() >= LEASES_MAX {
-            return Err(StateError::Limit(format!("{LEASES_MAX} leases stand, the most there may be")));
+            return Err(StateError::Limit(format!("{LEASES_MAX} leases are held, which is the limit")));
         }
         let epoch = self.next_epoch();
         self.leases.insert(name, Lease { holder: node, epoch });

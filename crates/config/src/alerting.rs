@@ -84,7 +84,8 @@ fn build_one(
     let discoveries = discovery::build_all(raw.take_discoveries(), place, sources, faults);
     faults.convert_given(&place.key("api_version"), raw.api_version.as_ref(), api_version);
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), |text| {
-        UrlScheme::parse(text).ok_or_else(|| format!("{} is no scheme, expected http or https", quote(text)))
+        UrlScheme::parse(text)
+            .ok_or_else(|| format!("{} is not a valid scheme, expected http or https", quote(text)))
     });
     let timeout = positive_duration(faults, &place.key("timeout"), raw.timeout.as_ref());
     let relabel = relabel::build_all(raw.relabel_configs, validation, &place.key("relabel_configs"), faults);

@@ -23,7 +23,7 @@ pub(crate) fn misplaced(text: &str, wanted: FileKind) -> Option<ConfigError> {
     let (line, message) = match wanted {
         _ if resource.is_some() => (
             resource,
-            "this is a Kubernetes resource, not the file in it: write what stands below data or spec into a file of its own",
+            "this is a Kubernetes resource, not the file in it: move the content of data or spec into a file of its own",
         ),
         FileKind::Configuration if is_list_of_targets(text) => {
             (Some(1), "this is a list of targets: name it under file_sd_configs of a scrape job")

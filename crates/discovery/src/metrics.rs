@@ -42,7 +42,7 @@ impl DiscoveryMetrics {
         );
         registry.register(
             "prometheus_sd_kubernetes_events",
-            "Objects that a Kubernetes API server told of",
+            "Objects that a Kubernetes API server reported",
             metrics.kubernetes_events.clone(),
         );
         registry.register(

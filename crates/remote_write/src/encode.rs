@@ -196,11 +196,11 @@ fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
             bytes(&mut series, number, &part);
         }
         if let Some(family) = family_of(group[0].labels.metric_name(), families) {
-            let mut told = Vec::new();
-            varint(&mut told, 1, type_code(family.metric_type));
-            varint(&mut told, 3, symbols.place(&family.help));
-            varint(&mut told, 4, symbols.place(&family.unit));
-            bytes(&mut series, 5, &told);
+            let mut reported = Vec::new();
+            varint(&mut reported, 1, type_code(family.metric_type));
+            varint(&mut reported, 3, symbols.place(&family.help));
+            varint(&mut reported, 4, symbols.place(&family.unit));
+            bytes(&mut series, 5, &reported);
         }
         bytes(&mut all, 5, &series);
     }
@@ -357,12 +357,12 @@ mod tests {
             ("e", MetricType::Gauge),
             ("f_total", MetricType::Counter),
         ];
-        let told = |(name, metric_type): (&str, MetricType)| {
+        let reported = |(name, metric_type): (&str, MetricType)| {
             let metadata =
                 MetricMetadata { family: name.to_owned(), metric_type, ..MetricMetadata::default() };
             (name.to_owned(), metadata)
         };
-        let families: MetadataByFamily = types.into_iter().map(told).collect();
+        let families: MetadataByFamily = types.into_iter().map(reported).collect();
         for (name, expected) in [
             ("a_total", Some("a")),
             ("b_info", Some("b")),

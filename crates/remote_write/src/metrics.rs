@@ -47,7 +47,7 @@ impl RemoteMetrics {
         own.register("samples", "Samples sent to remote storage", metrics.sent.clone());
         own.register(
             "samples_failed",
-            "Samples that remote storage refused for good",
+            "Samples that remote storage refused permanently",
             metrics.failed.clone(),
         );
         own.register(
@@ -57,7 +57,7 @@ impl RemoteMetrics {
         );
         own.register("samples_retried", "Samples sent again after a failure", metrics.retried.clone());
         own.register("samples_pending", "Samples that wait to be sent", metrics.pending.clone());
-        own.register("shards", "Requests under way", metrics.shards.clone());
+        own.register("shards", "Requests in flight", metrics.shards.clone());
         metrics
     }
 

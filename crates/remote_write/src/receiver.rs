@@ -199,7 +199,7 @@ impl RemoteReceiver {
     fn begin(self: &Arc<Self>, requests: &mut JoinSet<()>, now: Instant) {
         let metadata = std::mem::take(&mut *self.metadata.lock());
         if !metadata.is_empty() {
-            requests.spawn(Arc::clone(self).tell(metadata));
+            requests.spawn(Arc::clone(self).send_metadata(metadata));
         }
         while requests.len() < self.config.queue.shards_max {
             let mut lanes = self.lanes.lock();
@@ -211,7 +211,7 @@ impl RemoteReceiver {
     }
 
     /// Sends metadata once: it will be sent again anyway.
-    async fn tell(self: Arc<Self>, metadata: Vec<MetricMetadata>) {
+    async fn send_metadata(self: Arc<Self>, metadata: Vec<MetricMetadata>) {
         for part in metadata.chunks(self.config.queue.samples_per_send_max) {
             let bytes = encode::metadata(part);
             match self.sender.send(RemoteWriteMessage::V1, &bytes).await {

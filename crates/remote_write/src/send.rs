@@ -125,8 +125,8 @@ impl RemoteSender {
 
 /// Adds up the written counts that a receiver reports; `None` when it reports none.
 fn sum_of_written(headers: &[String]) -> Option<u64> {
-    let told = headers.iter().filter(|count| !count.is_empty());
-    told.map(|count| count.trim().parse::<u64>().unwrap_or_default()).reduce(u64::saturating_add)
+    let reported = headers.iter().filter(|count| !count.is_empty());
+    reported.map(|count| count.trim().parse::<u64>().unwrap_or_default()).reduce(u64::saturating_add)
 }
 
 /// Reads `Retry-After`: seconds, or a date.

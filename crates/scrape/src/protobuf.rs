@@ -33,7 +33,7 @@ pub(crate) struct ProtobufReader<'a> {
     /// Where the family begins, for errors.
     family_start: usize,
     /// The family's metadata entries that are still to be returned, the next one last.
-    told: Vec<MetadataStep>,
+    pending_metadata: Vec<MetadataStep>,
     /// The current metric, its samples, and the last one that was returned.
     metric: ProtobufMetric<'a>,
     parts: Vec<ProtobufPart<'a>>,
@@ -63,7 +63,7 @@ impl<'a> ProtobufReader<'a> {
             histograms,
             family: ProtobufFamily::default(),
             family_start: 0,
-            told: Vec::new(),
+            pending_metadata: Vec::new(),
             metric: ProtobufMetric::default(),
             parts: Vec::new(),
             part: 0,
@@ -85,7 +85,7 @@ impl<'a> ProtobufReader<'a> {
 
     fn read_entry(&mut self) -> Result<Option<ExpositionEntry<'a>>, ParseError> {
         loop {
-            if let Some(meta) = self.told.pop() {
+            if let Some(meta) = self.pending_metadata.pop() {
                 return Ok(Some(self.metadata(meta)));
             }
             if self.part + 1 < self.parts.len() {
@@ -118,8 +118,8 @@ impl<'a> ProtobufReader<'a> {
         self.family = ProtobufFamily::read(message).map_err(|error| self.malformed(error))?;
         if self.family.has_metrics() {
             self.family.check().map_err(|message| self.error(message))?;
-            self.told.extend([MetadataStep::Type, MetadataStep::Unit, MetadataStep::Help]);
-            self.told.retain(|meta| *meta != MetadataStep::Unit || !self.family.unit.is_empty());
+            self.pending_metadata.extend([MetadataStep::Type, MetadataStep::Unit, MetadataStep::Help]);
+            self.pending_metadata.retain(|meta| *meta != MetadataStep::Unit || !self.family.unit.is_empty());
         }
         Ok(true)
     }

@@ -53,13 +53,13 @@ pub fn choose<'a>(
     resolution: ResolutionRange,
 ) -> Vec<ChosenBlock<'a>> {
     let mut shards: BTreeMap<ShardId, BTreeMap<(bool, i64), Vec<&BlockMeta>>> = BTreeMap::new();
-    let is_fine = |meta: &&BlockMeta| meta.resolution_ms <= resolution.most_ms.max(0);
+    let is_fine = |meta: &&BlockMeta| meta.resolution_ms <= resolution.coarsest_ms.max(0);
     let blocks: Vec<&BlockMeta> = blocks.filter(is_fine).collect();
     // A finer block right before the range is not read, and yet no slots are needed there.
     let Some(coarsest) = blocks.iter().max_by_key(|meta| meta.resolution_ms) else { return Vec::new() };
     let within_reach = reach(coarsest, range);
     for meta in blocks.iter().copied().filter(|meta| meta.range.overlaps(&within_reach)) {
-        let is_above = meta.resolution_ms > resolution.wish_ms;
+        let is_above = meta.resolution_ms > resolution.preferred_ms;
         let order = if is_above { meta.resolution_ms } else { -meta.resolution_ms };
         shards.entry(meta.shard).or_default().entry((is_above, order)).or_default().push(meta);
     }
@@ -123,8 +123,13 @@ mod tests {
         }
     }
 
-    fn shown(blocks: &[BlockMeta], range: (i64, i64), wish_ms: i64, most_ms: i64) -> Vec<(u128, (i64, i64))> {
-        let resolution = ResolutionRange { wish_ms, most_ms };
+    fn shown(
+        blocks: &[BlockMeta],
+        range: (i64, i64),
+        preferred_ms: i64,
+        coarsest_ms: i64,
+    ) -> Vec<(u128, (i64, i64))> {
+        let resolution = ResolutionRange { preferred_ms, coarsest_ms };
         let chosen = choose(blocks.iter(), TimeRange::from_ms(range.0, range.1), resolution);
         chosen.iter().map(|one| (one.meta.id.0, (one.range.start.0, one.range.end.0))).collect()
     }
@@ -187,25 +192,25 @@ mod tests {
         #[test]
         fn one_resolution_answers_for_each_time_and_series(
             shapes in prop::collection::vec((prop::sample::select(vec![0, 5, 10]), 0..10i64, 1..6i64, split()), 0..9),
-            wish_ms in prop::sample::select(vec![0, 4, 5, 20]),
-            most_ms in prop::sample::select(vec![0, 5, i64::MAX]),
+            preferred_ms in prop::sample::select(vec![0, 4, 5, 20]),
+            coarsest_ms in prop::sample::select(vec![0, 5, i64::MAX]),
         ) {
-            let most_ms = most_ms.max(wish_ms);
+            let coarsest_ms = coarsest_ms.max(preferred_ms);
             let shape = |(id, (resolution, start, length, series)): (usize, (i64, i64, i64, SortRange))| {
                 block(id, resolution, (start * 10, (start + length) * 10), series)
             };
             let blocks: Vec<BlockMeta> = shapes.into_iter().enumerate().map(shape).collect();
             let range = TimeRange::from_ms(15, 120);
-            let chosen = choose(blocks.iter(), range, ResolutionRange { wish_ms, most_ms });
+            let chosen = choose(blocks.iter(), range, ResolutionRange { preferred_ms, coarsest_ms });
             for metric in ["a", "b", "c", "d"] {
                 let labels = LabelSet::from_pairs([("__name__", metric)]);
                 let holds = |meta: &BlockMeta, time_ms| {
                     meta.range.contains(time_ms) && meta.sort_range.contains(metric, || labels.stable_hash())
                 };
                 for time_ms in 15..=120 {
-                    let there = blocks.iter().filter(|meta| holds(meta, TimestampMs(time_ms)) && meta.resolution_ms <= most_ms);
+                    let there = blocks.iter().filter(|meta| holds(meta, TimestampMs(time_ms)) && meta.resolution_ms <= coarsest_ms);
                     let (fine, coarse): (Vec<i64>, Vec<i64>) =
-                        there.map(|meta| meta.resolution_ms).partition(|resolution| *resolution <= wish_ms);
+                        there.map(|meta| meta.resolution_ms).partition(|resolution| *resolution <= preferred_ms);
                     let expected = fine.into_iter().max().or(coarse.into_iter().min());
                     let answers = |one: &&ChosenBlock<'_>| {
                         holds(one.meta, TimestampMs(time_ms))

@@ -22,7 +22,7 @@ use crate::pins::{VersionPin, VersionPins};
 use crate::{KnownAlerts, SessionError};
 
 /// Heartbeats per lease: three may be lost before the holder must stop.
-const HEARTBEATS_A_LEASE: u32 = 5;
+const HEARTBEATS_PER_LEASE: u32 = 5;
 /// Share of a lease during which its holder may act, from sending the last successful heartbeat: 7 of 10.
 const LEASE_USE: f64 = 0.7;
 /// Maximum delay of a shutdown by leaving the cluster.
@@ -296,7 +296,7 @@ impl ClusterSession {
 
     /// Renews the membership until it ends.
     async fn renew(&self, lease: Duration) {
-        let mut ticks = tokio::time::interval(lease / HEARTBEATS_A_LEASE);
+        let mut ticks = tokio::time::interval(lease / HEARTBEATS_PER_LEASE);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;

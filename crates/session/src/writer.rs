@@ -58,7 +58,7 @@ service::metrics! {
         pub retries: Counter = "retries",
         /// Batches sent again with labels
         pub relabelled: Counter = "batches_relabelled",
-        /// Bytes of batches under way
+        /// Bytes of batches in flight
         pub in_flight_bytes: Gauge = "in_flight_bytes",
     }
 }

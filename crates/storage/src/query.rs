@@ -63,15 +63,15 @@ pub struct DownsampledSpan {
 pub struct ResolutionRange {
     /// The coarsest resolution that is as good as raw samples, ms; 0 for raw ones. Finer data is used where there is
     /// none this coarse.
-    pub wish_ms: i64,
+    pub preferred_ms: i64,
     /// The coarsest resolution that may be used where there is nothing finer, ms.
-    pub most_ms: i64,
+    pub coarsest_ms: i64,
 }
 
 impl Default for ResolutionRange {
     /// Returns raw samples, or the finest there are.
     fn default() -> Self {
-        Self { wish_ms: 0, most_ms: i64::MAX }
+        Self { preferred_ms: 0, coarsest_ms: i64::MAX }
     }
 }
 

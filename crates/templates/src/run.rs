@@ -20,10 +20,10 @@ use crate::value::{SafeKind, TemplateValue};
 /// Templates by name.
 pub(crate) type Templates = BTreeMap<String, Arc<Template>>;
 
-/// Maximum steps per run: a step is a command, a round of a loop, or [`TEXT_BYTES_A_STEP`] bytes of text.
+/// Maximum steps per run: a step is a command, a round of a loop, or [`TEXT_BYTES_PER_STEP`] bytes of text.
 const STEPS_MAX: usize = 1_000_000;
 /// This many bytes of text in a value count as a step, so that steps bound the memory too.
-const TEXT_BYTES_A_STEP: usize = 64;
+const TEXT_BYTES_PER_STEP: usize = 64;
 /// How many blocks, parentheses and templates may be open at once.
 const OPEN_MAX: usize = 100;
 

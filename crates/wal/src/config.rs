@@ -56,7 +56,7 @@ impl WalConfig {
     pub(crate) fn validate(&self) -> Result<(), WalError> {
         let fault = |reason| Err(WalError::Config { reason });
         if self.segment_bytes < SEGMENT_BYTES_MIN || self.segment_bytes > u64::from(u32::MAX) {
-            return fault("segment_bytes must lie between 4 KiB and 4 GiB");
+            return fault("segment_bytes must be between 4 KiB and 4 GiB");
         }
         if !self.segment_bytes.is_multiple_of(SEGMENT_BYTES_MIN) {
             return fault("segment_bytes must be a multiple of 4 KiB");

@@ -187,7 +187,7 @@ impl SegmentScan {
 
     /// Finds headers of this life at or after the offset; returns whether there is any, and the highest LSN that they
     /// call durable.
-    fn look_behind(&self, offset: usize) -> (bool, u64) {
+    fn scan_after(&self, offset: usize) -> (bool, u64) {
         let magic = BATCH_MAGIC.to_le_bytes();
         let mut found = (false, 0);
         for position in memmem::find_iter(&self.bytes[offset..], &magic) {
@@ -221,7 +221,7 @@ fn check_seam(previous: &SegmentScan, stop: &ScanStop, next: &SegmentHeader) -> 
 
 /// Decides whether the last segment ends in a torn tail or in damage, and cleans up a torn tail.
 fn end_log(scan: &SegmentScan, stop: &ScanStop, durable_upto: u64) -> Result<(), WalError> {
-    let (torn, durable_behind) = scan.look_behind(stop.offset);
+    let (torn, durable_behind) = scan.scan_after(stop.offset);
     let durable = durable_upto.max(stop.durable_upto).max(durable_behind);
     if stop.next_lsn <= durable {
         let reason =

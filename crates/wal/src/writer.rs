@@ -336,7 +336,7 @@ impl LogWriter {
     fn put_state(&mut self) -> Result<(), WalError> {
         let metas: Vec<(u32, GroupMeta)> = self.metas.iter().map(|(group, meta)| (*group, *meta)).collect();
         if (metas.len() * 4 * record_bytes(0)) as u64 > self.config.segment_bytes / 2 {
-            return Err(WalError::Config { reason: "segment_bytes is too small for so many groups" });
+            return Err(WalError::Config { reason: "segment_bytes is too small for this many groups" });
         }
         let none = LogId { term: 0, node: 0, index: 0 };
         for (group, meta) in metas {

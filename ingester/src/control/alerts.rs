@@ -22,9 +22,9 @@ use super::service::consensus_status;
 
 /// The maximum bytes of commands in flight. A lease command waits until all of them are on the disks of a majority, so an alert
 /// storm may not queue more than the size of one command.
-const UNDER_WAY_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+const IN_FLIGHT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =
-    assert!(alertmanager::COMMAND_BYTES_MAX <= UNDER_WAY_BYTES_MAX, "a longer one would wait for ever");
+    assert!(alertmanager::COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_MAX, "a longer one would wait for ever");
 
 /// Converts an alert book error into a control state error.
 pub(crate) fn refusal(error: &BookError) -> StateError {
@@ -39,13 +39,13 @@ pub(crate) struct AlertProposer {
     group: RaftGroup,
     feed: Arc<ControlFeed>,
     addresses: Arc<PeerAddresses>,
-    /// Permits for [`UNDER_WAY_BYTES_MAX`].
-    under_way: Semaphore,
+    /// Permits for [`IN_FLIGHT_BYTES_MAX`].
+    in_progress: Semaphore,
 }
 
 impl AlertProposer {
     pub(crate) fn new(group: RaftGroup, feed: Arc<ControlFeed>, addresses: Arc<PeerAddresses>) -> Arc<Self> {
-        Arc::new(Self { group, feed, addresses, under_way: Semaphore::new(UNDER_WAY_BYTES_MAX) })
+        Arc::new(Self { group, feed, addresses, in_progress: Semaphore::new(IN_FLIGHT_BYTES_MAX) })
     }
 
     /// Proposes a command that has been validated. All members must be able to read it.
@@ -58,7 +58,7 @@ impl AlertProposer {
             );
             return Err(status(ErrorKind::Conflict, message));
         }
-        let permit = self.under_way.acquire_many(command.len() as u32).await.expect("nobody closes it");
+        let permit = self.in_progress.acquire_many(command.len() as u32).await.expect("nobody closes it");
         let applied = self.group.propose(command).await;
         drop(permit);
         applied.map_err(|error| consensus_status(&error, |node| self.addresses.get(node)))

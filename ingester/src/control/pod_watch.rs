@@ -67,9 +67,9 @@ impl PodWatch {
             for pod in news {
                 match self.set.mark_unreachable(pod).await {
                     Ok(()) => {
-                        warn!(pod, "a pod does not answer; Services send nobody there until it is back")
+                        warn!(pod, "pod unreachable; marked not ready")
                     }
-                    Err(error) => warn!(pod, error, "a pod does not answer, and Kubernetes cannot be told"),
+                    Err(error) => warn!(pod, error, "pod unreachable; cannot mark it not ready"),
                 }
                 told.insert(pod.clone(), Instant::now());
             }

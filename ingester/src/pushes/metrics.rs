@@ -21,7 +21,7 @@ struct RequestLabel {
 service::metrics! {
     /// Metrics of pushed samples, by protocol.
     pub(crate) struct PushMetrics in "norn_push" {
-        /// Pushes answered, by what the sender was told
+        /// Pushes answered, by result
         requests: Family<RequestLabel, Counter> = "requests",
         /// Samples and histograms stored, or stored already
         samples: Family<ProtocolLabel, Counter> = "samples",

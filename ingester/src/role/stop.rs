@@ -72,7 +72,7 @@ impl IngesterRole {
     async fn drain(&self, timeout: Duration) {
         let order = |draining| ControlCommand::Drain { node: self.node, draining };
         if let Err(error) = self.session.propose(&order(true)).await {
-            warn!(%error, "cannot give the replicas away");
+            warn!(%error, "cannot drain replicas");
             return;
         }
         info!(?timeout, "giving all replicas to others");

@@ -33,12 +33,12 @@ pub(crate) async fn run(
     mut submissions: mpsc::Receiver<BatchSubmission>,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
-    let mut under_way: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
+    let mut in_progress: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            Some(()) = under_way.next() => {}
-            first = submissions.recv(), if under_way.len() < ENTRIES_IN_FLIGHT_MAX => {
+            Some(()) = in_progress.next() => {}
+            first = submissions.recv(), if in_progress.len() < ENTRIES_IN_FLIGHT_MAX => {
                 let Some(first) = first else { return Ok(()) };
                 let gathered = gather(first, &mut submissions);
                 // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
@@ -48,7 +48,7 @@ pub(crate) async fn run(
                     now_ms = replica.group.now_ms() => now_ms,
                 };
                 let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), gathered };
-                under_way.push(Box::pin(proposal.run(now_ms, addresses.clone())));
+                in_progress.push(Box::pin(proposal.run(now_ms, addresses.clone())));
             }
         }
     }

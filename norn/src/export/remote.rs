@@ -43,9 +43,9 @@ impl From<ServerError> for ReadError {
 }
 
 /// A server that supports remote read.
-pub(super) struct RemoteWriteServer(pub(super) ServerAddress);
+pub(super) struct RemoteReadServer(pub(super) ServerAddress);
 
-impl RemoteWriteServer {
+impl RemoteReadServer {
     /// Returns the names of all metrics that the selectors match.
     pub(super) async fn metric_names(
         &self,

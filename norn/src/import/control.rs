@@ -73,7 +73,7 @@ impl ImportCluster {
         };
         match session.membership().filter(|_| joined) {
             Some(membership) => Ok(ImportSession { session, membership, shutdown, run }),
-            None => Err(FatalError::failed("cannot join the cluster: nobody leads its control group")),
+            None => Err(FatalError::failed("cannot join the cluster: its control group has no leader")),
         }
     }
 

@@ -25,7 +25,7 @@ impl QueryAnswer {
     /// Reads an answer; scalars and texts are series without labels.
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let mut envelope: Value =
-            serde_json::from_slice(body).map_err(|_| "the answer is no JSON".to_owned())?;
+            serde_json::from_slice(body).map_err(|_| "the response is not JSON".to_owned())?;
         let notices = ["warnings", "infos"].iter().filter_map(|kind| envelope[kind].as_array()).flatten();
         let notices = notices.filter_map(Value::as_str).map(str::to_owned).collect();
         let data = envelope["data"].take();

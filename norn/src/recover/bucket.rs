@@ -29,7 +29,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     };
     describe(&state, out)?;
     if !flags.yes {
-        writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is lost for good.")?;
+        writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is permanently lost.")?;
         return Ok(());
     }
     let approved = founding::approve(&*objects, state.version).await;

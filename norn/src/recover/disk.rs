@@ -13,7 +13,7 @@ use crate::tools::table::{TextTable, time};
 pub(super) async fn run(flags: &RecoverDiskFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
     if !flags.data_dir.is_dir() {
         return Err(
-            FatalError::usage(format!("--data.dir {} is no directory", flags.data_dir.display())).into()
+            FatalError::usage(format!("--data.dir {} is not a directory", flags.data_dir.display())).into()
         );
     }
     let data = DataDir::open(&flags.data_dir).map_err(FatalError::usage)?;
@@ -34,7 +34,7 @@ pub(super) async fn run(flags: &RecoverDiskFlags, out: &mut dyn Write) -> Result
     for group in &flags.groups {
         let rebuilt = survivor::rebuild(&data, *group).await;
         rebuilt.map_err(|error| FatalError::of(&name(*group), &error))?;
-        writeln!(out, "{} goes on from this disk", name(*group))?;
+        writeln!(out, "{} continues from this disk", name(*group))?;
     }
     writeln!(
         out,

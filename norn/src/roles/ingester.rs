@@ -115,9 +115,7 @@ fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalE
         // Members without a key may have to reach it before it can learn the control state.
         builder.guard.treat_keyless(KeylessCalls::Answered);
     } else if !builder.connector.has_key() {
-        return Err(FatalError::usage(
-            "norn.cluster.key_file is missing: this cluster answers only who has its key",
-        ));
+        return Err(FatalError::usage("norn.cluster.key_file is missing: this cluster requires its key"));
     }
     Ok(())
 }
@@ -141,7 +139,7 @@ async fn serve_otlp(
         listener => listener?,
     };
     let shutdown = context.shutdown().cancelled_owned();
-    context.spawn("opentelemetry server", proto::connect::serve_everybody(listener, routes, None, shutdown));
+    context.spawn("opentelemetry server", proto::connect::serve_public(listener, routes, None, shutdown));
     Ok(())
 }
 

@@ -46,7 +46,9 @@ pub(crate) fn open_objects(flags: &PlaceFlags) -> Result<Option<Arc<dyn ObjectSt
     let config = match (&flags.objstore_dir, &flags.objstore_file) {
         (Some(dir), _) if dir.is_dir() => Some(ObjectStoreConfig::Local { dir: dir.clone() }),
         (Some(dir), _) => {
-            return Err(FatalError::usage(format!("--objstore.dir {} is no directory", dir.display())).into());
+            return Err(
+                FatalError::usage(format!("--objstore.dir {} is not a directory", dir.display())).into()
+            );
         }
         (None, Some(file)) => Some(config_of(file)?),
         (None, None) => None,

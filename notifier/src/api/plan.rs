@@ -68,6 +68,6 @@ fn fate(fate: &AlertStatus) -> Value {
         AlertStatus::Inhibited(alert) => json!({ "state": "inhibited", "by": [alert.to_string()] }),
         AlertStatus::Muted => json!({ "state": "muted" }),
         AlertStatus::Waiting => json!({ "state": "waiting" }),
-        AlertStatus::NobodyToTell => json!({ "state": "nobody to tell" }),
+        AlertStatus::NoIntegration => json!({ "state": "nobody to tell" }),
     }
 }

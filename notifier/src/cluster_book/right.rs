@@ -59,7 +59,7 @@ impl ClusterBook {
         let is_ready = |state: &Arc<ControlState>| state.level >= ClusterLevel::ALERT_BOOK;
         if timeout(FOUNDING_PATIENCE, states.wait_for(is_ready)).await.is_err() {
             let needed = ClusterLevel::ALERT_BOOK;
-            warn!(%needed, "nobody is notified before the cluster level is high enough: see norn admin level");
+            warn!(%needed, "notifications paused until the cluster level is high enough: see norn admin level");
         }
         loop {
             if let Some(lease) = self.take_right(&mut states).await {
@@ -103,7 +103,7 @@ impl ClusterBook {
     /// remembers that it was the last.
     async fn until_lost(&self, lease: &HeldLease) {
         if self.session.lease_lost(lease).await.is_some() {
-            warn!("the control group does not answer: nobody is notified until it does");
+            warn!("control group unreachable; notifications paused");
             *self.right.lock() = NotifyRight::Lost(TimestampMs::now());
             while self.session.membership().is_none() {
                 sleep(RETRY_PAUSE).await;

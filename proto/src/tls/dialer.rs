@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CipherSuite, ClientConfig, RootCertStore};
 use service::files::{FollowedFiles, FollowedValue};
 use service::tls::system_authorities;
 use tokio::net::TcpStream;
@@ -67,7 +67,7 @@ impl Dialer {
         let identity = files.identity.as_ref().map(|(certificate, key)| reader.identity(certificate, key));
         let dialer = Self::new(roots, identity.transpose()?).map_err(|error| error.to_string())?;
         let name = files.name.clone().map(|name| {
-            ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is no name of a server"))
+            ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is not a valid server name"))
         });
         Ok(Self { name: name.transpose()?, ..dialer })
     }
@@ -76,7 +76,10 @@ impl Dialer {
         roots: RootCertStore,
         identity: Option<Arc<CertifiedKey>>,
     ) -> Result<Self, rustls::Error> {
-        let client = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
+        let mut provider = aws_lc_rs::default_provider();
+        // The fastest suite first, as in Go.
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let client = ClientConfig::builder_with_provider(Arc::new(provider));
         let client = client.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         let mut client = match identity {
             Some(identity) => client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),

@@ -142,9 +142,9 @@ pub(super) fn ways(
             });
             continue;
         };
-        let is_away = matches!(status.health, EntryHealth::Away { .. });
+        let is_unreachable = matches!(status.health, EntryHealth::Away { .. });
         let clusters = clusters.iter().filter(|known| !known.path.iter().any(|passed| passed == name));
-        found.extend(clusters.map(|known| ((is_away, known.path.len(), entry), known)));
+        found.extend(clusters.map(|known| ((is_unreachable, known.path.len(), entry), known)));
     }
     found.sort_by_key(|(order, _)| *order);
     let mut taken: BTreeSet<&str> = own.into_iter().collect();

@@ -38,7 +38,7 @@ impl RulesSource for AllRules {
     async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError> {
         let view = self.clusters.chosen(Completeness::Strict, clusters);
         let (mut groups, mut warnings) =
-            if view.own.is_some() { self.own.told(alerts).await } else { (Vec::new(), Vec::new()) };
+            if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
         let (others, missing) = view.rules(alerts).await?;
         groups.extend(others);
         warnings.extend(missing);

@@ -22,6 +22,7 @@ use proto::convert::matchers_to_wire;
 use proto::error::kind_of_status;
 use proto::pack::{PackableMessage, UnpackError, unpack, unpack_bytes};
 use proto::store;
+use service::WorkSize;
 use storage::{
     ClusterRead, DownsampledSpan, FragmentEvaluator, FragmentResult, MemoryError, QueryMemory, SelectRequest,
     StorageError, WantedSamples,
@@ -33,7 +34,7 @@ use super::hedge::{HedgePolicy, hedged};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
-use crate::fleet::{CallError, is_away, kind_of};
+use crate::fleet::{CallError, is_unreachable, kind_of};
 use crate::select::{convert, in_time, size_bytes};
 use crate::view::PartSet;
 
@@ -42,6 +43,9 @@ const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
 /// How many bytes of results and states one entry may send for one query.
 const STATES_BYTES_MAX: u64 = 64 << 20;
+
+/// Larger frames are decompressed on another thread.
+const INLINE_UNPACK_BYTES_MAX: u64 = 128 << 10;
 
 /// The gRPC client for one remote querier.
 pub(super) type RemoteClient = ClustersClient<Channel>;
@@ -109,7 +113,7 @@ impl RemoteQuerier {
     }
 
     fn malformed(&self, error: UnpackError) -> CallError {
-        let text = format!("it sent what is no answer: {error}");
+        let text = format!("malformed response: {error}");
         CallError::Local(self.error(ErrorKind::Corrupt, &text))
     }
 
@@ -165,7 +169,10 @@ impl RemoteQuerier {
     }
 
     /// Returns the clusters that may have matching data, split so that no list has two with the same external labels.
-    pub(super) fn told_apart(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Vec<Vec<&KnownCluster>> {
+    pub(super) fn distinguishable(
+        &self,
+        may_have: impl Fn(&KnownCluster) -> bool,
+    ) -> Vec<Vec<&KnownCluster>> {
         let mut lists: Vec<Vec<&KnownCluster>> = Vec::new();
         for known in self.clusters.iter().filter(|known| may_have(known)) {
             let is_other = |other: &&KnownCluster| !other.ready || other.external != known.external;
@@ -206,7 +213,7 @@ impl RemoteQuerier {
             match call(client).await {
                 Ok(answer) => return Ok(answer),
                 Err(CallError::Local(error)) => return Err(error),
-                Err(CallError::Status(status)) if is_away(&status) => {
+                Err(CallError::Status(status)) if is_unreachable(&status) => {
                     last = format!("{address}: {}", status.message());
                 }
                 Err(CallError::Status(status)) => {
@@ -285,8 +292,8 @@ impl RemoteQuerier {
                 series_limit: request.series_limit.unwrap_or_default() as u64,
                 newest_only: request.wanted == WantedSamples::Newest,
                 aggregate: request.aggregate.code(),
-                resolution_wish_ms: request.resolution.wish_ms,
-                resolution_most_ms: request.resolution.most_ms,
+                resolution_wish_ms: request.resolution.preferred_ms,
+                resolution_most_ms: request.resolution.coarsest_ms,
             }),
         };
         let call = |mut client: RemoteClient| {
@@ -389,7 +396,12 @@ impl RemoteQuerier {
                 return Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)));
             }
             held.grow(packed.size).map_err(|error| CallError::Local(error.into()))?;
-            frames.push(unpack_bytes(&packed).map_err(|error| self.malformed(error))?.into());
+            // The answers of all clusters arrive at about the same time, and one task reads them all.
+            let size = WorkSize::small_if(packed.size <= INLINE_UNPACK_BYTES_MAX);
+            let unpacked = size.run(move || unpack_bytes(&packed)).await;
+            let unpacked = unpacked
+                .map_err(|error| CallError::Local(self.error(ErrorKind::Internal, &error.to_string())))?;
+            frames.push(unpacked.map_err(|error| self.malformed(error))?.into());
             next = in_time(parts.message()).await?;
         }
         let origin = format!("cluster {}", quote(&self.entry.config.name));

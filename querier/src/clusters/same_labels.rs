@@ -227,21 +227,25 @@ mod tests {
 
     #[test]
     fn of_mirrors_the_first_one_that_answers_is_read() {
-        let told = |health: EntryHealth, clusters: &[&str]| {
+        let reported = |health: EntryHealth, clusters: &[&str]| {
             let clusters = clusters.iter().map(|cluster| known(cluster)).collect();
             WatchedStatus { health, clusters: Some(Arc::new(clusters)), ..WatchedStatus::default() }
         };
         let away = || EntryHealth::Away { reason: "gone".into() };
         let never = || WatchedStatus { health: away(), ..WatchedStatus::default() };
         let cases: [(WatchedStatus, WatchedStatus, [&[&str]; 2]); 6] = [
-            (told(EntryHealth::Live, &["eu", "us"]), told(EntryHealth::Live, &["eu"]), [&["eu", "us"], &[]]),
-            (told(away(), &["eu", "us"]), told(EntryHealth::Live, &["eu"]), [&["us"], &["eu"]]),
-            (told(away(), &["eu"]), told(away(), &["eu"]), [&["eu"], &[]]),
-            (told(EntryHealth::Live, &["eu"]), never(), [&["eu"], &[]]),
-            (never(), told(EntryHealth::Live, &["eu"]), [&[], &["eu"]]),
             (
-                told(EntryHealth::Live, &["eu"]),
-                told(EntryHealth::Live, &["eu", "asia"]),
+                reported(EntryHealth::Live, &["eu", "us"]),
+                reported(EntryHealth::Live, &["eu"]),
+                [&["eu", "us"], &[]],
+            ),
+            (reported(away(), &["eu", "us"]), reported(EntryHealth::Live, &["eu"]), [&["us"], &["eu"]]),
+            (reported(away(), &["eu"]), reported(away(), &["eu"]), [&["eu"], &[]]),
+            (reported(EntryHealth::Live, &["eu"]), never(), [&["eu"], &[]]),
+            (never(), reported(EntryHealth::Live, &["eu"]), [&[], &["eu"]]),
+            (
+                reported(EntryHealth::Live, &["eu"]),
+                reported(EntryHealth::Live, &["eu", "asia"]),
                 [&["eu"], &["asia"]],
             ),
         ];

@@ -92,7 +92,10 @@ fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, Status> 
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
         aggregate: SlotAggregate::of_code(wire.aggregate).ok_or_else(|| missing("a known aggregate"))?,
-        resolution: ResolutionRange { wish_ms: wire.resolution_wish_ms, most_ms: wire.resolution_most_ms },
+        resolution: ResolutionRange {
+            preferred_ms: wire.resolution_wish_ms,
+            coarsest_ms: wire.resolution_most_ms,
+        },
         series_limit: (wire.series_limit > 0).then_some(wire.series_limit as usize),
     })
 }
@@ -139,7 +142,7 @@ fn announced(clusters: &ClusterSet) -> Vec<Cluster> {
 }
 
 /// The state last sent to a watcher.
-struct ToldState {
+struct AnnouncedState {
     clusters: Option<Vec<Cluster>>,
     at: Instant,
 }
@@ -185,25 +188,29 @@ impl ClustersApi for ClustersService {
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let all = Arc::clone(&self.clusters);
         let shutdown = self.shutdown.clone();
-        let told = ToldState { clusters: None, at: Instant::now() };
-        let next = async |(all, shutdown, mut told): (Arc<ClusterSet>, CancellationToken, ToldState)| loop {
+        let reported = AnnouncedState { clusters: None, at: Instant::now() };
+        let next = async |(all, shutdown, mut reported): (
+            Arc<ClusterSet>,
+            CancellationToken,
+            AnnouncedState,
+        )| loop {
             let clusters = announced(&all);
-            let unchanged = told.clusters.as_ref() == Some(&clusters);
-            if !unchanged || told.at.elapsed() >= LIFE_INTERVAL {
+            let unchanged = reported.clusters.as_ref() == Some(&clusters);
+            if !unchanged || reported.at.elapsed() >= LIFE_INTERVAL {
                 let announcement = Announcement {
                     unchanged,
                     release: cluster::MemberRelease::own().release,
                     querier: all.identity().0,
                     clusters: if unchanged { Vec::new() } else { clusters.clone() },
                 };
-                told = ToldState { clusters: Some(clusters), at: Instant::now() };
-                return Some((Ok(announcement), (all, shutdown, told)));
+                reported = AnnouncedState { clusters: Some(clusters), at: Instant::now() };
+                return Some((Ok(announcement), (all, shutdown, reported)));
             }
             let pause = tokio::time::sleep(LOOK_INTERVAL);
             // A watcher must not keep the process from stopping.
             shutdown.run_until_cancelled(pause).await?;
         };
-        Ok(Response::new(Box::pin(stream::unfold((all, shutdown, told), next))))
+        Ok(Response::new(Box::pin(stream::unfold((all, shutdown, reported), next))))
     }
 
     async fn select(
@@ -307,7 +314,7 @@ impl ClustersApi for ClustersService {
         let mut groups = Vec::new();
         let mut warnings = Vec::new();
         if let Some((own, _)) = &view.own {
-            (groups, warnings) = self.rulers.told(alerts).await;
+            (groups, warnings) = self.rulers.reported(alerts).await;
             label_alerts(&mut groups, &own.external);
         }
         let (others, missing) = view.rules(alerts).await.map_err(|error| refused(&error.into()))?;
@@ -321,8 +328,8 @@ impl ClustersApi for ClustersService {
         let mut active = Vec::new();
         let mut warnings = Vec::new();
         if let Some((own, _)) = &view.own {
-            let (told, missing) = self.scrapers.told().await;
-            (active, warnings) = (told.active, missing);
+            let (reported, missing) = self.scrapers.reported().await;
+            (active, warnings) = (reported.active, missing);
             label_targets(&mut active, &own.external);
         }
         let (others, missing) = view.targets().await.map_err(|error| refused(&error.into()))?;

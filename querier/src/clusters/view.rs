@@ -211,7 +211,7 @@ impl GlobalView {
         let mut request = request.clone();
         if !warnings.is_empty() {
             // Slots of two clusters cannot be merged as replicas.
-            request.resolution.wish_ms = 0;
+            request.resolution.preferred_ms = 0;
         }
         let own = async {
             match self.own(may_have) {
@@ -222,7 +222,7 @@ impl GlobalView {
         let mut asked = Vec::new();
         let mut all_counted = Vec::new();
         for remote in &self.remotes {
-            for clusters in remote.told_apart(may_have) {
+            for clusters in remote.distinguishable(may_have) {
                 asked.push((remote, remote.scope_of(&clusters)));
                 all_counted.push(counted(&clusters, &alike));
             }

@@ -223,9 +223,9 @@ impl EntryFollower {
             Err(reason) => return (false, reason),
         };
         let late = |_| "no answer in time".to_owned();
-        let told = |status: tonic::Status| status.message().to_owned();
+        let reported = |status: tonic::Status| status.message().to_owned();
         let stream = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
-        let mut stream = match stream.map_err(late).and_then(|answer| answer.map_err(told)) {
+        let mut stream = match stream.map_err(late).and_then(|answer| answer.map_err(reported)) {
             Ok(stream) => stream.into_inner(),
             Err(reason) => return (false, reason),
         };

@@ -34,7 +34,7 @@ impl Store for ThanosServices {
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_names(&wanted).await?);
         let mut names = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
         names.values.retain(|name| !request.without_replica_labels.contains(name));
-        let (names, warnings) = told(names, completeness);
+        let (names, warnings) = reported(names, completeness);
         Ok(Response::new(LabelNamesResponse { names, warnings }))
     }
 
@@ -54,7 +54,7 @@ impl Store for ThanosServices {
         let wanted = wanted(&request.matchers, (request.start, request.end), request.limit)?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_values(&request.label, &wanted).await?);
         let values = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
-        let (values, warnings) = told(values, completeness);
+        let (values, warnings) = reported(values, completeness);
         Ok(Response::new(LabelValuesResponse { values, warnings }))
     }
 }
@@ -68,7 +68,7 @@ fn wanted(selector: &[LabelMatcher], (start, end): (i64, i64), limit: i64) -> Re
 }
 
 /// A Querier that aborts treats every warning as a missing part.
-fn told(found: LabelResponse<String>, completeness: Completeness) -> (Vec<String>, Vec<String>) {
+fn reported(found: LabelResponse<String>, completeness: Completeness) -> (Vec<String>, Vec<String>) {
     let warnings = if completeness == Completeness::Exact { Vec::new() } else { found.warnings };
     (found.values, warnings)
 }

@@ -168,7 +168,7 @@ fn series_of(value: QueryValue) -> Result<Vec<TimeSeries>, Status> {
                 ..TimeSeries::default()
             }]
         }
-        QueryValue::String { .. } => return Err(status(ErrorKind::Invalid, "a text is no series")),
+        QueryValue::String { .. } => return Err(status(ErrorKind::Invalid, "a string result has no series")),
         QueryValue::Vector(found) => found
             .iter()
             .map(|sample| {

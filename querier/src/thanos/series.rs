@@ -122,8 +122,8 @@ fn wanted_slots(request: &SeriesRequest) -> (SlotAggregate, ResolutionRange) {
         _ => SlotAggregate::Last,
     };
     // Counts use raw samples, since `raw` cannot say how many samples a value represents.
-    let wish_ms = if aggregates == [Aggr::Count] { 0 } else { request.max_resolution_window.max(0) };
-    (aggregate, ResolutionRange { wish_ms, ..ResolutionRange::default() })
+    let preferred_ms = if aggregates == [Aggr::Count] { 0 } else { request.max_resolution_window.max(0) };
+    (aggregate, ResolutionRange { preferred_ms, ..ResolutionRange::default() })
 }
 
 /// Returns whether a series is in the requested shard. The hash is Thanos's: series that are aggregated together have to be in

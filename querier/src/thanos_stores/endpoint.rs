@@ -33,14 +33,14 @@ const LOOK_UP_ROUNDS: u32 = 6;
 pub(super) struct StoreEndpoint {
     pub(super) address: String,
     /// Its last announcement; `None` until the first.
-    told: Option<Arc<InfoResponse>>,
+    reported: Option<Arc<InfoResponse>>,
     /// Why it does not answer.
     pub(super) fault: Option<Arc<str>>,
 }
 
 impl StoreEndpoint {
     fn new(address: String) -> Self {
-        Self { address, told: None, fault: None }
+        Self { address, reported: None, fault: None }
     }
 
     /// Returns whether the store may have samples in a range that match a selector, under a label set that is in use.
@@ -50,9 +50,9 @@ impl StoreEndpoint {
         range: TimeRange,
         counts: impl Fn(&LabelSet) -> bool,
     ) -> bool {
-        let Some(told) = &self.told else { return true };
+        let Some(reported) = &self.reported else { return true };
         // An endpoint without the StoreAPI has no series.
-        let Some(store) = &told.store else { return false };
+        let Some(store) = &reported.store else { return false };
         let matches = |set: &LabelSet| {
             set.labels.iter().all(|label| {
                 let value = String::from_utf8_lossy(&label.value);
@@ -61,7 +61,8 @@ impl StoreEndpoint {
         };
         store.min_time <= range.end.0
             && range.start.0 <= store.max_time
-            && (told.label_sets.is_empty() || told.label_sets.iter().any(|set| matches(set) && counts(set)))
+            && (reported.label_sets.is_empty()
+                || reported.label_sets.iter().any(|set| matches(set) && counts(set)))
     }
 }
 
@@ -144,11 +145,11 @@ impl FollowedSource {
             answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
         };
         match ask.await {
-            Ok(told) => {
-                if endpoint.told.is_none() || endpoint.fault.is_some() {
+            Ok(reported) => {
+                if endpoint.reported.is_none() || endpoint.fault.is_some() {
                     info!(source = self.config.name, address, "a store of Thanos can be reached");
                 }
-                StoreEndpoint { address: address.clone(), told: Some(Arc::new(told)), fault: None }
+                StoreEndpoint { address: address.clone(), reported: Some(Arc::new(reported)), fault: None }
             }
             Err(reason) => {
                 if endpoint.fault.is_none() {

@@ -114,7 +114,7 @@ impl FollowedSource {
             min_time: request.range.start.0,
             max_time: request.range.end.0,
             matchers: matchers(&request.matchers),
-            max_resolution_window: request.resolution.wish_ms.min(request.resolution.most_ms),
+            max_resolution_window: request.resolution.preferred_ms.min(request.resolution.coarsest_ms),
             aggregates,
             partial_response_disabled: completeness != Completeness::Partial,
             partial_response_strategy: strategy(completeness).into(),

@@ -423,7 +423,7 @@ impl Store for TestPeer {
         self.parts(scope)?;
         let changes = self.changes.lock();
         let memory = self.restarts.load(Ordering::Relaxed) as u64;
-        let told = |Served { shard, .. }: Served| {
+        let reported = |Served { shard, .. }: Served| {
             let times = changes.get(&shard).map_or(&[][..], Vec::as_slice);
             let known = since.iter().find(|mark| mark.shard == shard && mark.memory == memory);
             let oldest = |mark: &ChangeMark| times[mark.count as usize..].iter().min().copied();
@@ -432,7 +432,7 @@ impl Store for TestPeer {
                 unchanged_until_ms: known.map_or(i64::MIN, |mark| oldest(mark).unwrap_or(i64::MAX)),
             }
         };
-        Ok(Response::new(ChangesResponse { shards: served.into_iter().map(told).collect() }))
+        Ok(Response::new(ChangesResponse { shards: served.into_iter().map(reported).collect() }))
     }
 
     async fn exemplars(

@@ -13,12 +13,12 @@ use session::{ClusterSession, LiveMembership};
 
 /// The right to send a group's alerts: this process was the one that evaluated the group.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct TellRight {
+pub(crate) struct SendRight {
     pub(crate) membership: LiveMembership,
     pub(crate) lease: LeaseFence,
 }
 
-impl TellRight {
+impl SendRight {
     /// Returns whether this process still has that right.
     fn stands(&self, session: &ClusterSession) -> bool {
         session.membership() == Some(self.membership) && session.state().check(&self.lease).is_ok()
@@ -35,7 +35,7 @@ pub(super) struct AlertMessage {
     /// The link to the rule's expression.
     pub(super) generator_url: Arc<str>,
     /// `None` for the last alerts of a process that has lost the cluster.
-    pub(super) right: Option<Arc<TellRight>>,
+    pub(super) right: Option<Arc<SendRight>>,
     /// Whether the alert is resolved, so that its end is in the past.
     pub(super) is_over: bool,
 }
@@ -44,7 +44,7 @@ impl AlertMessage {
     pub(super) fn new(
         notice: AlertNotice,
         url: &Arc<str>,
-        right: Option<&Arc<TellRight>>,
+        right: Option<&Arc<SendRight>>,
         now_ms: TimestampMs,
     ) -> Self {
         let AlertNotice { labels, annotations, starts_at_ms, ends_at_ms } = notice;

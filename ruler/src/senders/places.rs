@@ -100,7 +100,8 @@ fn url(labels: &LabelSet) -> Result<HttpUrl, String> {
     let scheme = labels.get(SCHEME);
     let address = labels.get(ADDRESS);
     let path = labels.get(PATH);
-    UrlScheme::parse(scheme).ok_or_else(|| format!("{scheme:?} is no scheme of an Alertmanager"))?;
+    UrlScheme::parse(scheme)
+        .ok_or_else(|| format!("{scheme:?} is not a valid scheme for an Alertmanager"))?;
     if address.contains('/') {
         return Err(format!("{address:?} is not a valid hostname"));
     }
@@ -147,7 +148,7 @@ alerting:
         ];
         assert_eq!(active, expected.map(|(url, entry)| (url.to_owned(), entry)));
         assert_eq!(places.dropped, ["http://drop:1/api/v2/alerts"]);
-        assert_eq!(places.faults, ["\"ftp\" is no scheme of an Alertmanager"]);
+        assert_eq!(places.faults, ["\"ftp\" is not a valid scheme for an Alertmanager"]);
         assert!(places.is_waiting, "one entry does not know yet");
     }
 }

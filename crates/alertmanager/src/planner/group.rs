@@ -92,7 +92,7 @@ impl<'a> GroupDraft<'a> {
         let knows =
             |entry: &Option<&LogEntry>| entry.is_some_and(|entry| entry.has_all_firing(&[fingerprint]));
         if self.logged.is_empty() {
-            AlertStatus::NobodyToTell
+            AlertStatus::NoIntegration
         } else if self.logged.iter().all(|(_, entry)| knows(entry)) {
             AlertStatus::Notified
         } else {

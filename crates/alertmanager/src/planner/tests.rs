@@ -304,7 +304,7 @@ time_intervals:
     let after = fates(&world, GROUP_WAIT + 1);
     assert_eq!((&after["source"], &after["other"]), (&AlertStatus::Notified, &AlertStatus::Notified));
     assert_eq!((&after["muted"], &after["idle"]), (&AlertStatus::Muted, &AlertStatus::Muted));
-    assert_eq!(after["none"], AlertStatus::NobodyToTell);
+    assert_eq!(after["none"], AlertStatus::NoIntegration);
     assert!(matches!(&after["silent"], AlertStatus::Silenced(silences) if silences.len() == 1));
 }
 

@@ -75,7 +75,7 @@ fn percent_decode(path: &str) -> Result<String, String> {
             }
         }
     }
-    String::from_utf8(bytes).map_err(|_| format!("the path is no UTF-8: {}", quote(path)))
+    String::from_utf8(bytes).map_err(|_| format!("the path is not valid UTF-8: {}", quote(path)))
 }
 
 /// Returns the format of a body; an unknown content type means text.

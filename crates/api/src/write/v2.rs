@@ -39,7 +39,7 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
     let labels = Bytes::from(labels);
     let series =
         series.into_iter().map(|(run, points)| points.into_series(sent(labels.slice(run)))).collect();
-    let metadata = families.into_iter().map(|(family, told)| told.metadata(family)).collect();
+    let metadata = families.into_iter().map(|(family, reported)| reported.metadata(family)).collect();
     Ok(DecodedWrite { request: WriteRequest { series, metadata }, invalid: invalid.describe() })
 }
 
@@ -100,14 +100,14 @@ impl<'a> SeriesReader<'a> {
         let mut references = Vec::new();
         let mut points = Points::default();
         let mut created_ms = TimestampMs::ZERO;
-        let mut told = SentMetadata::default();
+        let mut reported = SentMetadata::default();
         while let Some(field) = fields.next()? {
             match field {
                 (1, value) => push_references(&fields, value, &mut references)?,
                 (2, FieldValue::Bytes(bytes)) => points.push_sample(bytes)?,
                 (3, FieldValue::Bytes(bytes)) => points.push_histogram(bytes, &mut self.invalid)?,
                 (4, FieldValue::Bytes(bytes)) => self.exemplar(bytes, &mut points)?,
-                (5, FieldValue::Bytes(bytes)) => told = self.metadata(bytes)?,
+                (5, FieldValue::Bytes(bytes)) => reported = self.metadata(bytes)?,
                 (6, FieldValue::Varint(ms)) => created_ms = TimestampMs(ms as i64),
                 (2..=6, _) => return Err(fields.wrong_type().into()),
                 _ => {}
@@ -125,19 +125,19 @@ impl<'a> SeriesReader<'a> {
             }
         };
         if let Some((_, name)) = pairs.iter().find(|(name, _)| *name == METRIC_NAME.as_bytes()) {
-            self.note_family(family_of(name, told.metric_type), told);
+            self.note_family(family_of(name, reported.metric_type), reported);
         }
         Ok(Some((self.write_labels(&pairs)?, points)))
     }
 
     /// Records a family's metadata, unless it is known or empty, or all texts together become too long.
-    fn note_family(&mut self, family: &'a [u8], told: SentMetadata<'a>) {
-        let bytes = family.len() + told.help.len() + told.unit.len();
-        if told.is_nothing() || self.families_bytes + bytes > BODY_BYTES_MAX {
+    fn note_family(&mut self, family: &'a [u8], reported: SentMetadata<'a>) {
+        let bytes = family.len() + reported.help.len() + reported.unit.len();
+        if reported.is_nothing() || self.families_bytes + bytes > BODY_BYTES_MAX {
             return;
         }
         if let Entry::Vacant(entry) = self.families.entry(family) {
-            entry.insert(told);
+            entry.insert(reported);
             self.families_bytes += bytes;
         }
     }
@@ -206,17 +206,21 @@ impl<'a> SeriesReader<'a> {
     /// Reads the family metadata of a series. A missing symbol reads as empty.
     fn metadata(&self, bytes: &[u8]) -> Result<SentMetadata<'a>, FieldError> {
         let mut fields = MessageFields::new("metadata", bytes);
-        let mut told = SentMetadata::default();
+        let mut reported = SentMetadata::default();
         while let Some(field) = fields.next()? {
             match field {
-                (1, FieldValue::Varint(kind)) => told.metric_type = metric_type(kind),
-                (3, FieldValue::Varint(reference)) => told.help = self.symbol(reference).unwrap_or_default(),
-                (4, FieldValue::Varint(reference)) => told.unit = self.symbol(reference).unwrap_or_default(),
+                (1, FieldValue::Varint(kind)) => reported.metric_type = metric_type(kind),
+                (3, FieldValue::Varint(reference)) => {
+                    reported.help = self.symbol(reference).unwrap_or_default()
+                }
+                (4, FieldValue::Varint(reference)) => {
+                    reported.unit = self.symbol(reference).unwrap_or_default()
+                }
                 (1 | 3 | 4, _) => return Err(fields.wrong_type()),
                 _ => {}
             }
         }
-        Ok(told)
+        Ok(reported)
     }
 }
 

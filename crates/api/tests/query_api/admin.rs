@@ -107,7 +107,7 @@ async fn what_is_wrong_is_said_in_prometheus_s_words() {
     let error = r#"invalid parameter "match[]": 1:3: parse error: unexpected "(""#;
     check(on(), "POST", path, "match[]=up(", &[], bad(error)).await;
     let error =
-        "snapshots are not supported: blocks lie in the object store, which can be copied at any time";
+        "snapshots are not supported: blocks are in the object store, which can be copied at any time";
     check(on(), "POST", "snapshot", "", &[], (404, "not_found", error)).await;
     let away = Some(Notes { fault: Some(ErrorKind::Unavailable), ..Notes::default() });
     let answer = (503, "unavailable", "shard 3 has no leader that answers");

@@ -23,9 +23,9 @@ fn escaped(text: &str) -> String {
 #[tokio::test]
 async fn the_series_that_changed_the_most_come_first() {
     let query = ("query", "sum by (job) (up) / count(http_requests_total)");
-    let told = data("query_changes", &[query, ("time", "500"), ("range", "100s"), ("limit", "2")]).await;
-    assert_eq!((&told["before"], &told["after"]), (&json!(400), &json!(500)));
-    let part = &told["parts"][0];
+    let reported = data("query_changes", &[query, ("time", "500"), ("range", "100s"), ("limit", "2")]).await;
+    assert_eq!((&reported["before"], &reported["after"]), (&json!(400), &json!(500)));
+    let part = &reported["parts"][0];
     assert_eq!((&part["query"], &part["series"]), (&json!("up"), &json!(3)));
     assert_eq!(
         part["changed"],
@@ -45,7 +45,7 @@ async fn the_series_that_changed_the_most_come_first() {
     let labels: Vec<&Value> =
         part["labels"].as_array().expect("a list").iter().map(|one| &one["labels"]).collect();
     assert_eq!(labels, [&json!({"instance": "1"}), &json!({"job": "a"})]);
-    assert_eq!(told["parts"][1]["changed"][0]["change"], 10);
+    assert_eq!(reported["parts"][1]["changed"][0]["change"], 10);
 }
 
 #[tokio::test]
@@ -58,7 +58,7 @@ async fn an_empty_result_has_a_reason_and_a_way_out() {
             "http_requests_total",
         ),
         ("sum(http)", "500", "there is no metric http, but http_requests_total", "sum(http_requests_total)"),
-        ("rat", "500", "rat is no metric, but rate is a function", "rate(http_requests_total[5m])"),
+        ("rat", "500", "rat is not a metric, but rate is a function", "rate(http_requests_total[5m])"),
         ("up{job=\"c\"}", "500", "no series has job=\"c\", but there is job=\"a\"", "up{job=\"a\"}"),
         (
             "rate(up[5s])",

@@ -169,9 +169,9 @@ async fn rules_have_prometheus_s_shape_and_are_filtered() {
     let next = format!(r#"{{"groups":[{first}],"groupNextToken":"a.yml;second"}}"#);
     check("rules?group_limit=1", &next).await;
     check("alerts", &format!(r#"{{"alerts":{active}}}"#)).await;
-    let told =
+    let reported =
         r#"{"activeAlertmanagers":[{"url":"http://am:9093/api/v2/alerts"}],"droppedAlertmanagers":[]}"#;
-    check("alertmanagers", told).await;
+    check("alertmanagers", reported).await;
 }
 
 #[tokio::test]

@@ -219,7 +219,7 @@ struct TwoTargets;
 
 impl TwoTargets {
     /// Returns the metadata of two targets for one family, and of the first target for a second family.
-    fn told() -> Vec<TargetMetadata> {
+    fn reported() -> Vec<TargetMetadata> {
         let entry = |instance: &str, family: &str| TargetMetadata {
             labels: [("instance".to_owned(), instance.to_owned())].into(),
             metadata: MetricMetadata {
@@ -241,7 +241,7 @@ impl TargetsSource for TwoTargets {
         matchers: &[Matcher],
         _: Option<usize>,
     ) -> Result<TargetsMetadata, StorageError> {
-        let mut entries = Self::told();
+        let mut entries = Self::reported();
         let value = |entry: &TargetMetadata, name: &str| entry.labels.get(name).cloned().unwrap_or_default();
         entries.retain(|entry| matchers.iter().all(|m| m.matches(&value(entry, &m.name))));
         entries.retain(|entry| family.is_empty() || family == entry.metadata.family);

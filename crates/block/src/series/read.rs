@@ -141,7 +141,7 @@ fn read_section(
     kind: SectionKind,
 ) -> Result<Vec<u8>, String> {
     let place: SectionPlace = layout::lookup_json(entries, key)?;
-    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} lies outside of the file"))?;
+    let framed = place.bytes_of(bytes).ok_or_else(|| format!("{place:?} is outside the file"))?;
     section::decode(kind, framed)
 }
 

@@ -115,7 +115,7 @@ impl RowCheck {
         }
         if !window.contains(chunk.start_ms) || !window.contains(chunk.end_ms) {
             return Err(format!(
-                "the chunk from {} to {} lies outside of its window [{}, {})",
+                "the chunk from {} to {} is outside its window [{}, {})",
                 chunk.start_ms, chunk.end_ms, window.start, window.end
             ));
         }

@@ -106,9 +106,7 @@ fn within(meta: &BlockMeta, labels: &[LabelSet]) -> Result<(), String> {
     let is_within =
         |labels: &LabelSet| meta.sort_range.contains(labels.metric_name(), || labels.stable_hash());
     match labels.iter().position(|labels| !is_within(labels)) {
-        Some(row) => {
-            Err(format!("row {row}, {}, lies outside of the block's part of the shard", labels[row]))
-        }
+        Some(row) => Err(format!("row {row}, {}, is outside the block's part of the shard", labels[row])),
         None => Ok(()),
     }
 }

@@ -35,7 +35,7 @@ impl ControlState {
             None => {
                 if let Some(claimed) = claimed.filter(|_| member.role == MemberRole::Ingester) {
                     return Err(StateError::Forgotten(format!(
-                        "node {claimed}, which this disk was given to, left the cluster for good"
+                        "node {claimed}, which this disk belongs to, was removed from the cluster"
                     )));
                 }
                 member.node = self.next_node()?;
@@ -113,7 +113,7 @@ impl ControlState {
 
     pub(super) fn drain(&mut self, node: NodeId, draining: bool) -> Result<ControlResponse, StateError> {
         let member = self.members.get_mut(&node).filter(|member| member.role == MemberRole::Ingester);
-        let missing = || StateError::Conflict(format!("node {node} is no ingester of this cluster"));
+        let missing = || StateError::Conflict(format!("node {node} is not an ingester of this cluster"));
         member.ok_or_else(missing)?.draining = draining;
         Ok(ControlResponse::Done)
     }

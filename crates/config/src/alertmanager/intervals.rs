@@ -115,7 +115,7 @@ fn time_zone(name: &str) -> Result<String, String> {
     let known = jiff::tz::TimeZone::get(name);
     known
         .map(|_| name.to_owned())
-        .map_err(|_| format!("{} is no time zone, expected a name like Europe/Berlin", quote(name)))
+        .map_err(|_| format!("{} is not a time zone, expected a name like Europe/Berlin", quote(name)))
 }
 
 fn minutes(raw: raw::TimesOfDay, place: &KeyPath, faults: &mut ConfigFaults) -> Option<NumberRange> {

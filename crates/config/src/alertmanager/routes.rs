@@ -63,10 +63,7 @@ pub(super) fn build_root(
 ) -> AlertRoute {
     let route = build(raw, known, place, faults);
     if route.receiver.is_none() {
-        faults.add(
-            &place.key("receiver"),
-            "missing: the root route needs a receiver, which is told by default",
-        );
+        faults.add(&place.key("receiver"), "missing: the root route needs a default receiver");
     }
     let forbidden = [
         (!route.matchers.is_empty(), "matchers: it takes every alert"),

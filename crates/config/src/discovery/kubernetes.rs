@@ -56,7 +56,7 @@ impl KubernetesRole {
         match Self::parse(&text.to_ascii_lowercase()) {
             Ok(role @ (Self::Endpoints | Self::EndpointSlice)) => Ok(role),
             _ => Err(format!(
-                "{} is no role that finds endpoints, expected Endpoints or EndpointSlice",
+                "{} is not a role that finds endpoints, expected Endpoints or EndpointSlice",
                 quote(text)
             )),
         }

@@ -265,7 +265,7 @@ fn endpoints(value: &Value) -> Result<&[Value], String> {
     match value {
         Value::Null => Ok(&[]),
         Value::Array(items) => Ok(items),
-        _ => Err("endpoints is no list".to_owned()),
+        _ => Err("endpoints is not a list".to_owned()),
     }
 }
 

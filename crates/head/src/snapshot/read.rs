@@ -113,7 +113,7 @@ impl HeadRestore {
                     std::sync::Arc::make_mut(&mut self.state.metadata).insert(&metadata);
                 }
                 FrameKind::Tombstones => {
-                    self.take_tombstones(fields).ok_or("what is deleted of a series is malformed")?;
+                    self.take_tombstones(fields).ok_or("the deleted ranges of a series are malformed")?;
                 }
                 FrameKind::Exemplars => {
                     let (series, exemplar) = read_exemplar(fields).ok_or("an exemplar is malformed")?;

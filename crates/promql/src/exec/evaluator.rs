@@ -300,7 +300,7 @@ impl<'a> Evaluator<'a> {
         for (id, node) in self.expr.nodes() {
             let Some(select) = self.plan[id].select else { continue };
             let Some(coarse) = self.sets.get(select).and_then(|set| set.coarse) else { continue };
-            if coarse.resolution_ms > self.plan.selects[select].resolution.wish_ms {
+            if coarse.resolution_ms > self.plan.selects[select].resolution.preferred_ms {
                 let resolution = model::time::format_duration_ms(coarse.resolution_ms.unsigned_abs());
                 let text =
                     "finer samples are gone for a part of the range, which was read at a resolution of";

@@ -67,16 +67,16 @@ fn ask(kind: FunctionKind) -> SlotRequest {
 impl QueryPlan {
     /// Returns how coarse the samples of a selector may be.
     pub(super) fn resolution_of(&self, expr: &Expr, id: NodeId) -> ResolutionRange {
-        if let Some(most_ms) = self.resolution_max_ms {
-            return ResolutionRange { wish_ms: most_ms, most_ms };
+        if let Some(coarsest_ms) = self.resolution_max_ms {
+            return ResolutionRange { preferred_ms: coarsest_ms, coarsest_ms };
         }
         let NodePlan { grid, reference, is_ranged, slots, .. } = &self[id];
         let is_selector = matches!(expr.node(id).kind, NodeKind::Selector(_));
         let window_ms = if *is_ranged { reference.range_ms } else { i64::MAX };
         let step_ms = self.query.step_ms.min(grid.step_ms);
-        let wish_ms = step_ms.min(window_ms) / SLOTS_MIN;
-        let wish_ms = if is_selector && slots.exact { wish_ms } else { 0 };
-        ResolutionRange { wish_ms, ..ResolutionRange::default() }
+        let preferred_ms = step_ms.min(window_ms) / SLOTS_MIN;
+        let preferred_ms = if is_selector && slots.exact { preferred_ms } else { 0 };
+        ResolutionRange { preferred_ms, ..ResolutionRange::default() }
     }
 }
 
@@ -99,10 +99,10 @@ mod tests {
             |max_ms| QueryPlan::new(&expr, grid, grid.end_ms(), (300_000, max_ms), &config).expect("a plan");
         let selects = plan(None).selects;
         let found: Vec<(SlotAggregate, i64)> =
-            selects.iter().map(|one| (one.aggregate, one.resolution.wish_ms / MINUTE_MS)).collect();
+            selects.iter().map(|one| (one.aggregate, one.resolution.preferred_ms / MINUTE_MS)).collect();
         assert_eq!(found, expected, "{query}");
-        assert!(selects.iter().all(|one| one.resolution.most_ms == i64::MAX));
-        let forced = ResolutionRange { wish_ms: 7, most_ms: 7 };
+        assert!(selects.iter().all(|one| one.resolution.coarsest_ms == i64::MAX));
+        let forced = ResolutionRange { preferred_ms: 7, coarsest_ms: 7 };
         assert!(plan(Some(7)).selects.iter().all(|one| one.resolution == forced));
     }
 

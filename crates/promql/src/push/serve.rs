@@ -152,9 +152,9 @@ impl PlannedFragment {
             options: &QueryOptions { timeout: Some(timeout), ..QueryOptions::default() },
         };
         let mut result = query.run().await?;
-        let told = data.reads();
+        let reads = data.reads();
         // The warnings of the storage come first.
-        result.warnings.splice(0..0, told.iter().filter_map(ShardRead::warning));
+        result.warnings.splice(0..0, reads.iter().filter_map(ShardRead::warning));
         on_workers(EvalWorkers::for_bytes(result.memory.bytes()), move || Ok(encode_whole(&result))).await
     }
 

@@ -49,7 +49,7 @@ pub(super) fn refuse(place: HtmlContext) -> Result<(), String> {
             "in a tag, outside of attributes' values"
         }
     };
-    Err(format!("a value may not stand {reason}"))
+    Err(format!("a value may not appear {reason}"))
 }
 
 /// Escapes text; text that is already HTML keeps its entities.

@@ -1,7 +1,7 @@
 //! Calls of functions and methods.
 
 use super::place::MessagePlace;
-use super::{RunStop, TEXT_BYTES_A_STEP, TemplateRunner};
+use super::{RunStop, TEXT_BYTES_PER_STEP, TemplateRunner};
 use crate::functions::{FunctionArguments, FunctionBody, FunctionFault, TemplateFunction};
 use crate::syntax::CommandOperand;
 use crate::value::TemplateValue;
@@ -89,7 +89,7 @@ impl<'t> TemplateRunner<'t> {
 /// Returns the cost of a new value in steps, so that a run cannot fill the memory.
 fn size_in_steps(value: &TemplateValue) -> usize {
     match value {
-        TemplateValue::String(text) | TemplateValue::Safe(_, text) => text.len() / TEXT_BYTES_A_STEP,
+        TemplateValue::String(text) | TemplateValue::Safe(_, text) => text.len() / TEXT_BYTES_PER_STEP,
         TemplateValue::List(list) => list.len(),
         TemplateValue::Map(map) => map.len(),
         _ => 0,

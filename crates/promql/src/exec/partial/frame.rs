@@ -203,7 +203,7 @@ fn read_rows(
     for _ in 0..rows {
         let drop_name = cursor.byte()? & DROP_NAME != 0;
         let labels = LabelSet::from_bytes(cursor.bytes()?);
-        let labels = labels.map_err(|_| cursor.malformed("labels that are no label set"))?;
+        let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
         table.series.push(SeriesMeta { labels, drop_name });
     }
     for _ in 0..rows {

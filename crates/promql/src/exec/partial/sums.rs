@@ -102,7 +102,7 @@ pub(super) fn read(
     for _ in 0..cursor.count(3)? {
         let drop_name = cursor.byte()? & DROP_NAME != 0;
         let labels = LabelSet::from_bytes(cursor.bytes()?);
-        let labels = labels.map_err(|_| cursor.malformed("labels that are no label set"))?;
+        let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
         if table.sums.last().is_none_or(|last| last.series.labels != labels) {
             held.grow((steps * size_of::<Option<Box<HistogramTotal>>>()) as u64)?;
             table.sums.push(SumRow { series: SeriesMeta { labels, drop_name }, sums: vec![None; *steps] });

@@ -167,7 +167,7 @@ fn read_all<T>(
 
 fn labels(cursor: &mut ByteCursor<'_>) -> Result<LabelSet, ReadError> {
     let labels = LabelSet::from_bytes(cursor.bytes()?);
-    labels.map_err(|_| cursor.malformed("labels that are no label set"))
+    labels.map_err(|_| cursor.malformed("invalid label set"))
 }
 
 fn sample(cursor: &mut ByteCursor<'_>) -> Result<VectorSample, ReadError> {

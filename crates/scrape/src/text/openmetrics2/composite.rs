@@ -59,7 +59,7 @@ impl CompositeValue {
             let value = cursor.slice(start, cursor.at);
             let is_first = composite.set(metric_type, name, value);
             if !is_first.map_err(|message| cursor.while_parsing(message))? {
-                return Err(cursor.while_parsing(format!("field {} stands twice", quote(name))));
+                return Err(cursor.while_parsing(format!("field {} appears twice", quote(name))));
             }
             match cursor.peek() {
                 Some(b',') => cursor.at += 1,
@@ -200,7 +200,7 @@ fn schema(text: &[u8]) -> Result<i32, String> {
 /// Returns the items of a list in brackets.
 fn items(text: &[u8]) -> Result<impl Iterator<Item = &[u8]>, String> {
     let inner = text.strip_prefix(b"[").and_then(|text| text.strip_suffix(b"]"));
-    let inner = inner.ok_or_else(|| format!("{} is no list in brackets", quote(text)))?;
+    let inner = inner.ok_or_else(|| format!("{} is not a list in brackets", quote(text)))?;
     Ok(inner.split(|byte| *byte == b',').filter(|item| !item.is_empty()))
 }
 
@@ -221,7 +221,7 @@ fn spans(text: &[u8]) -> Result<Vec<HistogramSpan>, String> {
             let offset = std::str::from_utf8(offset).ok()?.parse().ok()?;
             Some(HistogramSpan { offset, length: std::str::from_utf8(length).ok()?.parse().ok()? })
         };
-        parsed().ok_or_else(|| format!("{} is no span", quote(item)))
+        parsed().ok_or_else(|| format!("{} is not a span", quote(item)))
     };
     items(text)?.map(span).collect()
 }
@@ -233,7 +233,7 @@ fn ascending(text: &[u8]) -> Result<Vec<(f64, f64)>, String> {
         let (bound, value) = pair(item)?;
         let bound = float::parse(bound)?;
         if bound.is_nan() || pairs.last().is_some_and(|(before, _)| bound <= *before) {
-            return Err(format!("{} is not larger than what stands before it", quote(item)));
+            return Err(format!("{} is not larger than the value before it", quote(item)));
         }
         pairs.push((bound, float::parse(value)?));
     }
