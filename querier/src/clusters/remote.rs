@@ -22,7 +22,6 @@ use proto::convert::matchers_to_wire;
 use proto::error::kind_of_status;
 use proto::pack::{PackableMessage, UnpackError, unpack, unpack_bytes};
 use proto::store;
-use service::WorkSize;
 use storage::{
     ClusterRead, DownsampledSpan, FragmentEvaluator, FragmentResult, MemoryError, QueryMemory, SelectRequest,
     StorageError, WantedSamples,
@@ -43,9 +42,6 @@ const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
 /// How many bytes of results and states one entry may send for one query.
 const STATES_BYTES_MAX: u64 = 64 << 20;
-
-/// Larger frames are decompressed on another thread.
-const INLINE_UNPACK_BYTES_MAX: u64 = 128 << 10;
 
 /// The gRPC client for one remote querier.
 pub(super) type RemoteClient = ClustersClient<Channel>;
@@ -396,12 +392,7 @@ impl RemoteQuerier {
                 return Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)));
             }
             held.grow(packed.size).map_err(|error| CallError::Local(error.into()))?;
-            // The answers of all clusters arrive at about the same time, and one task reads them all.
-            let size = WorkSize::small_if(packed.size <= INLINE_UNPACK_BYTES_MAX);
-            let unpacked = size.run(move || unpack_bytes(&packed)).await;
-            let unpacked = unpacked
-                .map_err(|error| CallError::Local(self.error(ErrorKind::Internal, &error.to_string())))?;
-            frames.push(unpacked.map_err(|error| self.malformed(error))?.into());
+            frames.push(unpack_bytes(&packed).map_err(|error| self.malformed(error))?.into());
             next = in_time(parts.message()).await?;
         }
         let origin = format!("cluster {}", quote(&self.entry.config.name));

@@ -24,6 +24,7 @@ use proto::rules::GroupsResponse;
 use proto::scrape::TargetsResponse;
 use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
 use selection::PartSeries;
+use service::WorkSize;
 use storage::{LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,10 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const LIFE_INTERVAL: Duration = Duration::from_secs(2);
 /// A part is sent as soon as it holds this many bytes; a single series is never divided.
 const FRAME_BYTES: usize = 1 << 20;
+/// Larger frames of a result are compressed on other threads.
+const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
+/// Maximum number of frames of one result that are compressed at a time.
+const PACKS_IN_FLIGHT_MAX: usize = 4;
 
 /// gRPC service for the queriers of other clusters.
 pub(crate) struct ClustersService {
@@ -243,8 +248,14 @@ impl ClustersApi for ClustersService {
             }
         };
         let frames = self.read(scope, run).await?.unwrap_or_default();
-        let part = |frame: Bytes| Ok(EvaluatePart { frame: Some(pack_bytes(&frame)) });
-        Ok(Response::new(stream::iter(frames.into_iter().map(part)).boxed()))
+        let part = async |frame: Bytes| {
+            let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
+            let packed = size.run(move || pack_bytes(&frame)).await;
+            let packed = packed
+                .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
+            Ok(EvaluatePart { frame: Some(packed) })
+        };
+        Ok(Response::new(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed()))
     }
 
     async fn label_names(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {

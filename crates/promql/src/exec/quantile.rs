@@ -19,7 +19,20 @@ pub(super) fn quantile(q: f64, values: &mut [f64]) -> f64 {
         return if q < 0.0 { f64::NEG_INFINITY } else { f64::INFINITY };
     }
     let rank = q * (values.len() - 1) as f64;
-    let (_, lower, above) = values.select_nth_unstable_by(rank as usize, nan_first);
+    // A comparison that need not look for NaN compiles to code without branches.
+    let (_, lower, above) = if values.iter().any(|value| value.is_nan()) {
+        values.select_nth_unstable_by(rank as usize, nan_first)
+    } else {
+        values.select_nth_unstable_by(rank as usize, |a, b| {
+            if a < b {
+                Ordering::Less
+            } else if a > b {
+                Ordering::Greater
+            } else {
+                Ordering::Equal
+            }
+        })
+    };
     let weight = rank - rank.floor();
     if weight == 0.0 {
         // Infinity times zero would be NaN.

@@ -19,7 +19,7 @@ use crate::exec::quantile;
 use crate::exec::vector::{ABSENT, VectorRows, is_absent};
 
 /// How many cells of input a worker takes at a time, at least.
-const CELLS_PER_TASK: usize = 1 << 16;
+const CELLS_PER_TASK: usize = 1 << 14;
 
 /// A stretch of steps of a few groups.
 struct FoldTask {

@@ -3,11 +3,13 @@
 //! Both sides' match groups become dense ids once, from labels. A group is then computed row against row; the checks
 //! that only one series of a side is there at a time look at steps, but only where a group has several series.
 
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use model::LabelSet;
+use smallvec::SmallVec;
 use storage::MemoryReservation;
 
 use super::element;
@@ -21,15 +23,19 @@ use crate::exec::vector::{
     ABSENT, Cell, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, cells_bytes, is_absent, labels_text,
 };
 
-/// How many match groups a worker takes at a time.
-const GROUPS_BLOCK: usize = 64;
+/// The number of match groups that a worker takes at a time: more when they have few steps, up to about [`BLOCK_CELLS`].
+const BLOCK_GROUPS: RangeInclusive<usize> = 64..=256;
+const BLOCK_CELLS: usize = 4096;
+
+/// Something of each row of one side of a match group. Most groups have one or two rows on a side, and there are many groups.
+pub(super) type PerRow<T> = SmallVec<[T; 2]>;
 
 /// The rows of both sides that share a match group.
 #[derive(Debug, Default)]
 pub(super) struct MatchGroup {
     pub(super) labels: LabelSet,
-    pub(super) left: Vec<u32>,
-    pub(super) right: Vec<u32>,
+    pub(super) left: PerRow<u32>,
+    pub(super) right: PerRow<u32>,
 }
 
 /// Sorts the rows of both sides into match groups, in order of first appearance on the left.
@@ -97,7 +103,7 @@ fn rows_of<'a>(
     rows: &[u32],
     group: &'a MatchGroup,
     stand_in: Option<&'a [f64]>,
-) -> Vec<SideRow<'a>> {
+) -> PerRow<SideRow<'a>> {
     let real = rows.iter().map(|row| {
         let meta = &side.series[*row as usize];
         let values = side.row(*row as usize);
@@ -134,14 +140,23 @@ pub(super) fn evaluate(
         meter,
     };
     // Check before computing, even without a partner: the "one" side must always be unique.
-    in_blocks(groups.len(), GROUPS_BLOCK, meter, |block| {
-        groups[block].iter().try_for_each(|group| matcher.check_one_side(group))
+    let has_several =
+        |group: &&MatchGroup| if swapped { group.left.len() > 1 } else { group.right.len() > 1 };
+    let suspects: Vec<&MatchGroup> = groups.iter().filter(has_several).collect();
+    let block_groups = (BLOCK_CELLS / left.steps.max(1)).clamp(*BLOCK_GROUPS.start(), *BLOCK_GROUPS.end());
+    in_blocks(suspects.len(), block_groups, meter, |block| {
+        suspects[block].iter().try_for_each(|group| matcher.check_one_side(group))
     })?;
-    let parts = in_blocks(groups.len(), GROUPS_BLOCK, meter, |block| {
+    let groups_stay_apart = matcher.keeps_match_labels();
+    let parts = in_blocks(groups.len(), block_groups, meter, |block| {
         let mut part = VectorRows::new(left.steps);
         let mut kept = meter.block_memory();
+        let mut row = VectorRow::new(left.steps);
         for group in &groups[block] {
-            matcher.group(group, &mut part, &mut kept)?;
+            matcher.group(group, &mut row, &mut part, &mut kept)?;
+        }
+        if groups_stay_apart {
+            part.join_equal()?;
         }
         meter.keep_block(kept);
         Ok(part)
@@ -152,7 +167,9 @@ pub(super) fn evaluate(
         vector.extend(part);
     }
     meter.notes(span, operator.into_notes(), "");
-    vector.join_equal()?;
+    if !groups_stay_apart {
+        vector.join_equal()?;
+    }
     Ok(vector)
 }
 
@@ -162,6 +179,7 @@ impl GroupMatcher<'_> {
     fn group(
         &self,
         group: &MatchGroup,
+        row: &mut VectorRow,
         out: &mut VectorRows,
         kept: &mut MemoryReservation,
     ) -> Result<(), QueryError> {
@@ -174,14 +192,21 @@ impl GroupMatcher<'_> {
         let many_rows = rows_of(self.many, many, group, stand_ins.many.as_deref());
         let one_rows = rows_of(self.one, one, group, stand_ins.one.as_deref());
         let steps = self.many.steps;
-        let mut taken = vec![false; if many.len() > 1 { steps } else { 0 }];
         let mut taken_by_labels: HashMap<LabelSet, Vec<bool>> = HashMap::new();
-        let mut row = VectorRow::new(steps);
-        for many_row in &many_rows {
+        let own_labels: PerRow<LabelSet> = many_rows.iter().map(|row| self.own_labels(row.labels)).collect();
+        // Real rows that lose no label still differ from one another, and so do their results.
+        let keeps_all = |(row, own): (&SideRow<'_>, &LabelSet)| {
+            row.is_real && own.as_bytes().len() == row.labels.as_bytes().len()
+        };
+        let may_collide = many.len() > 1
+            && (self.binary.matching.cardinality == MatchCardinality::OneToOne
+                || !many_rows.iter().zip(&own_labels).all(keeps_all));
+        let mut taken = vec![false; if may_collide { steps } else { 0 }];
+        for (many_row, own_labels) in many_rows.iter().zip(&own_labels) {
             for one_row in one_rows.iter().filter(|one_row| many_row.is_real || one_row.is_real) {
                 self.meter.check()?;
-                let labels = self.result_labels(many_row.labels, one_row.labels);
-                if many.len() > 1 {
+                let labels = self.with_included(own_labels, one_row.labels);
+                if may_collide {
                     let taken = match self.binary.matching.cardinality {
                         MatchCardinality::OneToOne => &mut taken,
                         _ => match taken_by_labels.entry(labels.clone()) {
@@ -194,7 +219,7 @@ impl GroupMatcher<'_> {
                     };
                     self.take_steps(many_row, one_row, taken)?;
                 }
-                self.compute(many_row, one_row, &mut row);
+                self.compute(many_row, one_row, row);
                 if row.is_empty() {
                     continue;
                 }
@@ -339,16 +364,39 @@ impl GroupMatcher<'_> {
         Ok(())
     }
 
-    fn result_labels(&self, many: &LabelSet, one: &LabelSet) -> LabelSet {
+    fn drops_names(&self) -> bool {
+        !self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool)
+    }
+
+    /// Returns whether results have all labels of their match group, so that those of two groups always differ.
+    fn keeps_match_labels(&self) -> bool {
         let matching = &self.binary.matching;
-        let drops = !self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool);
+        let matches_names =
+            matching.on && matching.labels.iter().any(|label| NAME_LABELS.contains(&label.as_str()));
+        !(matches_names && self.drops_names())
+    }
+
+    /// Returns the labels that a result has from its row of the many side.
+    fn own_labels(&self, many: &LabelSet) -> LabelSet {
+        let matching = &self.binary.matching;
+        let drops = self.drops_names();
         let one_to_one = matching.cardinality == MatchCardinality::OneToOne;
-        let is_included = |name: &str| matching.include.iter().any(|label| label == name);
-        let kept = many.filtered(|name| {
+        many.filtered(|name| {
             let is_listed = || matching.labels.iter().any(|label| label == name);
             let is_dropped = drops && NAME_LABELS.contains(&name);
-            !is_dropped && !is_included(name) && (!one_to_one || matching.on == is_listed())
-        });
-        if matching.include.is_empty() { kept } else { kept.with_defaults(&one.filtered(is_included)) }
+            !is_dropped && !self.includes(name) && (!one_to_one || matching.on == is_listed())
+        })
+    }
+
+    /// Adds the labels that `group_left` or `group_right` takes from the one side.
+    fn with_included(&self, own: &LabelSet, one: &LabelSet) -> LabelSet {
+        if self.binary.matching.include.is_empty() {
+            return own.clone();
+        }
+        own.with_defaults(&one.filtered(|name| self.includes(name)))
+    }
+
+    fn includes(&self, name: &str) -> bool {
+        self.binary.matching.include.iter().any(|label| label == name)
     }
 }

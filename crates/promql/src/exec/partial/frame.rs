@@ -25,7 +25,8 @@ const ROWS: u8 = 1;
 const END: u8 = 2;
 pub(super) const SUMS: u8 = 3;
 /// A frame is closed once it has this many bytes; one row of `ROWS` is never divided.
-pub(super) const FRAME_BYTES: usize = 1 << 20;
+/// Small, so that one frame is compressed while another is on the wire and a third is decompressed.
+pub(super) const FRAME_BYTES: usize = 128 << 10;
 /// All cells of a row are there.
 const FULL: u8 = 0;
 /// A bitmap says which cells are present.
@@ -214,12 +215,15 @@ fn read_rows(
             _ => return Err(cursor.malformed("an unknown form of row").into()),
         };
         let is_there = |cell: usize| bitmap.is_none_or(|bits| bits[cell / 8] >> (cell % 8) & 1 == 1);
-        let present = (0..table.steps).filter(|cell| is_there(*cell)).count();
-        let mut values = cursor.take(present * 8)?.chunks_exact(8);
-        table.values.extend((0..table.steps).map(|cell| {
-            let next = if is_there(cell) { values.next() } else { None };
-            next.map_or(ABSENT, |bytes| f64::from_le_bytes(bytes.try_into().expect("chunks of eight")))
-        }));
+        let present = bitmap.map_or(table.steps, |_| (0..table.steps).filter(|cell| is_there(*cell)).count());
+        let (words, _) = cursor.take(present * 8)?.as_chunks();
+        let mut values = words.iter().map(|word| f64::from_le_bytes(*word));
+        if present == table.steps {
+            table.values.extend(values);
+        } else {
+            let value = |cell| if is_there(cell) { values.next().unwrap_or(ABSENT) } else { ABSENT };
+            table.values.extend((0..table.steps).map(value));
+        }
         if form & HISTOGRAMS != 0 {
             read_histograms(cursor, table, held)?;
         }
