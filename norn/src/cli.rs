@@ -340,7 +340,7 @@ mod tests {
             ("norn ingester", "missing --config.file <FILE>: see norn <command> --help"),
             (
                 "norn standalone --log.level=loud",
-                "\"loud\" is no value of --log.level <LEVEL>: one of debug, info, warn, error",
+                "\"loud\" is not a valid value for --log.level <LEVEL>: one of debug, info, warn, error",
             ),
             ("norn standalon", "unknown command \"standalon\": did you mean \"standalone\"?"),
             (

@@ -171,7 +171,7 @@ fn messages_say_what_to_do() {
         ("groups:\n- name: a\n", "this is a rule file: name it under rule_files"),
         (
             "apiVersion: v1\nkind: ConfigMap\ndata:\n  prometheus.yml: |\n    global: {}\n",
-            "write what stands below data",
+            "move the content of data",
         ),
         ("route: {receiver: a}\nreceivers: [{name: a}]\n", "name it under norn.alertmanager as config_file"),
         ("services:\n  prometheus: {image: a}\n", "check the file that it mounts as prometheus.yml"),

@@ -71,7 +71,7 @@ inhibit_rules: [{equals: [a]}]
         "receivers[0].email_configs[0]: from is missing here and smtp_from in global",
         "receivers[1].name: notification config name \"a\" is not unique",
         "time_intervals[0].time_intervals[0].times[0].start_time: \"9:00\" is not a time",
-        "time_intervals[0].time_intervals[0].location: \"Mars/Base\" is no time zone",
+        "time_intervals[0].time_intervals[0].location: \"Mars/Base\" is not a time zone",
         "inhibit_rules[0].equals: unknown key, did you mean \"equal\"?",
     ] {
         assert!(error.contains(part), "{part}\nis not in\n{error}");
