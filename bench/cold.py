@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Asks a week of blocks from gateways that have nothing cached, behind a store that answers late.
 
-    bench/cold.py --promload PATH --data DIR [--norn PATH] [--series 5000] [--days 7] [--delay-ms 30] [--megabytes 25] [--repeat 3]
+    bench/cold.py --promload PATH --data DIR [--norn PATH] [--series 20000] [--days 7] [--delay-ms 30] [--megabytes 25] [--repeat 3]
 
-An ingester with four shards writes the blocks into a directory, and a compactor merges them; they stay in DIR for the next run. Gateways read
+An ingester with eight shards writes the blocks into a directory, and a compactor merges them; they stay in DIR for the next run. Gateways read
 that directory by S3's protocol from a server in this script, which delays each answer, and limits the bytes per second of each gateway as its own
 network would. Gateways are started anew for each query, and have no cache on disk. Only processes started here are stopped.
 """
@@ -24,7 +24,7 @@ import urllib.parse
 from beside import STOP_SECONDS_MAX, free_port, promload, settle, wait_ready
 from explosion import get, wait_until
 
-SHARDS = 4
+SHARDS = 8
 BUCKET = "cold"
 QUERIES = {
     "one series for each pod": "sum(rate(process_cpu_seconds_total[10m]))",
@@ -37,14 +37,22 @@ class SlowStore(http.server.ThreadingHTTPServer):
 
     request_queue_size = 256
 
-    def __init__(self, directory):
+    def __init__(self, directory, delay_ms, megabytes):
         super().__init__(("127.0.0.1", 0), ObjectRead)
-        self.directory, self.delay, self.bytes_per_second = directory, 0.0, None
+        self.directory, self.delay, self.bytes_per_second = directory, delay_ms / 1000, megabytes * 1e6
+        # A gateway opens blocks ahead of queries; it gets nothing before the query begins.
+        self.query_began = threading.Event()
         self.lock, self.link_free_at, self.reads, self.sent = threading.Lock(), 0.0, 0, 0
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
+    def handle_error(self, request, address):
+        """A gateway that stops leaves its reads unfinished."""
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(request, address)
+
     def hold_back(self, size):
         """Waits for the delay, and until this many bytes have passed the link."""
+        self.query_began.wait()
         time.sleep(self.delay)
         with self.lock:
             self.reads += 1
@@ -133,21 +141,22 @@ def load(args, meta, ingester, querier):
 
 def ask_cold(args, meta, querier, query, gateways, delay_ms, megabytes):
     """Returns the ms of a query, how many reads it took, and their megabytes."""
-    stores = [SlowStore(f"{args.data}/objects") for _ in range(gateways)]
+    stores = [SlowStore(f"{args.data}/objects", delay_ms, megabytes) for _ in range(gateways)]
     s3 = lambda store: {"type": "S3", "config": {"bucket": BUCKET, "endpoint": f"127.0.0.1:{store.server_port}", "region": "here",
                                                  "insecure": True, "access_key": "any", "secret_key": "any"}}
     roles = [Role(args, meta["seed"], "gateway", f"gateway-{at}", s3(store)) for at, store in enumerate(stores)]
     try:
-        for role, store in zip(roles, stores):
+        for role in roles:
             role.ready()
-            store.delay, store.bytes_per_second, store.reads, store.sent = delay_ms / 1000, megabytes * 1e6, 0, 0
         members = lambda: get(f"{querier.url}/api/v1/status/cluster")["members"]
         wait_until("the gateways", 60, lambda: sum(one["role"] == "gateway" and one["live"] for one in members()) == gateways)
         began = time.monotonic()
+        for store in stores:
+            store.query_began.set()
         found = get(f"{querier.url}/api/v1/query_range", query=query, start=meta["end"] - args.days * 86400, end=meta["end"], step=600, nocache=1)
         took = (time.monotonic() - began) * 1000
-        if not found["result"]:
-            sys.exit(f"{query} has no result")
+        if not found["result"] or len(found["result"][0]["values"]) < args.days * 144 - 1:
+            sys.exit(f"{query} has no result at some steps")
         return took, sum(store.reads for store in stores), sum(store.sent for store in stores) / 1e6
     finally:
         for role, store in zip(roles, stores):
@@ -159,8 +168,8 @@ def ask_cold(args, meta, querier, query, gateways, delay_ms, megabytes):
 def measure(args, meta, querier):
     levels = collections.Counter(block["level"] for block in active_blocks(querier))
     print(f"{args.series} series for {args.days} days; blocks by level: {dict(sorted(levels.items()))}\n")
-    print(f"| query | reads | MB | store without delay, ms | {args.delay_ms} ms late | round trips | "
-          f"and {args.megabytes} MB/s for each gateway: 1 gateway | 2 | 4 |\n|{'---|' * 9}")
+    print(f"| query | reads | MB | store without delay, ms | {args.delay_ms} ms late | "
+          f"and {args.megabytes} MB/s for each gateway: 1 gateway | 2 | 4 |\n|{'---|' * 8}")
     for name, query in QUERIES.items():
         def median(gateways, delay_ms, megabytes):
             runs = [ask_cold(args, meta, querier, query, gateways, delay_ms, megabytes) for _ in range(args.repeat)]
@@ -168,7 +177,7 @@ def measure(args, meta, querier):
         at_once, reads, size = median(1, 0, 0)
         late = median(1, args.delay_ms, 0)[0]
         limited = " | ".join(f"{median(gateways, args.delay_ms, args.megabytes)[0]:.0f}" for gateways in (1, 2, 4))
-        print(f"| {name} | {reads} | {size:.1f} | {at_once:.0f} | {late:.0f} | {(late - at_once) / args.delay_ms:.1f} | {limited} |", flush=True)
+        print(f"| {name} | {reads} | {size:.1f} | {at_once:.0f} | {late:.0f} | {limited} |", flush=True)
 
 
 def main():
@@ -176,7 +185,7 @@ def main():
     parser.add_argument("--promload", required=True)
     parser.add_argument("--data", required=True, type=os.path.abspath, help="where the blocks are kept between runs")
     parser.add_argument("--norn", default="target/release/norn")
-    for name, default in [("series", 5000), ("days", 7), ("delay-ms", 30), ("megabytes", 25), ("repeat", 3)]:
+    for name, default in [("series", 20_000), ("days", 7), ("delay-ms", 30), ("megabytes", 25), ("repeat", 3)]:
         parser.add_argument(f"--{name}", type=int, default=default)
     args = parser.parse_args()
     os.makedirs(args.data, exist_ok=True)

@@ -27,9 +27,13 @@ REQUEST_SAMPLES = 2000
 
 
 def network_bytes(first):
-    ports = " or ".join(f"sport = :{first + 2 * at}" for at in range(3))
-    sockets = subprocess.run(["ss", "-tinH", f"( {ports} )"], check=True, capture_output=True, text=True).stdout
-    return sum(map(int, re.findall(r"bytes_(?:acked|received):(\d+)", sockets)))
+    """Adds up the connections to the ingesters' gRPC ports, but for those of an ingester to itself."""
+    lines = subprocess.run(["ss", "-tinpHO"], check=True, capture_output=True, text=True).stdout.splitlines()
+    pattern = re.compile(r"127\.0\.0\.1:(\d+) +127\.0\.0\.1:(\d+) .*?pid=(\d+)")
+    sockets = {(int(found[1]), int(found[2])): (found[3], line) for line in lines if (found := pattern.search(line))}
+    ports = [first + 2 * at for at in range(3)]
+    between = [line for (own, peer), (pid, line) in sockets.items() if own in ports and sockets.get((peer, own), [None])[0] != pid]
+    return sum(map(int, re.findall(r"bytes_(?:acked|received):(\d+)", " ".join(between))))
 
 
 def log_bytes(directory):
