@@ -21,7 +21,12 @@ fuzz_target!(|bytes: &[u8]| {
     }
     drop(batch::unpack(bytes));
     assert_eq!(batch::unpack(&batch::pack(bytes)).as_deref(), Ok(bytes));
-    let head = Head::new(HeadConfig { out_of_order_window_ms: 9, future_ms_max: 9, series_max: 9, exemplars_max: 9 });
+    let head = Head::new(HeadConfig {
+        out_of_order_window_ms: 9,
+        future_ms_max: 9,
+        series_max: 9,
+        exemplars_max: 9,
+    });
     drop(batch::unpack_entry(bytes, 16, &head));
     if let Ok(batch) = AppendBatch::decode(bytes) {
         // The samples that it declares become bases of those that it names by their refs.

@@ -22,7 +22,12 @@ fuzz_target!(|body: &[u8]| {
     }
     // As text, which tells all floats apart but for the payloads of NaNs; these are compared below.
     assert_eq!(format!("{back:?}"), format!("{samples:?}"));
-    assert!(back.floats.iter().map(|value| value.to_bits()).eq(samples.floats.iter().map(|value| value.to_bits())));
+    assert!(
+        back.floats
+            .iter()
+            .map(|value| value.to_bits())
+            .eq(samples.floats.iter().map(|value| value.to_bits()))
+    );
     if let Ok(open) = OpenRun::from_encoded(&data) {
         let mut again = Samples::default();
         decode(&open.to_encoded().data, &mut again).expect("what was encoded is decoded");

@@ -3,14 +3,14 @@
 
 #![no_main]
 
-use cluster::{ControlCommand, ControlState};
+use cluster::{ClusterLevel, ControlCommand, ControlState};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let mut state = ControlState::default();
     // One command a line.
     for line in text.lines() {
-        if let Ok(command) = ControlCommand::decode(line.as_bytes()) {
+        if let Ok(command) = ControlCommand::decode_at(line.as_bytes(), ClusterLevel::NEWEST) {
             let encoded = command.encode();
             assert_eq!(ControlCommand::decode(&encoded).map(|again| again.encode()), Ok(encoded));
             // A refusal is an answer as well.

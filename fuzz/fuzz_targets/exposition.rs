@@ -3,10 +3,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use scrape::{ExpositionEntry, ExpositionFormat, HistogramForm, ExpositionParser};
+use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 
 /// Returns each sample's key, labels and value as text, and whether the body is valid.
-fn read(format: ExpositionFormat, histograms: HistogramForm, body: &[u8], keys: &[Vec<u8>]) -> (Vec<Vec<u8>>, Vec<String>, bool) {
+fn read(
+    format: ExpositionFormat,
+    histograms: HistogramForm,
+    body: &[u8],
+    keys: &[Vec<u8>],
+) -> (Vec<Vec<u8>>, Vec<String>, bool) {
     let mut parser = ExpositionParser::new(format, histograms, body);
     let mut series = Vec::new();
     let mut samples = Vec::new();
@@ -18,7 +23,11 @@ fn read(format: ExpositionFormat, histograms: HistogramForm, body: &[u8], keys: 
         }
         match parser.next_entry() {
             Ok(Some(ExpositionEntry::Sample(sample))) => {
-                let _ = (parser.labels().map(|labels| labels.build()), parser.repeated_label(), parser.exemplars());
+                let _ = (
+                    parser.labels().map(|labels| labels.build()),
+                    parser.repeated_label(),
+                    parser.exemplars(),
+                );
                 series.push(parser.series().to_vec());
                 samples.push(format!("{sample:?}"));
             }
@@ -34,8 +43,14 @@ fn read(format: ExpositionFormat, histograms: HistogramForm, body: &[u8], keys: 
 
 fuzz_target!(|input: (u8, &[u8])| {
     let (choice, body) = input;
-    let format = [ExpositionFormat::Text, ExpositionFormat::OpenMetrics, ExpositionFormat::OpenMetrics2, ExpositionFormat::Protobuf][usize::from(choice % 4)];
-    let histograms = [HistogramForm::Classic, HistogramForm::Native, HistogramForm::Both][usize::from(choice / 4 % 3)];
+    let format = [
+        ExpositionFormat::Text,
+        ExpositionFormat::OpenMetrics,
+        ExpositionFormat::OpenMetrics2,
+        ExpositionFormat::Protobuf,
+    ][usize::from(choice % 4)];
+    let histograms =
+        [HistogramForm::Classic, HistogramForm::Native, HistogramForm::Both][usize::from(choice / 4 % 3)];
     let new = read(format, histograms, body, &[]);
     let known = read(format, histograms, body, &new.0);
     assert_eq!(new, known);

@@ -27,6 +27,11 @@ fuzz_target!(|bytes: &[u8]| {
         decode(encoded.encoding, &encoded.data, &mut back).expect("what was encoded is decoded");
     }
     assert_eq!(back.timestamps, samples.timestamps);
-    assert!(back.floats.iter().map(|float| float.to_bits()).eq(samples.floats.iter().map(|float| float.to_bits())));
+    assert!(
+        back.floats
+            .iter()
+            .map(|float| float.to_bits())
+            .eq(samples.floats.iter().map(|float| float.to_bits()))
+    );
     assert_eq!(back.histograms.len(), samples.histograms.len());
 });
