@@ -123,7 +123,7 @@ fn what_is_malformed_is_named() {
         ),
         (
             "# TYPE h histogram\nh {count:1,count:1}\n",
-            r#"field "count" stands twice while parsing: "h {count:1,count:1" (line 2)"#,
+            r#"field "count" appears twice while parsing: "h {count:1,count:1" (line 2)"#,
         ),
         ("# TYPE h histogram\nh {count:1,sum:1}\n", "missing field: bucket (line 2)"),
         (
