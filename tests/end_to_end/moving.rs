@@ -123,9 +123,6 @@ async fn answers(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
         }
         let (status, answer) = grafana::ask(&client, address, &call).await;
         let mut data = grafana::sorted(answer).get("data").cloned().unwrap_or_default();
-        if call.url().contains("rate%28") {
-            leave_out_seam(&mut data);
-        }
         match &mut data {
             // Queriers of Thanos say there how a query was run.
             Value::Object(members) => drop(members.remove("analysis")),
@@ -137,15 +134,6 @@ async fn answers(address: &str) -> Vec<(GrafanaCall, u16, Value)> {
     }
     assert!(answers.iter().any(|(_, status, data)| *status == 200 && data.to_string().len() > 1000));
     answers
-}
-
-/// Takes out the steps whose window lies across the seam, where a rate is too high after resets: docs/not-supported.md says so.
-fn leave_out_seam(data: &mut Value) {
-    let since = BEGINS_MS / 1000 + 600;
-    for series in data["result"].as_array_mut().into_iter().flatten() {
-        let Some(points) = series["values"].as_array_mut() else { continue };
-        points.retain(|point| point[0].as_i64().is_some_and(|time| time < since || time > since + 300));
-    }
 }
 
 /// Returns whether two results are the same but for a hundredth of each number.

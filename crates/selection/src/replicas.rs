@@ -7,6 +7,9 @@
 
 use model::{SampleValue, Samples, SlotAggregate, TimestampMs};
 
+/// The relative error that sums of many floats may have.
+const ROUNDING_SHARE: f64 = 1e-9;
+
 /// How much later the next sample of the unused replica must be at the first switch, ms.
 const FIRST_PENALTY_MS: i64 = 5_000;
 
@@ -63,23 +66,43 @@ pub fn merge_replicas(replicas: Vec<Samples>, dedup: ReplicaDedup, kind: SeriesK
 
 /// Shifts a counter's accumulated increase so that it ends at the counter's last real value. Samples from other sources
 /// can continue from there; otherwise they would look like a reset, since the real value is below the accumulated one.
+///
+/// Samples before the last reset stay as they are, so that reset shows again. Shifted, they would be negative, and `rate`
+/// would no longer stop its extrapolation at zero.
 pub fn ending_at(risen: &Samples, shown: f64) -> Samples {
     let Some(last) = risen.len().checked_sub(1) else { return Samples::default() };
     let above = match risen.value(last) {
         SampleValue::Float(end) => end - shown,
         SampleValue::Histogram(_) => 0.0,
     };
+    let shifted_from = last_reset(risen, above).unwrap_or(0);
     let mut moved = Samples::default();
     for (position, time_ms) in risen.timestamps.iter().enumerate() {
         let value = match risen.value(position) {
             SampleValue::Float(_) if position == last => SampleValue::Float(shown),
-            // Rounding must not turn the last step into a reset.
-            SampleValue::Float(value) => SampleValue::Float((value - above).min(shown)),
-            histogram => histogram,
+            // Rounding must not turn the last step into a reset, nor a zero into a negative value.
+            SampleValue::Float(value) if position >= shifted_from => {
+                let least = if shifted_from > 0 { 0.0 } else { f64::NEG_INFINITY };
+                SampleValue::Float((value - above).max(least).min(shown))
+            }
+            unchanged => unchanged,
         };
         moved.push_value(*time_ms, TimestampMs::ZERO, value);
     }
     moved
+}
+
+/// Returns the position after the sample at which an accumulated counter had risen by `lost`, the sum of its values before
+/// resets. `None` if no sample has that value: replicas saw different ones.
+fn last_reset(risen: &Samples, lost: f64) -> Option<usize> {
+    let float = |position| match risen.value(position) {
+        SampleValue::Float(value) => value,
+        SampleValue::Histogram(_) => f64::NAN,
+    };
+    let rounding = lost * ROUNDING_SHARE;
+    let after = (1..risen.len()).find(|after| float(after - 1) >= lost - rounding)?;
+    let is_reset = float(after - 1) <= lost + rounding && float(after) - lost < float(after - 1);
+    is_reset.then_some(after)
 }
 
 fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
@@ -374,8 +397,11 @@ mod tests {
         let moved = ending_at(&risen, 0.3);
         assert_eq!(moved.timestamps, risen.timestamps);
         assert_eq!(moved.floats.last(), Some(&0.3));
-        assert!(moved.floats.is_sorted(), "{moved:?}");
-        assert!((moved.floats[0] + 10.0).abs() < 1e-9, "it rose by 10.3 in all: {moved:?}");
+        assert_eq!(moved.floats[..2], [10.0, 20.0], "no value before the reset is negative");
+        assert!((moved.floats[2] - 0.1).abs() < 1e-9, "{moved:?}");
+        // No sample has the 15 that were lost; each step still rises as before.
+        assert_eq!(ending_at(&samples("0:10 15:20 30:22"), 7.0).floats, [-5.0, 5.0, 7.0]);
+        assert_eq!(ending_at(&samples("0:0 15:0 30:4"), 4.0).floats, [0.0, 0.0, 4.0], "there was no reset");
         assert!(ending_at(&Samples::default(), 1.0).is_empty());
     }
 
