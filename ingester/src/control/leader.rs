@@ -92,27 +92,37 @@ impl ControlLeader {
                     continue;
                 }
                 self.gate.open();
-                // A cluster restored from its blocks already has shards.
-                let is_new = self.feed.state().shard_map.shards.is_empty();
-                // Before the shards are placed: should this leader fail, the next one still sees that the cluster is new.
-                if self.raise_rules(is_new).await && is_new {
-                    continue;
-                }
-                for command in self.plan(&self.feed.state(), Instant::now()) {
-                    self.propose(command).await;
-                }
+                self.reconcile(&self.feed.state()).await;
             }
         }
     }
 
+    /// Proposes what `state` lacks.
+    async fn reconcile(&self, state: &ControlState) {
+        // A cluster restored from its blocks already has shards.
+        let is_new = state.shard_map.shards.is_empty();
+        // Read before the level is decided: a member that reports its release in between must not let the shards go first.
+        let is_level_known = self.leases.knows_all_releases(state);
+        // A new cluster is ready once it has shards, and by then it must have its level. If this leader fails
+        // before, the next one still sees that the cluster is new.
+        if self.raise_rules(state, is_new).await && is_new {
+            return;
+        }
+        let has_replicas = state.shard_map.shards.values().any(|shard| !shard.replicas.is_empty());
+        let placement = if !has_replicas && is_level_known { self.first_placement(state) } else { None };
+        for command in placement.into_iter().chain(self.plan(state, Instant::now())) {
+            self.propose(command).await;
+        }
+    }
+
     /// Raises the cluster's level and requires its key when due; returns whether anything was due.
-    async fn raise_rules(&self, is_new: bool) -> bool {
+    async fn raise_rules(&self, state: &ControlState, is_new: bool) -> bool {
         if is_new {
             self.level.note_new_cluster();
             self.key_rule.note_new_cluster();
         }
-        let raise = self.level.next(&self.feed.state(), &self.leases, Instant::now()).await;
-        let require_key = self.key_rule.next(&self.feed.state(), &self.leases, Instant::now());
+        let raise = self.level.next(state, &self.leases, Instant::now()).await;
+        let require_key = self.key_rule.next(state, &self.leases, Instant::now());
         let is_time = raise.is_some() || require_key.is_some();
         for command in raise.into_iter().chain(require_key) {
             self.propose(command).await;
@@ -152,11 +162,7 @@ impl ControlLeader {
 
     /// Returns the commands to propose. Pure except for the lease table.
     fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
-        let Some(settings) = &state.settings else { return Vec::new() };
         let mut commands = Vec::new();
-        if state.shard_map.shards.values().all(|shard| shard.replicas.is_empty()) {
-            commands.extend(self.first_placement(settings, state));
-        }
         for (node, epoch) in self.leases.lapsed(state, self.lease, now) {
             if let Some(member) = state.members.get(&node) {
                 warn!(role = %member.role, name = member.name, %node, %epoch, "membership lapsed");
@@ -192,7 +198,8 @@ impl ControlLeader {
     }
 
     /// Places the shards once all first ingesters have joined.
-    fn first_placement(&self, settings: &ClusterSettings, state: &ControlState) -> Option<ControlCommand> {
+    fn first_placement(&self, state: &ControlState) -> Option<ControlCommand> {
+        let settings = state.settings.as_ref()?;
         let live: Vec<_> = state.live(MemberRole::Ingester).collect();
         if !self.first_ingesters.iter().all(|first| live.iter().any(|member| member.node == first.node)) {
             debug!(

@@ -82,6 +82,11 @@ impl LeaseTable {
         heard.get(&member.node).filter(|heard| heard.epoch == member.epoch)?.software.clone()
     }
 
+    /// Returns whether every live member has reported its release to this leader.
+    pub(crate) fn knows_all_releases(&self, state: &ControlState) -> bool {
+        state.members.values().filter(|member| member.live).all(|member| self.software(member).is_some())
+    }
+
     /// Returns the oldest version that any live member with queries may still read from; `None` while one of them has sent no
     /// heartbeat. The present version when there are no such members.
     pub(crate) fn oldest_version(&self, state: &ControlState) -> Option<u64> {
@@ -198,6 +203,22 @@ mod tests {
                 && next != epoch
                 && table.renew(node, next, MemberRelease::own(), OldestRead::Unsaid, late)
         );
+    }
+
+    #[test]
+    fn the_release_of_a_member_is_unknown_between_its_join_and_its_first_sign() {
+        let mut state = founded();
+        let table = LeaseTable::default();
+        let now = Instant::now();
+        let (node, epoch) = join(&mut state, "a", MemberRole::Ingester);
+        assert_eq!(table.lapsed(&state, Duration::from_secs(5), now), []);
+        assert!(!table.knows_all_releases(&state), "its lease began, but it has said nothing");
+        table.renew(node, epoch, MemberRelease::own(), OldestRead::Unknown, now);
+        assert!(table.knows_all_releases(&state));
+        let (node, epoch) = join(&mut state, "b", MemberRole::Querier);
+        assert!(!table.knows_all_releases(&state));
+        state.apply(ControlCommand::Expire { node, epoch });
+        assert!(table.knows_all_releases(&state), "nobody waits for a member that is gone");
     }
 
     #[test]
