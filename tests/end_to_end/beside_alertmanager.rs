@@ -110,14 +110,18 @@ fn now() -> String {
 
 /// Starts the mail server; `None`, said loudly, when there is none.
 fn mail_server(dir: &Path, port: u16) -> Option<RunningProgram> {
-    let found = Command::new("python3").args(["-c", "import aiosmtpd"]).output();
-    if !found.is_ok_and(|output| output.status.success()) {
+    let has_server = |python: &&str| {
+        let found = Command::new(python).args(["-c", "import aiosmtpd"]).output();
+        found.is_ok_and(|output| output.status.success())
+    };
+    // Debian's package is only for Debian's own Python, which need not be the first in PATH.
+    let Some(python) = ["python3", "/usr/bin/python3"].into_iter().find(has_server) else {
         eprintln!("\n==== SKIPPED: no mail is sent: install Debian's python3-aiosmtpd ====\n");
         return None;
-    }
+    };
     let listen = format!("127.0.0.1:{port}");
     let mailbox = ["-m", "aiosmtpd", "-n", "-c", "aiosmtpd.handlers.Mailbox", "mails", "-l", &listen];
-    RunningProgram::start("python3", &mailbox, dir)
+    RunningProgram::start(python, &mailbox, dir)
 }
 
 /// Returns subject, sender and text of the mail that came for one side.
