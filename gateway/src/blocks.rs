@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use block::{BlockError, BlockReader, ObjectPlace, RangeReader};
+use model::lru::LruMap;
 use model::{BlockId, BlockMeta};
 use parking_lot::Mutex;
 
 use crate::cache::{CacheDir, CachedReader, EntryKey};
 use crate::joined::SingleFlight;
-use crate::lru::LruMap;
 use crate::metrics::{BlockMetrics, ResultLabel};
 use crate::quarantine::DamageQuarantine;
 

@@ -24,7 +24,6 @@ mod evaluate;
 mod fault;
 mod frames;
 mod joined;
-mod lru;
 mod metered;
 mod metrics;
 mod prefetch;

@@ -17,6 +17,7 @@ pub mod float;
 pub mod histogram;
 pub mod ids;
 pub mod labels;
+pub mod lru;
 pub mod matcher;
 pub mod metadata;
 pub mod protobuf;

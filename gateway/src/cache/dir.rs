@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use model::lru::LruMap;
 use parking_lot::Mutex;
 
 use super::entry::{EntryKey, EntryName};
-use crate::lru::LruMap;
 use crate::metrics::CacheMetrics;
 
 /// Suffix of files that are being written.

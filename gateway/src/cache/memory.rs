@@ -8,10 +8,10 @@
 use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
+use model::lru::LruMap;
 use parking_lot::Mutex;
 
 use super::entry::EntryName;
-use crate::lru::LruMap;
 
 /// One in this many bytes is for pages on trial.
 const TRIAL_SHARE: u64 = 8;

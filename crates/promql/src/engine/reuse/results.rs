@@ -1,8 +1,8 @@
 //! Caches results of range queries within a budget of bytes. Evicts the least recently used first.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use model::lru::LruMap;
 use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::DataMark;
@@ -58,29 +58,13 @@ pub(super) struct CachedResult {
 #[derive(Debug)]
 pub(crate) struct ResultCache {
     bytes_max: u64,
-    kept: Mutex<KeptResults>,
-}
-
-#[derive(Debug, Default)]
-struct KeptResults {
-    results: HashMap<ResultKey, KeptResult>,
-    /// The keys of all results by their last use.
-    uses: BTreeMap<u64, ResultKey>,
-    last_use: u64,
-    bytes: u64,
-}
-
-#[derive(Debug)]
-struct KeptResult {
-    result: Arc<CachedResult>,
-    bytes: u64,
-    last_use: u64,
+    kept: Mutex<LruMap<ResultKey, Arc<CachedResult>>>,
 }
 
 impl ResultCache {
     /// Creates a cache of this many bytes; 0 keeps nothing.
     pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, kept: Mutex::default() }
+        Self { bytes_max, kept: Mutex::new(LruMap::new(bytes_max)) }
     }
 
     pub(super) fn is_on(&self) -> bool {
@@ -89,7 +73,7 @@ impl ResultCache {
 
     /// Returns how many bytes the results take.
     pub(crate) fn bytes(&self) -> u64 {
-        self.kept.lock().bytes
+        self.kept.lock().weight()
     }
 
     /// Returns whether a result of this size may be kept.
@@ -98,14 +82,7 @@ impl ResultCache {
     }
 
     pub(super) fn get(&self, key: &ResultKey) -> Option<Arc<CachedResult>> {
-        let mut kept = self.kept.lock();
-        let KeptResults { results, uses, last_use, .. } = &mut *kept;
-        let found = results.get_mut(key)?;
-        *last_use += 1;
-        let key = uses.remove(&found.last_use).expect("each result has a last use");
-        uses.insert(*last_use, key);
-        found.last_use = *last_use;
-        Some(Arc::clone(&found.result))
+        self.kept.lock().get(key).cloned()
     }
 
     /// Keeps a result in place of an earlier one, unless it is too large.
@@ -113,27 +90,8 @@ impl ResultCache {
         let bytes = size_bytes(&result.series) + key.query.len() as u64;
         let mut kept = self.kept.lock();
         kept.remove(key);
-        if !self.takes(bytes) {
-            return;
-        }
-        kept.last_use += 1;
-        kept.bytes += bytes;
-        let last_use = kept.last_use;
-        kept.uses.insert(last_use, key.clone());
-        kept.results.insert(key.clone(), KeptResult { result: Arc::new(result), bytes, last_use });
-        while kept.bytes > self.bytes_max {
-            let (_, oldest) = kept.uses.first_key_value().expect("what takes bytes has a last use");
-            let oldest = oldest.clone();
-            kept.remove(&oldest);
-        }
-    }
-}
-
-impl KeptResults {
-    fn remove(&mut self, key: &ResultKey) {
-        if let Some(KeptResult { bytes, last_use, .. }) = self.results.remove(key) {
-            self.uses.remove(&last_use);
-            self.bytes -= bytes;
+        if self.takes(bytes) {
+            kept.insert(key.clone(), Arc::new(result), bytes);
         }
     }
 }

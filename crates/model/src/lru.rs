@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
+#[derive(Debug)]
 struct LruSlot<V> {
     value: V,
     weight: u64,
@@ -11,7 +12,8 @@ struct LruSlot<V> {
 }
 
 /// Values by key, each with a weight. The total weight stays within the limit, except for a single heavier entry.
-pub(crate) struct LruMap<K, V> {
+#[derive(Debug)]
+pub struct LruMap<K, V> {
     slots: HashMap<K, LruSlot<V>>,
     /// Keys by time of use, oldest first.
     order: BTreeMap<u64, K>,
@@ -21,12 +23,13 @@ pub(crate) struct LruMap<K, V> {
 }
 
 impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
-    pub(crate) fn new(weight_max: u64) -> Self {
+    /// Creates an empty map with a limit for its total weight.
+    pub fn new(weight_max: u64) -> Self {
         Self { slots: HashMap::new(), order: BTreeMap::new(), clock: 0, weight: 0, weight_max }
     }
 
     /// Returns a value and counts that as a use.
-    pub(crate) fn get(&mut self, key: &K) -> Option<&V> {
+    pub fn get(&mut self, key: &K) -> Option<&V> {
         let slot = self.slots.get_mut(key)?;
         self.order.remove(&slot.used);
         self.clock += 1;
@@ -36,7 +39,7 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
     }
 
     /// Adds or replaces a value; returns the evicted and replaced entries, oldest first. Never evicts the new entry.
-    pub(crate) fn insert(&mut self, key: K, value: V, weight: u64) -> Vec<(K, V)> {
+    pub fn insert(&mut self, key: K, value: V, weight: u64) -> Vec<(K, V)> {
         let mut gone: Vec<(K, V)> = self.remove(&key).map(|old| (key.clone(), old)).into_iter().collect();
         self.clock += 1;
         self.weight += weight;
@@ -47,7 +50,7 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
     }
 
     /// Changes the limit; returns the evicted entries, oldest first.
-    pub(crate) fn set_weight_max(&mut self, weight_max: u64) -> Vec<(K, V)> {
+    pub fn set_weight_max(&mut self, weight_max: u64) -> Vec<(K, V)> {
         self.weight_max = weight_max;
         let mut gone = Vec::new();
         self.shrink(0, &mut gone);
@@ -64,7 +67,7 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
 
     /// Adds entries that are older than all existing ones, newest first, while they fit; returns the keys of the
     /// others. Existing keys are not changed.
-    pub(crate) fn insert_oldest(&mut self, newest_first: Vec<(K, V, u64)>) -> Vec<K> {
+    pub fn insert_oldest(&mut self, newest_first: Vec<(K, V, u64)>) -> Vec<K> {
         // Later uses count up; older entries get numbers below all others.
         let mut used = self.order.first_key_value().map_or(self.clock + 1, |(used, _)| *used);
         if used <= newest_first.len() as u64 {
@@ -97,23 +100,30 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
     }
 
     /// Returns whether a value exists, without counting that as a use.
-    pub(crate) fn contains(&self, key: &K) -> bool {
+    pub fn contains(&self, key: &K) -> bool {
         self.slots.contains_key(key)
     }
 
     /// Removes and returns a value.
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+    pub fn remove(&mut self, key: &K) -> Option<V> {
         let slot = self.slots.remove(key)?;
         self.order.remove(&slot.used);
         self.weight -= slot.weight;
         Some(slot.value)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of entries.
+    pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    pub(crate) fn weight(&self) -> u64 {
+    /// Returns whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Returns the total weight of the entries.
+    pub fn weight(&self) -> u64 {
         self.weight
     }
 }
