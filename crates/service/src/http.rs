@@ -34,6 +34,8 @@ pub use access::{AccessRules, HttpAccess, RateLimiter};
 use connections::{CONNECTIONS_MAX, LimitedListener};
 pub(crate) use measure::HttpMetrics;
 pub use paths::WebPaths;
+#[cfg(fuzzing)]
+pub use requests::rewritten;
 pub use tls::{HTTP_1, HTTP_2};
 
 /// Paths and access rules of a server.

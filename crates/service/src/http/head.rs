@@ -24,6 +24,7 @@ pub(super) struct RewrittenHead {
 }
 
 /// Returns how many bytes the head at the start of `bytes` has, its empty line included; `from` bytes were searched before.
+/// The caller has skipped the empty lines before it.
 pub(super) fn length(bytes: &[u8], from: usize) -> Option<usize> {
     // The terminator may begin up to three bytes before the new data.
     let start = from.saturating_sub(3);
@@ -32,15 +33,13 @@ pub(super) fn length(bytes: &[u8], from: usize) -> Option<usize> {
         let next = start + at + 1;
         let rest = &bytes[next..];
         let has_empty_line = rest.starts_with(b"\n") || rest.starts_with(b"\r\n");
-        // Empty lines before a request do not end its head.
-        let is_behind_head = !bytes[..next].trim_ascii().is_empty();
-        (has_empty_line && is_behind_head).then(|| next + if rest[0] == b'\n' { 1 } else { 2 })
+        has_empty_line.then(|| next + if rest[0] == b'\n' { 1 } else { 2 })
     })
 }
 
 /// Rewrites a whole head.
 pub(super) fn rewrite(head: &[u8]) -> RewrittenHead {
-    let lines = unfold(head.trim_ascii_start());
+    let lines = unfold(head);
     let body = BodyFraming::of(&lines);
     let unchanged = |body| RewrittenHead { bytes: head.to_vec(), body };
     let request: Vec<&[u8]> = lines[0].splitn(3, |byte| *byte == b' ').collect();
@@ -131,8 +130,8 @@ mod tests {
             ("GET /q?a={b=\"c\"}>1 HTTP/1.1\r\n\r\n", "GET /q?a={b=%22c%22}%3E1 HTTP/1.1\r\n\r\n"),
             ("GET /q?a=b#c<`é HTTP/1.1\r\n\r\n", "GET /q?a=b%23c%3C%60%C3%A9 HTTP/1.1\r\n\r\n"),
             ("GET http://h:1/\"?a=\"b HTTP/1.1\r\n\r\n", "GET http://h:1/%22?a=%22b HTTP/1.1\r\n\r\n"),
-            // Line ends and empty lines as some clients send them.
-            ("\r\nGET / HTTP/1.1\nA: b\n\n", "GET / HTTP/1.1\r\nA: b\r\n\r\n"),
+            // Line ends as some clients send them.
+            ("GET / HTTP/1.1\nA: b\n\n", "GET / HTTP/1.1\r\nA: b\r\n\r\n"),
             (
                 "GET / HTTP/1.1\r\nA: b,\r\n  c\r\n\td\r\nE: f\r\n\r\n",
                 "GET / HTTP/1.1\r\nA: b, c d\r\nE: f\r\n\r\n",
@@ -170,7 +169,6 @@ mod tests {
             ("GET / HTTP/1.1\r\n\r\nrest\r\n\r\n", 0, Some(18)),
             ("GET / HTTP/1.1\r\n\r\n", 17, Some(18)),
             ("GET / HTTP/1.1\n\nrest", 15, Some(16)),
-            ("\r\n\r\n", 0, None),
         ] {
             assert_eq!(length(bytes.as_bytes(), from), expected, "{bytes:?} from {from}");
         }

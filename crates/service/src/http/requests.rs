@@ -35,25 +35,28 @@ impl<T> RewrittenRequests<T> {
 
     /// Moves complete heads from `head` to `ready`, with the parts of their bodies.
     fn rewrite_heads(&mut self) {
-        while self.framing == BodyFraming::Head && !self.head.is_empty() {
+        let mut rest = self.head.as_slice();
+        let mut is_http = true;
+        while self.framing == BodyFraming::Head {
+            // Empty lines before a request mean nothing. If they were kept, each read would search them again.
+            rest = rest.trim_ascii_start();
             // If a client speaks TLS to a plain server, hyper should respond immediately.
-            if self.head[0] == HANDSHAKE {
-                return self.give_up();
-            }
-            let Some(length) = head::length(&self.head, self.searched) else {
-                self.searched = self.head.len();
-                if self.head.len() > HEAD_BYTES_MAX {
-                    self.give_up();
-                }
-                return;
+            is_http = rest.first() != Some(&HANDSHAKE);
+            let Some(length) = head::length(rest, self.searched).filter(|_| is_http) else {
+                self.searched = rest.len();
+                break;
             };
-            let rewritten = head::rewrite(&self.head[..length]);
+            let rewritten = head::rewrite(&rest[..length]);
             self.ready.extend_from_slice(&rewritten.bytes);
             self.framing = rewritten.body;
-            let body = self.framing.take(&self.head[length..]);
-            self.ready.extend_from_slice(&self.head[length..length + body]);
-            self.head.drain(..length + body);
+            let body = self.framing.take(&rest[length..]);
+            self.ready.extend_from_slice(&rest[length..length + body]);
+            rest = &rest[length + body..];
             self.searched = 0;
+        }
+        self.head.drain(..self.head.len() - rest.len());
+        if !is_http || self.head.len() > HEAD_BYTES_MAX {
+            self.give_up();
         }
     }
 
@@ -138,6 +141,20 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for RewrittenRequests<T> {
     }
 }
 
+/// Returns what hyper would read of bytes that arrive in pieces of `piece` bytes.
+#[cfg(fuzzing)]
+pub async fn rewritten(sent: &[u8], piece: usize) -> Vec<u8> {
+    use tokio::io::AsyncReadExt as _;
+
+    let mut requests = RewrittenRequests::new(sent);
+    let mut all = Vec::new();
+    let mut buffer = vec![0; piece];
+    while let Ok(count @ 1..) = requests.read(&mut buffer).await {
+        all.extend_from_slice(&buffer[..count]);
+    }
+    all
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -174,12 +191,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn empty_lines_before_a_request_are_dropped_however_many() {
+        let request = "GET / HTTP/1.1\r\n\r\n";
+        let sent = format!("{}{request}\r\n\r\n{request}\n", "\n".repeat(10 * HEAD_BYTES_MAX));
+        assert!(passed(sent.as_bytes(), 1 << 16).await == request.repeat(2).as_bytes());
+    }
+
+    #[tokio::test]
     async fn what_is_no_request_passes() {
         let too_long = format!(
             "GET / HTTP/1.1\r\nA: {}\r\n\r\nGET /\" HTTP/1.1\r\n\r\n",
             "a".repeat(2 * HEAD_BYTES_MAX)
         );
-        for sent in ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\"\n\n", "\n\n\n", "", &too_long] {
+        for sent in ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\"\n\n", "", &too_long] {
             assert!(
                 passed(sent.as_bytes(), 1 << 16).await == sent.as_bytes(),
                 "{}",
