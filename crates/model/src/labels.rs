@@ -217,8 +217,11 @@ impl LabelSet {
         self.filtered(|name| names.contains(&name))
     }
 
-    /// Returns the set of the labels whose name is kept by a predicate.
+    /// Returns the set of the labels whose name is kept by a predicate; a clone if it keeps all.
     pub fn filtered(&self, keep: impl Fn(&str) -> bool) -> Self {
+        if self.iter().all(|(name, _)| keep(name)) {
+            return self.clone();
+        }
         let mut bytes = Vec::with_capacity(self.0.len());
         self.filter_into(keep, &mut bytes);
         Self(bytes.into())

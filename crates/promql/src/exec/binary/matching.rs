@@ -152,10 +152,11 @@ pub(super) fn evaluate(
         let mut part = VectorRows::new(left.steps);
         let mut kept = meter.block_memory();
         let mut row = VectorRow::new(left.steps);
+        let mut may_repeat = false;
         for group in &groups[block] {
-            matcher.group(group, &mut row, &mut part, &mut kept)?;
+            may_repeat |= matcher.group(group, &mut row, &mut part, &mut kept)?;
         }
-        if groups_stay_apart {
+        if groups_stay_apart && may_repeat {
             part.join_equal()?;
         }
         meter.keep_block(kept);
@@ -163,6 +164,8 @@ pub(super) fn evaluate(
     })?;
     meter.charge(parts.iter().map(|part| part.values.len()).sum::<usize>() * size_of::<f64>())?;
     let mut vector = VectorRows::new(left.steps);
+    vector.series.reserve_exact(parts.iter().map(|part| part.series.len()).sum());
+    vector.values.reserve_exact(vector.series.capacity() * left.steps);
     for part in parts {
         vector.extend(part);
     }
@@ -175,19 +178,19 @@ pub(super) fn evaluate(
 
 impl GroupMatcher<'_> {
     /// Appends the rows of a match group, after their bytes are reserved in `kept`: a row that meets several rows of the one
-    /// side, each at other steps, becomes as many rows.
+    /// side, each at other steps, becomes as many rows. Returns whether two of the rows may have equal labels.
     fn group(
         &self,
         group: &MatchGroup,
         row: &mut VectorRow,
         out: &mut VectorRows,
         kept: &mut MemoryReservation,
-    ) -> Result<(), QueryError> {
+    ) -> Result<bool, QueryError> {
         let (many, one) =
             if self.swapped { (&group.right, &group.left) } else { (&group.left, &group.right) };
         let stand_ins = self.stand_ins(many, one);
         if many.is_empty() && stand_ins.many.is_none() || one.is_empty() && stand_ins.one.is_none() {
-            return Ok(());
+            return Ok(false);
         }
         let many_rows = rows_of(self.many, many, group, stand_ins.many.as_deref());
         let one_rows = rows_of(self.one, one, group, stand_ins.one.as_deref());
@@ -206,6 +209,8 @@ impl GroupMatcher<'_> {
             for one_row in one_rows.iter().filter(|one_row| many_row.is_real || one_row.is_real) {
                 self.meter.check()?;
                 let labels = self.with_included(own_labels, one_row.labels);
+                // A long label of the one side is copied into every row of the many side.
+                kept.grow(labels.unshared_bytes() as u64)?;
                 if may_collide {
                     let taken = match self.binary.matching.cardinality {
                         MatchCardinality::OneToOne => &mut taken,
@@ -230,7 +235,7 @@ impl GroupMatcher<'_> {
                 out.push_with(meta, &row.values, row.cells.take());
             }
         }
-        Ok(())
+        Ok(may_collide || one_rows.len() > 1 || stand_ins.many.is_some())
     }
 
     fn compute(&self, many: &SideRow<'_>, one: &SideRow<'_>, row: &mut VectorRow) {

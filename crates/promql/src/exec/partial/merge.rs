@@ -266,31 +266,45 @@ impl PieceMerger<'_> {
 
     /// Puts rows of the same series together. Two samples of one series at one step come from two series whose labels
     /// became equal.
-    fn union(&self, pieces: Vec<TablePiece>) -> Result<VectorRows, QueryError> {
+    fn union(&self, mut pieces: Vec<TablePiece>) -> Result<VectorRows, QueryError> {
         let steps = self.steps;
-        let rows = pieces.iter().flat_map(|piece| {
-            piece.table.rows.series.iter().enumerate().map(move |(row, series)| (series, piece, row))
-        });
-        let mut rows: Vec<(&SeriesMeta, &TablePiece, usize)> = rows.collect();
+        pieces.retain(|piece| !piece.table.rows.series.is_empty());
+        if let [TablePiece { table: PartialTable { rows, .. }, .. }] = pieces.as_mut_slice()
+            && rows.steps == steps
+            && rows.series.is_sorted_by(|a, b| a.labels < b.labels)
+        {
+            self.meter.check_cells(rows.series.len(), steps)?;
+            return Ok(std::mem::take(rows));
+        }
+        let mut rows: Vec<(SeriesMeta, u32, u32)> = Vec::new();
+        for (number, piece) in (0..).zip(&mut pieces) {
+            let series = std::mem::take(&mut piece.table.rows.series);
+            rows.extend((0..).zip(series).map(|(row, series)| (series, number, row)));
+        }
         // Most pieces are sorted, and the stable sort merges such runs.
         rows.sort_by(|a, b| a.0.labels.cmp(&b.0.labels));
-        let of_series: Vec<_> = rows.chunk_by(|a, b| a.0.labels == b.0.labels).collect();
-        self.meter.check_cells(of_series.len(), steps)?;
-        self.meter.charge(of_series.len() * steps * size_of::<f64>())?;
+        let counts: Vec<usize> = rows.chunk_by(|a, b| a.0.labels == b.0.labels).map(<[_]>::len).collect();
+        self.meter.check_cells(counts.len(), steps)?;
+        self.meter.charge(counts.len() * steps * size_of::<f64>())?;
         let mut vector = VectorRows::new(steps);
-        vector.values = vec![ABSENT; of_series.len() * steps];
-        vector.series.reserve(of_series.len());
-        for (row, parts) in of_series.into_iter().enumerate() {
-            let drop_name = parts.iter().any(|(series, ..)| series.drop_name);
-            vector.series.push(SeriesMeta { labels: parts[0].0.labels.clone(), drop_name });
-            match parts {
-                [(_, TablePiece { first, table }, from)] if table.rows.cells(*from).is_none() => {
-                    let values = table.rows.row(*from);
-                    vector.row_mut(row)[*first..][..values.len()].copy_from_slice(values);
-                }
-                _ => parts
-                    .iter()
-                    .try_for_each(|(_, piece, from)| self.put_row(&mut vector, row, piece, *from))?,
+        vector.values.reserve_exact(counts.len() * steps);
+        vector.series.reserve_exact(counts.len());
+        let mut rows =
+            rows.into_iter().map(|(series, piece, from)| (series, &pieces[piece as usize], from as usize));
+        for (row, count) in counts.into_iter().enumerate() {
+            let (series, piece, from) = rows.next().expect("the rows were counted");
+            vector.series.push(series);
+            if piece.table.rows.cells(from).is_none() {
+                vector.values.resize(row * steps + piece.first, ABSENT);
+                vector.values.extend_from_slice(piece.table.rows.row(from));
+                vector.values.resize((row + 1) * steps, ABSENT);
+            } else {
+                vector.values.resize((row + 1) * steps, ABSENT);
+                self.put_row(&mut vector, row, piece, from)?;
+            }
+            for (series, piece, from) in rows.by_ref().take(count - 1) {
+                vector.series[row].drop_name |= series.drop_name;
+                self.put_row(&mut vector, row, piece, from)?;
             }
         }
         if vector.has_histograms() {
