@@ -1,6 +1,9 @@
 //! Compresses messages for slow links, with zstd at its fastest level.
 
+use std::cell::RefCell;
+
 use prost::Message;
+use zstd::bulk::{Compressor, Decompressor};
 
 use crate::clusters::Packed;
 
@@ -8,6 +11,12 @@ use crate::clusters::Packed;
 const LEVEL: i32 = 1;
 /// Maximum size of a decompressed message.
 pub const SIZE_BYTES_MAX: u64 = 256 << 20;
+
+thread_local! {
+    // Setting up a context takes as long as compressing a small message. Each has at most 1 MiB.
+    static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::new(Compressor::new(LEVEL).expect("the level exists"));
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
 
 /// A message that can be compressed.
 pub trait PackableMessage: Message + Default {}
@@ -32,7 +41,8 @@ pub enum UnpackError {
 
 /// Compresses bytes with zstd.
 pub fn pack_bytes(bytes: &[u8]) -> Packed {
-    let zstd = zstd::bulk::compress(bytes, LEVEL).expect("a buffer of the right size is given");
+    let zstd = COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(bytes));
+    let zstd = zstd.expect("a buffer of the right size is given");
     Packed { zstd: zstd.into(), size: bytes.len() as u64 }
 }
 
@@ -49,7 +59,8 @@ pub fn unpack_bytes(packed: &Packed) -> Result<Vec<u8>, UnpackError> {
     if packed.size > SIZE_BYTES_MAX {
         return Err(UnpackError::TooLarge { size: packed.size });
     }
-    Ok(zstd::bulk::decompress(&packed.zstd, packed.size as usize)?)
+    Ok(DECOMPRESSOR
+        .with_borrow_mut(|decompressor| decompressor.decompress(&packed.zstd, packed.size as usize))?)
 }
 
 /// Decompresses a message; its byte fields share one buffer.

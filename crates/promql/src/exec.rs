@@ -40,7 +40,7 @@ pub use self::measure::NodeStats;
 pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;
 pub(crate) use self::partial::{
-    FrameError, PartialResult, PushedNode, RemoteResult, TablePiece, decode, decode_whole, encode,
+    FrameError, PartialResult, PushedNode, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
 pub(crate) use self::workers::EvalWorkers;

@@ -15,7 +15,7 @@ use super::workers::on_workers;
 use super::{Engine, QueryOptions};
 use crate::ast::Expr;
 use crate::error::QueryError;
-use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, StopReason};
+use crate::exec::{self, EvalResult, EvalWorkers, QueryBudget, RowForms, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
 use crate::push::fragment::{FragmentSettings, PushdownFragment, hash_of};
 use crate::push::{self, ClusterKeys, QueryPushdown};
@@ -164,6 +164,7 @@ impl QueryRun<'_> {
             samples_max: config.samples_max,
             memory_bytes_max: config.memory_bytes_max,
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+            row_forms: RowForms::All,
         }
     }
 

@@ -8,6 +8,7 @@
 //! [`crate::push`] chooses the nodes. After labels were removed or overwritten, a part cannot see whether one
 //! of its rows equals a row of another part: it then reports that, and its result is not used.
 
+mod floats;
 mod frame;
 pub(super) mod histogram;
 mod merge;
@@ -16,7 +17,7 @@ mod whole;
 
 use storage::{MemoryReservation, SeriesSet};
 
-pub(crate) use self::frame::{FrameError, decode, encode};
+pub(crate) use self::frame::{FrameError, RowForms, decode, encode};
 pub(super) use self::sums::SumRow;
 pub(crate) use self::sums::is_order_sensitive;
 pub(crate) use self::whole::{RemoteResult, decode_whole, encode_whole};

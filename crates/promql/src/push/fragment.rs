@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::ast::{Expr, NodeId};
 use crate::engine::EngineConfig;
+use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
 use crate::plan::{NodeTask, ResultForm, StepGrid};
 
@@ -25,6 +26,8 @@ use crate::plan::{NodeTask, ResultForm, StepGrid};
 const VERSION: u64 = 4;
 /// The version of fragments with whole queries, or with tasks whose rows are kept apart.
 const CLUSTERS_VERSION: u64 = 5;
+/// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
+const ALL_ROW_FORMS: u64 = 1 << 5;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
 
@@ -48,6 +51,8 @@ pub(crate) struct PushdownFragment {
     pub(crate) memory_bytes_max: u64,
     /// How long the caller waits.
     pub(crate) timeout_ms: u64,
+    /// What the caller can read in the answer.
+    pub(crate) row_forms: RowForms,
 }
 
 /// The engine settings that a result depends on.
@@ -170,7 +175,8 @@ impl PushdownFragment {
         push_unsigned(&mut out, self.tree_hash);
         push_signed(&mut out, self.settings.lookback_ms);
         push_signed(&mut out, self.settings.subquery_step_ms);
-        push_unsigned(&mut out, self.settings.flags());
+        let row_forms = if self.row_forms == RowForms::All { ALL_ROW_FORMS } else { 0 };
+        push_unsigned(&mut out, self.settings.flags() | row_forms);
         // A resolution is never negative, so this says that there is none.
         push_signed(&mut out, self.settings.resolution_max_ms.unwrap_or(-1));
         push_signed(&mut out, self.grid.start_ms.0);
@@ -249,6 +255,7 @@ impl PushdownFragment {
             samples_max,
             memory_bytes_max,
             timeout_ms,
+            row_forms: if flags & ALL_ROW_FORMS == 0 { RowForms::Raw } else { RowForms::All },
         })
     }
 }
@@ -313,6 +320,7 @@ mod tests {
             samples_max: 50_000_000,
             memory_bytes_max: 1 << 30,
             timeout_ms: 120_000,
+            row_forms: RowForms::Raw,
         }
     }
 
@@ -321,7 +329,7 @@ mod tests {
         let mut for_clusters = fragment();
         for_clusters.tasks[1].form = ResultForm::Apart;
         for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
-        let whole = PushdownFragment { tasks: Vec::new(), ..fragment() };
+        let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
         for sent in [fragment(), for_clusters, whole] {
             let bytes = sent.encode();
             assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);

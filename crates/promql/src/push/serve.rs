@@ -68,7 +68,8 @@ impl Engine {
             let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
             part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
             part.warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
-            on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part))).await
+            let forms = planned.fragment.row_forms;
+            on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
         };
         tokio::select! {
             frames = work => frames.map(Some),

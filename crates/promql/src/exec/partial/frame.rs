@@ -1,7 +1,7 @@
 //! Tables as frames: bytes of bounded size, column by column.
 //!
 //! A frame is a kind and a body. `ROWS`: the task, the number of cells and of rows; then the rows' labels, each with a
-//! flag for a name that is to be dropped; then, row by row, which cells are there, these cells as eight bytes each, and
+//! flag for a name that is to be dropped; then, row by row, which cells are there, these cells ([`super::floats`]), and
 //! the native histograms with their cells. `SUMS`: see [`super::sums`]. `END`, the last: statistics, warnings,
 //! annotations. Several evaluations may follow one another.
 //!
@@ -14,6 +14,7 @@ use model::LabelSet;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_unsigned};
 use storage::{MemoryError, MemoryReservation, QueryMemory};
 
+use super::floats::FloatForm;
 use super::{PartialResult, PartialTable, cells_of_task, histogram, sums};
 use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
 use crate::ast::{AggregateExpr, AggregateOp, Expr, NodeId, NodeKind, PositionRange};
@@ -27,14 +28,23 @@ pub(super) const SUMS: u8 = 3;
 /// A frame is closed once it has this many bytes; one row of `ROWS` is never divided.
 /// Small, so that one frame is compressed while another is on the wire and a third is decompressed.
 pub(super) const FRAME_BYTES: usize = 128 << 10;
-/// All cells of a row are there.
-const FULL: u8 = 0;
-/// A bitmap says which cells are present.
+/// A flag of a row: a bitmap says which cells are present.
 const SPARSE: u8 = 1;
-/// Native histograms follow the floats; added to one of the others.
+/// A flag of a row: native histograms follow the floats.
 const HISTOGRAMS: u8 = 2;
+/// The two bits above these name the [`FloatForm`].
+const FLOATS_SHIFT: u32 = 2;
 /// The flag of a row whose name is to be dropped.
 pub(super) const DROP_NAME: u8 = 1;
+
+/// The forms of rows that a caller reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowForms {
+    /// Only floats of eight bytes, as in earlier releases.
+    Raw,
+    /// Also whole numbers as differences.
+    All,
+}
 
 /// Why frames are not a valid answer to a fragment.
 #[derive(Debug, thiserror::Error)]
@@ -48,13 +58,13 @@ pub(crate) enum FrameError {
 }
 
 /// Returns the frames of an evaluation.
-pub(crate) fn encode(part: &PartialResult) -> Vec<Bytes> {
+pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     let mut frames = Vec::new();
     for (task, PartialTable { rows: table, sums }) in part.tables.iter().enumerate() {
         let mut first = 0;
         while first < table.series.len() {
             let rows = rows_of_frame(table, first);
-            frames.push(rows_frame(task, table, first..first + rows));
+            frames.push(rows_frame(task, table, first..first + rows, forms));
             first += rows;
         }
         sums::encode(task, sums, &mut frames);
@@ -75,8 +85,9 @@ fn rows_of_frame(table: &VectorRows, first: usize) -> usize {
     full.map_or(left.len(), |last| last + 1)
 }
 
-fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>) -> Bytes {
+fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>, forms: RowForms) -> Bytes {
     let mut out = vec![ROWS];
+    let mut sparse = Vec::new();
     push_unsigned(&mut out, task as u64);
     push_unsigned(&mut out, table.steps as u64);
     push_unsigned(&mut out, rows.len() as u64);
@@ -88,18 +99,22 @@ fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>) -> 
         let row = table.row(index);
         let cells = table.cells(index);
         let histograms = if cells.is_some() { HISTOGRAMS } else { 0 };
-        if row.iter().any(|value| is_absent(*value)) {
-            out.push(SPARSE | histograms);
+        let is_sparse = row.iter().any(|value| is_absent(*value));
+        if is_sparse {
+            sparse.clear();
+            sparse.extend(row.iter().filter(|value| !is_absent(**value)));
+        }
+        let present = if is_sparse { &sparse } else { row };
+        let floats = if forms == RowForms::All { FloatForm::smallest(present) } else { FloatForm::Raw };
+        out.push((floats as u8) << FLOATS_SHIFT | histograms | if is_sparse { SPARSE } else { 0 });
+        if is_sparse {
             let bits = |eight: &[f64]| {
                 let bit = |(at, value): (usize, &f64)| u8::from(!is_absent(*value)) << at;
                 eight.iter().enumerate().map(bit).fold(0, |a, b| a | b)
             };
             out.extend(row.chunks(8).map(bits));
-        } else {
-            out.push(FULL | histograms);
         }
-        let present = row.iter().filter(|value| !is_absent(**value));
-        present.for_each(|value| out.extend_from_slice(&value.to_bits().to_le_bytes()));
+        floats.write(present, &mut out);
         if let Some(cells) = cells {
             let held = cells.iter().enumerate().filter_map(|(cell, held)| Some((cell, held.as_ref()?)));
             push_unsigned(&mut out, held.clone().count() as u64);
@@ -207,22 +222,23 @@ fn read_rows(
         let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
         table.series.push(SeriesMeta { labels, drop_name });
     }
+    table.values.reserve(rows * table.steps);
+    let mut sparse = Vec::new();
     for _ in 0..rows {
         let form = cursor.byte()?;
-        let bitmap = match form & !HISTOGRAMS {
-            FULL => None,
-            SPARSE => Some(cursor.take(table.steps.div_ceil(8))?),
-            _ => return Err(cursor.malformed("an unknown form of row").into()),
-        };
-        let is_there = |cell: usize| bitmap.is_none_or(|bits| bits[cell / 8] >> (cell % 8) & 1 == 1);
-        let present = bitmap.map_or(table.steps, |_| (0..table.steps).filter(|cell| is_there(*cell)).count());
-        let (words, _) = cursor.take(present * 8)?.as_chunks();
-        let mut values = words.iter().map(|word| f64::from_le_bytes(*word));
-        if present == table.steps {
-            table.values.extend(values);
+        let floats = FloatForm::of_code(form >> FLOATS_SHIFT);
+        if form >> FLOATS_SHIFT != floats as u8 {
+            return Err(cursor.malformed("an unknown form of row").into());
+        }
+        if form & SPARSE == 0 {
+            floats.read(cursor, table.steps, &mut table.values)?;
         } else {
-            let value = |cell| if is_there(cell) { values.next().unwrap_or(ABSENT) } else { ABSENT };
-            table.values.extend((0..table.steps).map(value));
+            let bitmap = cursor.take(table.steps.div_ceil(8))?;
+            let are_there = (0..table.steps).map(|cell| bitmap[cell / 8] >> (cell % 8) & 1 == 1);
+            floats.read(cursor, are_there.clone().filter(|is_there| *is_there).count(), &mut sparse)?;
+            let mut present = sparse.drain(..);
+            let value = |is_there| if is_there { present.next().unwrap_or(ABSENT) } else { ABSENT };
+            table.values.extend(are_there.map(value));
         }
         if form & HISTOGRAMS != 0 {
             read_histograms(cursor, table, held)?;
@@ -333,9 +349,10 @@ mod tests {
         let tasks = [NodeTask { node: expr.root(), first: 3, steps: 5, form: ResultForm::Merged }];
         let sent = part(&expr);
         let memory = QueryMemory::unlimited();
-        let frames = encode(&sent);
-        let parts =
-            decode(&[frames.clone(), frames.clone()].concat(), &expr, &tasks, &memory).expect("reads");
+        let frames = encode(&sent, RowForms::All);
+        let raw = encode(&sent, RowForms::Raw);
+        assert!(frames[0].len() < raw[0].len());
+        let parts = decode(&[frames.clone(), raw].concat(), &expr, &tasks, &memory).expect("reads");
         assert_eq!(parts.len(), 2);
         for got in parts {
             let bits = |part: &PartialResult| {
