@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::{BlockDeletions, BlockError, BlockLabels, BlockReader, SelectedSeries};
-use bytes::Bytes;
 use cluster::ControlState;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use model::{BlockId, ErrorKind, LabelSet, Matcher, SlotAggregate, SortRange, TimeRange};
 use parking_lot::Mutex;
 use promql::Engine;
 use proto::connect::MESSAGE_BYTES_MAX;
-use proto::convert::matchers_from_wire;
+use proto::convert::{label_sets_to_wire, matchers_from_wire};
 use proto::error::status;
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
@@ -332,10 +331,8 @@ impl Store for StoreService {
             union.lock().add(sets, LabelSet::cmp, |set| set);
             Ok(())
         });
-        let response = sets.await.map(|sets| {
-            let labels = sets.iter().map(|labels| Bytes::copy_from_slice(labels.as_bytes()));
-            SeriesResponse { labels: labels.collect(), ..SeriesResponse::default() }
-        });
+        let response =
+            sets.await.map(|sets| SeriesResponse { labels: label_sets_to_wire(&sets), served: Vec::new() });
         self.count("series", response)
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::HeadSeries;
+use head::{HeadSeries, SelectionCache};
 use proto::error::kind_of_status;
-use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_series};
+use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_attached};
 use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
@@ -21,12 +21,13 @@ const HEADS_IN_FLIGHT_MAX: usize = 4;
 /// The heads of one request.
 pub(crate) struct HeadsOfRequest {
     pub(crate) heads: Arc<Vec<HeadRead>>,
+    pub(crate) selections: Arc<SelectionCache>,
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) series_max: usize,
 }
 
 impl HeadsOfRequest {
-    /// Selects from one head; returns the series and the memory reserved for them.
+    /// Selects from one head; returns the series, with external labels, and the memory reserved for them.
     async fn select_from(
         &self,
         HeadRead { head, from_ms, .. }: &HeadRead,
@@ -37,9 +38,11 @@ impl HeadsOfRequest {
         let from_ms = *from_ms;
         let SelectRequest { range, wanted, .. } = *request;
         let series_max = self.series_max;
+        let selections = Arc::clone(&self.selections);
+        let external = Arc::clone(&self.external);
         let size = WorkSize::small_if(head.selects_quickly(&matchers));
         let selected = on_head(head, from_ms, size, move |head| {
-            let selection = head.selection(&matchers, range, from_ms)?;
+            let selection = selections.selection(head, &matchers, external.label_set(), range, from_ms)?;
             let series = match wanted {
                 WantedSamples::All => selection.all(head, series_max)?,
                 WantedSamples::Newest => selection.newest_only().all(head, series_max)?,
@@ -65,7 +68,7 @@ impl SeriesSelector for HeadsOfRequest {
             held.absorb(reserved);
             parts.push(part);
         }
-        let series = merge_series(parts, &self.external, &request.matchers).await?;
+        let series = merge_attached(parts, &self.external, &request.matchers).await?;
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(held)), coarse: None })
     }
 }

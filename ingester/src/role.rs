@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use axum::Router;
 use cluster::{GroupName, SeriesLimits, planner};
 use consensus::{GroupId, GroupState, HostConfig, RaftGroup, RaftHost, WalHealth};
+use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
 use proto::alerts::alert_book_server::AlertBookServer;
@@ -47,7 +48,7 @@ use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
 use crate::shard::{HostedShards, ShardHost};
-use crate::store_service::StoreService;
+use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
 use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
@@ -191,6 +192,7 @@ impl IngesterRole {
                 addresses: self.addresses.clone(),
             },
             engine: self.config.engine.clone(),
+            selections: Arc::new(SelectionCache::new(SELECTION_CACHE_BYTES_MAX)),
             series_use: self.series_use.clone(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };

@@ -4,10 +4,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use head::{Head, HeadError, HeadSelection, HeadSeries};
-use model::{ErrorKind, Exemplar, Matcher, SeriesExemplars, TimeRange, TimestampMs};
+use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
+use model::{ErrorKind, Exemplar, LabelSet, Matcher, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
-use proto::convert::{cardinality_to_wire, exemplars_to_wire, matchers_from_wire, metadata_to_wire};
+use proto::convert::{
+    cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire,
+};
 use proto::error::status;
 use proto::frame::FrameBuilder;
 use proto::store::scope::Of;
@@ -34,6 +36,9 @@ const FRAMES_MAX: usize = 4;
 /// The maximum number of series per select when the caller sets no limit.
 const SERIES_MAX: usize = 5_000_000;
 
+/// The maximum size of the cached label sets of all heads.
+pub(crate) const SELECTION_CACHE_BYTES_MAX: u64 = 64 << 20;
+
 /// The maximum length of each list in a head's cardinality statistics.
 const CARDINALITY_ENTRIES_MAX: usize = 10_000;
 
@@ -47,6 +52,7 @@ pub(crate) struct StoreService {
     pub(crate) reads: ReadAdmission,
     /// Evaluates parts of queries.
     pub(crate) engine: Engine,
+    pub(crate) selections: Arc<SelectionCache>,
     pub(crate) series_use: Arc<SeriesUse>,
 }
 
@@ -133,8 +139,9 @@ impl Store for StoreService {
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
         let from_ms = read.from_ms;
         let size = WorkSize::small_if(read.head.selects_quickly(&matchers));
+        let selections = Arc::clone(&self.selections);
         let begin = move |head: &Head| {
-            let selection = head.selection(&matchers, range, from_ms)?;
+            let selection = selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms)?;
             Ok(if request.newest_only { selection.newest_only() } else { selection })
         };
         // The task ends when all is sent or the reader is gone.
@@ -155,6 +162,7 @@ impl Store for StoreService {
         let heads = Arc::new(self.heads(scope).await?);
         let data = HeadsOfRequest {
             heads: Arc::clone(&heads),
+            selections: Arc::clone(&self.selections),
             external: Arc::new(ExternalLabels::new(&external_labels.into_iter().collect())),
             series_max: limit_of(series_limit).unwrap_or(SERIES_MAX),
         };
@@ -221,8 +229,7 @@ impl Store for StoreService {
         let series =
             on_head(&read.head, read.from_ms, size, move |head| head.series(&selectors, range, limit))
                 .await?;
-        let labels = series.iter().map(|labels| bytes::Bytes::copy_from_slice(labels.as_bytes())).collect();
-        Ok(Response::new(SeriesResponse { labels, served: vec![read.served()] }))
+        Ok(Response::new(SeriesResponse { labels: label_sets_to_wire(&series), served: vec![read.served()] }))
     }
 
     async fn metadata(

@@ -14,6 +14,12 @@ use crate::error::status;
 use crate::prometheus::{BucketSpan, Histogram, histogram};
 use crate::{scrape, store};
 
+/// Converts label sets for a response; they share one allocation.
+pub fn label_sets_to_wire(sets: &[LabelSet]) -> Vec<Bytes> {
+    let mut all = Bytes::from(sets.iter().map(LabelSet::as_bytes).collect::<Vec<_>>().concat());
+    sets.iter().map(|labels| all.split_to(labels.as_bytes().len())).collect()
+}
+
 /// Returns a matcher's wire form.
 pub fn matcher_to_wire(matcher: &Matcher) -> store::Matcher {
     let op = match matcher.op {

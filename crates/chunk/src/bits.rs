@@ -68,6 +68,12 @@ impl BitWriter {
         out.extend_from_slice(&last[..usize::from(self.waiting_len).div_ceil(8)]);
     }
 
+    /// Reads the first and the last byte; the processor fetches their neighbours by itself.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        std::hint::black_box((self.bytes.first().copied(), self.bytes.last().copied()));
+    }
+
     pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }

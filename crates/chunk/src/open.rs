@@ -101,6 +101,12 @@ impl OpenChunk {
         self.bits.capacity()
     }
 
+    /// Loads its bytes into the processor's cache, for a caller that is about to copy many chunks.
+    #[inline]
+    pub fn prefetch(&self) {
+        self.bits.prefetch();
+    }
+
     /// Restores a chunk from the bits that [`OpenChunk::write_encoded`] wrote: they are kept, and read for the state
     /// that the next append needs.
     pub(crate) fn resume(bits: BitReader<'_>, samples: usize) -> Result<Self, ChunkError> {

@@ -1,6 +1,7 @@
 //! The head as its owner sees it: the calls that change it, in log order, from one thread.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::{AppendBatch, BatchOutcome};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
@@ -70,19 +71,26 @@ pub struct HeadMemory {
 #[derive(Debug)]
 pub struct Head {
     pub(crate) state: RwLock<HeadState>,
+    /// Unique among the heads that this process has had.
+    pub(crate) id: u64,
 }
 
 impl Head {
+    pub(crate) fn with_state(state: HeadState) -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Self { state: RwLock::new(state), id: NEXT_ID.fetch_add(1, Ordering::Relaxed) }
+    }
+
     /// Returns an empty head that keeps everything in memory.
     pub fn new(config: HeadConfig) -> Self {
-        Self { state: RwLock::new(HeadState::new(config, ChunkSpool::new(None))) }
+        Self::with_state(HeadState::new(config, ChunkSpool::new(None)))
     }
 
     /// Returns an empty head that keeps sealed chunks in files of a directory, which no other program may change. They
     /// are removed with the head; the caller removes what a killed process left there. When a file cannot be written,
     /// its chunks stay in memory ([`HeadStats::spool_failures`]).
     pub fn in_directory(config: HeadConfig, directory: &Path) -> Self {
-        Self { state: RwLock::new(HeadState::new(config, ChunkSpool::new(Some(directory.to_owned())))) }
+        Self::with_state(HeadState::new(config, ChunkSpool::new(Some(directory.to_owned()))))
     }
 
     /// Applies a batch and returns the outcome of each of its samples. Deterministic: `stamp_ms` is the

@@ -15,7 +15,7 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state` (the rules), `series` with `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection`, `read`, `window`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
@@ -37,7 +37,9 @@ mod metadata;
 mod postings;
 mod quick;
 mod read;
+mod selected_labels;
 mod selection;
+mod selection_cache;
 mod series;
 mod slots;
 mod snapshot;
@@ -54,5 +56,6 @@ pub use limits::HeadLimits;
 pub use makeup::SeriesBreakdown;
 pub use read::RESULTS_MAX;
 pub use selection::{HeadSelection, HeadSeries};
+pub use selection_cache::SelectionCache;
 pub use snapshot::HeadDigest;
 pub use spool::SealedFile;

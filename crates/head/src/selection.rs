@@ -4,15 +4,17 @@
 //! 2. [`HeadSelection::next_slice`] copies the chunks of the next series. A series that has been removed since had no
 //!    sample for this query.
 
+use std::ops::Range;
+
 use chunk::EncodedChunk;
-use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimeRanges, TimestampMs};
+use model::{LabelSet, Matcher, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
-use crate::label_table::LabelTable;
-use crate::look::{STEP_ITEMS, SteppedView};
 use crate::read::check_fresh;
-use crate::series::ChunkCopies;
-use crate::{Head, HeadError, matching};
+use crate::selected_labels::{CopiedLabels, SelectedLabels};
+use crate::series::{ChunkCopies, MemSeries};
+use crate::state::HeadState;
+use crate::{Head, HeadError};
 
 /// How many series are copied at a time.
 pub(crate) const COPY_SLICE_SERIES: usize = 1024;
@@ -23,7 +25,7 @@ pub(crate) const COPY_STEP_SERIES: usize = 64;
 /// A selected series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeadSeries {
-    /// Its labels, without external labels.
+    /// Its labels, and the defaults that the caller gave.
     pub labels: LabelSet,
     /// Its chunks, which may overlap in time; no timestamp occurs in two of them. At least one.
     pub chunks: Vec<EncodedChunk>,
@@ -43,7 +45,7 @@ impl HeadSeries {
 
 /// A series of a slice.
 struct SliceSeries {
-    place: u32,
+    rank: usize,
     /// Where its chunks end among the copies.
     end: usize,
     deleted: Option<TimeRanges>,
@@ -52,10 +54,9 @@ struct SliceSeries {
 /// The series that a selector matched and that are still to be copied.
 #[derive(Debug)]
 pub struct HeadSelection {
-    table: LabelTable,
-    refs: Vec<SeriesRef>,
-    /// Positions in `refs` and in the table that are still to be returned, the next one last.
-    places: Vec<u32>,
+    labels: SelectedLabels,
+    /// The rank of the next series to return.
+    next: usize,
     range: TimeRange,
     from_ms: TimestampMs,
     newest_only: bool,
@@ -74,27 +75,8 @@ impl Head {
         range: TimeRange,
         from_ms: TimestampMs,
     ) -> Result<HeadSelection, HeadError> {
-        let (table, refs) = self.look(|look| {
-            let slots: Vec<u32> = matching::select(look, matchers)?.into_iter().collect();
-            let mut table = LabelTable::default();
-            let mut refs = Vec::with_capacity(slots.len());
-            for slots in slots.chunks(STEP_ITEMS) {
-                let state = look.state();
-                if let Err(stale) = check_fresh(state, from_ms) {
-                    return Ok(Err(stale));
-                }
-                for slot in slots {
-                    let series = state.slots.get(*slot).expect("postings hold slots of series");
-                    table.push(&state.index, &series.pairs);
-                    refs.push(state.slots.series_ref(*slot).expect("it has a series"));
-                }
-                look.pause()?;
-            }
-            Ok(check_fresh(look.state(), from_ms).map(|()| (table, refs)))
-        })?;
-        let mut places = table.order();
-        places.reverse();
-        Ok(HeadSelection { table, refs, places, range, from_ms, newest_only: false })
+        let copied = CopiedLabels::matching(self, matchers, &LabelSet::empty());
+        HeadSelection::new(self, SelectedLabels::Copied(Box::new(copied)), range, from_ms)
     }
 
     /// Returns all of a selection at once, sorted by labels; see [`Head::selection`].
@@ -114,6 +96,18 @@ impl Head {
 }
 
 impl HeadSelection {
+    /// Begins a selection of series that were found before this call.
+    pub(crate) fn new(
+        head: &Head,
+        labels: SelectedLabels,
+        range: TimeRange,
+        from_ms: TimestampMs,
+    ) -> Result<Self, HeadError> {
+        // If nothing has been dropped by now, no series was removed before the matchers ran.
+        check_fresh(&head.state.read(), from_ms)?;
+        Ok(Self { labels, next: 0, range, from_ms, newest_only: false })
+    }
+
     /// Returns the same selection for a caller that needs only the newest sample of each series in the range.
     /// It still gets whole chunks of series whose newest sample overall is after the range.
     pub fn newest_only(self) -> Self {
@@ -143,32 +137,23 @@ impl HeadSelection {
     /// # Errors
     /// [`HeadError::Stale`] when samples from `from_ms` on have been dropped since; [`HeadError::DamagedChunk`].
     pub fn next_slice(&mut self, head: &Head) -> Result<Option<Vec<HeadSeries>>, HeadError> {
-        if self.places.is_empty() {
+        let ranks = self.next..self.labels.len().min(self.next + COPY_SLICE_SERIES);
+        if ranks.is_empty() {
             return Ok(None);
         }
-        let places = self.places.split_off(self.places.len().saturating_sub(COPY_SLICE_SERIES));
+        self.next = ranks.end;
         let mut copies = ChunkCopies::default();
-        let mut found: Vec<SliceSeries> = Vec::with_capacity(places.len());
+        let mut found: Vec<SliceSeries> = Vec::with_capacity(ranks.len());
         {
             let mut state = head.state.read();
-            let range = TimeRange::new(self.range.start.max(self.from_ms), self.range.end);
-            for (at, place) in places.into_iter().rev().enumerate() {
-                if at.is_multiple_of(COPY_STEP_SERIES) {
-                    RwLockReadGuard::bump(&mut state);
-                }
-                let before = copies.len();
-                let series_ref = self.refs[place as usize];
-                let deleted = state.tombstones.of(series_ref);
-                if let Some(series) = state.slots.by_ref(series_ref) {
-                    let newest_ms = series.newest_ms();
-                    let is_seen =
-                        |ranges: &TimeRanges| newest_ms.is_some_and(|newest| !ranges.contains(newest));
-                    let newest_only = self.newest_only && deleted.is_none_or(is_seen);
-                    series.copy_wanted(newest_only, range, &state.store.spool, &mut copies);
-                }
-                if copies.len() > before {
-                    found.push(SliceSeries { place, end: copies.len(), deleted: deleted.cloned() });
-                }
+            for first in ranks.clone().step_by(COPY_STEP_SERIES) {
+                RwLockReadGuard::bump(&mut state);
+                self.copy_step(
+                    &state,
+                    first..ranks.end.min(first + COPY_STEP_SERIES),
+                    &mut copies,
+                    &mut found,
+                );
             }
             // If nothing has been dropped by now, none of the selected series was removed.
             check_fresh(&state, self.from_ms)?;
@@ -176,11 +161,37 @@ impl HeadSelection {
         let mut chunks = copies.into_chunks().map(|chunk| chunk.visible_from(self.from_ms));
         let mut series = Vec::with_capacity(found.len());
         let mut before = 0;
-        for SliceSeries { place, end, deleted } in found {
+        for SliceSeries { rank, end, deleted } in found {
             let chunks = chunks.by_ref().take(end - std::mem::replace(&mut before, end)).collect();
-            let labels = self.table.label_set(place as usize);
+            let labels = self.labels.labels(rank);
             series.extend(HeadSeries { labels, chunks }.without(deleted.as_ref())?);
         }
         Ok(Some(series))
+    }
+
+    /// Copies the chunks of a few series, and notes those that have any.
+    fn copy_step(
+        &self,
+        state: &HeadState,
+        ranks: Range<usize>,
+        copies: &mut ChunkCopies,
+        found: &mut Vec<SliceSeries>,
+    ) {
+        let range = TimeRange::new(self.range.start.max(self.from_ms), self.range.end);
+        let series_of = |rank| state.slots.by_ref(self.labels.series_ref(rank));
+        // Series in the order of labels are scattered in memory. In a loop this short, their cache misses overlap.
+        ranks.clone().filter_map(series_of).for_each(MemSeries::prefetch);
+        for rank in ranks {
+            let Some(series) = series_of(rank) else { continue };
+            let before = copies.len();
+            let deleted = state.tombstones.of(self.labels.series_ref(rank));
+            let newest_ms = series.newest_ms();
+            let is_seen = |ranges: &TimeRanges| newest_ms.is_some_and(|newest| !ranges.contains(newest));
+            let newest_only = self.newest_only && deleted.is_none_or(is_seen);
+            series.copy_wanted(newest_only, range, &state.store.spool, copies);
+            if copies.len() > before {
+                found.push(SliceSeries { rank, end: copies.len(), deleted: deleted.cloned() });
+            }
+        }
     }
 }

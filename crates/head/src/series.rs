@@ -200,6 +200,14 @@ impl MemSeries {
         store.scratch.find(time_ms)
     }
 
+    /// Loads into the processor's cache what a copy of its newest chunks reads.
+    pub(crate) fn prefetch(&self) {
+        std::hint::black_box(self.sealed.chunks().last().map(|chunk| chunk.start_ms));
+        if let OpenRun::Floats(open) = &self.open {
+            open.prefetch();
+        }
+    }
+
     /// Copies the newest sample as a chunk of its own, if it is in the closed range and only the newest is
     /// wanted; else the chunks that overlap the range.
     pub(crate) fn copy_wanted(

@@ -39,6 +39,11 @@ impl ExternalLabels {
         &self.labels
     }
 
+    /// Returns all labels as a set.
+    pub fn label_set(&self) -> &LabelSet {
+        &self.set
+    }
+
     /// Returns the value of an external label.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.labels.get(name).map(String::as_str)
@@ -78,6 +83,11 @@ impl ExternalLabels {
     /// Returns whether a selector names an external label.
     pub fn concerns(&self, matchers: &[Matcher]) -> bool {
         matchers.iter().any(|matcher| self.labels.contains_key(&*matcher.name))
+    }
+
+    /// Returns the matchers that series found by [`ExternalLabels::localize`] may still fail.
+    pub fn unchecked(&self, matchers: &[Matcher]) -> Vec<Matcher> {
+        matchers.iter().filter(|matcher| self.labels.contains_key(&*matcher.name)).cloned().collect()
     }
 
     fn localize_one(&self, matcher: &Matcher) -> Vec<Matcher> {

@@ -16,7 +16,7 @@ mod source;
 
 pub use deletes::{DeleteSet, SeriesDelete};
 pub use external::ExternalLabels;
-pub use merge::{PartSeries, merge_parts, merge_series};
+pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};
 pub use resolution::{ChosenBlock, CoveredElsewhere, choose, coarse_of, reach};

@@ -15,7 +15,7 @@ const INLINE_SERIES_MAX: usize = 1000;
 /// One series of one answer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartSeries {
-    /// Its labels, without external labels.
+    /// Its labels; external labels are attached when answers are merged, at the latest.
     pub labels: LabelSet,
     /// Its encoded samples.
     pub chunks: Vec<EncodedChunk>,
@@ -40,10 +40,22 @@ impl PartSeries {
 /// `Internal` when the merge ended in a panic.
 pub async fn merge_series(
     parts: Vec<Vec<PartSeries>>,
-    external: &Arc<ExternalLabels>,
+    external: &ExternalLabels,
     matchers: &[Matcher],
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, external, matchers, |parts| parts.into_iter().map(readable).collect()).await
+    merge(parts, external.label_set().clone(), external.unchecked(matchers), readable).await
+}
+
+/// Like [`merge_series`], for answers whose series have their external labels already.
+///
+/// # Errors
+/// Fails like [`merge_series`].
+pub async fn merge_attached(
+    parts: Vec<Vec<PartSeries>>,
+    external: &ExternalLabels,
+    matchers: &[Matcher],
+) -> Result<Vec<QuerySeries>, StorageError> {
+    merge(parts, LabelSet::empty(), external.unchecked(matchers), readable).await
 }
 
 /// Like [`merge_series`], for callers that pass encoded series on.
@@ -52,42 +64,45 @@ pub async fn merge_series(
 /// Fails like [`merge_series`].
 pub async fn merge_parts(
     parts: Vec<Vec<PartSeries>>,
-    external: &Arc<ExternalLabels>,
+    external: &ExternalLabels,
     matchers: &[Matcher],
 ) -> Result<Vec<PartSeries>, StorageError> {
-    merge(parts, external, matchers, |parts| parts).await
+    merge(parts, external.label_set().clone(), external.unchecked(matchers), |parts| parts).await
 }
 
 async fn merge<T: Send + 'static>(
     parts: Vec<Vec<PartSeries>>,
-    external: &Arc<ExternalLabels>,
-    matchers: &[Matcher],
+    defaults: LabelSet,
+    unchecked: Vec<Matcher>,
     finish: fn(Vec<PartSeries>) -> Vec<T>,
 ) -> Result<Vec<T>, StorageError> {
-    if parts.iter().map(Vec::len).sum::<usize>() <= INLINE_SERIES_MAX {
-        return Ok(finish(merged(parts, external, matchers)));
+    let is_small = parts.iter().map(Vec::len).sum::<usize>() <= INLINE_SERIES_MAX;
+    let merge = move || finish(merged(parts, &defaults, &unchecked));
+    if is_small {
+        return Ok(merge());
     }
-    let external = Arc::clone(external);
-    let matchers = matchers.to_vec();
-    let merged = tokio::task::spawn_blocking(move || finish(merged(parts, &external, &matchers)));
-    merged.await.map_err(|error| {
+    tokio::task::spawn_blocking(merge).await.map_err(|error| {
         StorageError::with_source(ErrorKind::Internal, format!("merging answers failed: {error}"), error)
     })
 }
 
-fn readable(PartSeries { labels, chunks }: PartSeries) -> QuerySeries {
-    QuerySeries { labels: labels.clone(), samples: Arc::new(ChunkSource { labels, chunks }) }
+fn readable(series: Vec<PartSeries>) -> Vec<QuerySeries> {
+    let readable = |PartSeries { labels, chunks }| QuerySeries {
+        labels: labels.clone(),
+        samples: Arc::new(ChunkSource { labels, chunks }),
+    };
+    series.into_iter().map(readable).collect()
 }
 
-fn merged(parts: Vec<Vec<PartSeries>>, external: &ExternalLabels, matchers: &[Matcher]) -> Vec<PartSeries> {
+fn merged(parts: Vec<Vec<PartSeries>>, defaults: &LabelSet, unchecked: &[Matcher]) -> Vec<PartSeries> {
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap_or_default();
     parts.for_each(|part| all.extend(part));
-    if !external.is_empty() {
-        all.iter_mut().for_each(|series| series.labels = external.attach(&series.labels));
-        if external.concerns(matchers) {
-            all.retain(|series| ExternalLabels::accepts(matchers, &series.labels));
-        }
+    if !defaults.is_empty() {
+        all.iter_mut().for_each(|series| series.labels = series.labels.with_defaults(defaults));
+    }
+    if !unchecked.is_empty() {
+        all.retain(|series| ExternalLabels::accepts(unchecked, &series.labels));
     }
     if all.is_sorted_by(|a, b| a.labels < b.labels) {
         return all;
@@ -121,7 +136,7 @@ mod tests {
 
     fn shown(series: &[PartSeries]) -> Vec<(String, Vec<i64>)> {
         let read = |series: &PartSeries| {
-            let series = readable(series.clone());
+            let series = readable(vec![series.clone()]).remove(0);
             let mut samples = Samples::default();
             series.samples.read(TimeRange::ALL, &mut samples).unwrap();
             (series.labels.to_string(), samples.timestamps.iter().map(|time| time.0).collect())
@@ -133,7 +148,7 @@ mod tests {
     fn a_series_of_head_and_block_is_one() {
         let block = vec![part(&[("a", "1")], &[1, 2]), part(&[("a", "2")], &[1])];
         let head = vec![part(&[("a", "1")], &[3]), part(&[("a", "1"), ("b", "1")], &[3])];
-        let series = merged(vec![block, head], &ExternalLabels::default(), &[]);
+        let series = merged(vec![block, head], &LabelSet::empty(), &[]);
         let expected =
             [(r#"{a="1"}"#, vec![1, 2, 3]), (r#"{a="1", b="1"}"#, vec![3]), (r#"{a="2"}"#, vec![1])];
         assert_eq!(shown(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
@@ -147,10 +162,11 @@ mod tests {
             part(&[("a", "1"), ("b", "1")], &[1]),
             part(&[("a", "1"), ("c", "own")], &[1]),
         ];
-        let series = merged(vec![answer.clone()], &external, &[]);
+        let series = merged(vec![answer.clone()], external.label_set(), &[]);
         let labels: Vec<_> = series.iter().map(|series| series.labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
-        let series = merged(vec![answer], &external, &[Matcher::equal("c", "own")]);
+        let series =
+            merged(vec![answer], external.label_set(), &external.unchecked(&[Matcher::equal("c", "own")]));
         assert_eq!(shown(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

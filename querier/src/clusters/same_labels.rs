@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use model::labels::quote;
 use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
-use selection::{PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series};
+use selection::{
+    ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series,
+};
 use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, StorageError};
 
 use super::known::KnownCluster;
@@ -118,7 +120,7 @@ pub(super) async fn merge(
 ) -> Result<(Vec<QuerySeries>, MemoryReservation), StorageError> {
     let mut lists = Vec::with_capacity(answers.len());
     for answer in answers {
-        lists.push(merge_series(vec![answer], &Arc::default(), &[]).await?);
+        lists.push(merge_series(vec![answer], &ExternalLabels::default(), &[]).await?);
     }
     let range = request.range;
     let kind = SeriesKind::from(request.aggregate);

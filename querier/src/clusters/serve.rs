@@ -16,7 +16,7 @@ use proto::clusters::{
     MetadataRequest, RulesRequest, Scope, SelectPart, SelectRequest as WireSelectRequest, TargetsRequest,
     WatchRequest,
 };
-use proto::convert::{exemplars_to_wire, matchers_from_wire, metadata_to_wire};
+use proto::convert::{exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire};
 use proto::error::status;
 use proto::frame::FrameBuilder;
 use proto::pack::{PackableMessage, pack, pack_bytes};
@@ -290,7 +290,7 @@ impl ClustersApi for ClustersService {
             async move { view.series(request).await }
         };
         let found = self.read(scope, run).await?;
-        let labels = found.values.iter().map(|labels| Bytes::copy_from_slice(labels.as_bytes())).collect();
+        let labels = label_sets_to_wire(&found.values);
         Ok(listed(&SeriesResponse { labels, served: Vec::new() }, found.warnings))
     }
 

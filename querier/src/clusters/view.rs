@@ -289,7 +289,7 @@ impl GlobalView {
             return Err(StorageError::new(ErrorKind::LimitExceeded, text));
         }
         let FoundByClusters { lists, mut warnings, memory, coarse, .. } = self.find(request, memory).await?;
-        let series = merge_parts(lists, &Arc::default(), &[]).await?;
+        let series = merge_parts(lists, &ExternalLabels::default(), &[]).await?;
         warnings.extend(self.reads().iter().filter_map(ShardRead::warning));
         Ok(PartSet { series, warnings, memory, coarse })
     }
@@ -326,7 +326,7 @@ impl Queryable for GlobalView {
             self.find(request, memory).await?;
         let series = if counted.iter().all(Vec::is_empty) {
             // The series already have their external labels.
-            merge_series(lists, &Arc::<ExternalLabels>::default(), &[]).await?
+            merge_series(lists, &ExternalLabels::default(), &[]).await?
         } else {
             let merged = merge(lists, counted, request, memory).await?;
             memory = merged.1;

@@ -7,7 +7,6 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use model::{Exemplar, LabelSet, MetricMetadata, MetricType, TimeRange, TimeRanges, TimestampMs};
-use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
 use super::fields::FieldReader;
@@ -52,7 +51,7 @@ impl Head {
                 FrameKind::End => {
                     restore.check_end(fields).ok_or_else(|| damaged("a part of the snapshot is missing"))?;
                     restore.state.oldest_ms = restore.oldest_ms.unwrap_or(restore.state.oldest_ms);
-                    return Ok(Head { state: RwLock::new(restore.state) });
+                    return Ok(Head::with_state(restore.state));
                 }
                 FrameKind::Bounds => restore
                     .take_bounds(fields, keeps_published)

@@ -1,0 +1,167 @@
+//! Keeps the sorted label sets of selectors that are used again. Dashboards and rules repeat the same selectors, and
+//! building and sorting labels is a third of an instant query.
+//!
+//! The matchers run for each query, so the cache never decides which series match. It only has the labels of those that
+//! matched before; new series are sorted in. When a head removes series, once per window, its entries are built again.
+
+use std::sync::Arc;
+
+use model::lru::LruMap;
+use model::varint::{push_bytes, push_unsigned};
+use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use roaring::RoaringBitmap;
+
+use crate::look::SteppedView as _;
+use crate::selected_labels::{CopiedLabels, SelectedLabels};
+use crate::{Head, HeadError, HeadSelection, matching};
+
+/// One selector takes at most one in this many bytes of the cache.
+const SELECTOR_SHARE: u64 = 2;
+/// The usual size of a cached series, by which a selector is found too large before its labels are built.
+const SERIES_BYTES_USUAL: u64 = 300;
+/// The size of a cached series besides the bytes of its labels.
+const SERIES_OVERHEAD_BYTES: usize = size_of::<(LabelSet, SeriesRef)>() + 32;
+/// The size of an entry besides its key and its series.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
+
+/// The series of a selector in one head, strictly ascending by labels.
+#[derive(Debug, Default)]
+pub(crate) struct SortedSeries {
+    pub(crate) series: Vec<(LabelSet, SeriesRef)>,
+    slots: RoaringBitmap,
+    /// The head's count of removals: the slots mean other series once it changes.
+    removals: u64,
+}
+
+impl SortedSeries {
+    /// Returns these series and more. `None` when the default labels make two of them equal.
+    fn with(&self, mut added: CopiedLabels, slots: RoaringBitmap, removals: u64) -> Option<Self> {
+        let mut series = Vec::with_capacity(self.series.len() + added.len());
+        series.extend_from_slice(&self.series);
+        series.extend((0..added.len()).map(|rank| (added.labels(rank), added.series_ref(rank))));
+        // The stable sort merges the two runs.
+        series.sort_by(|a, b| a.0.cmp(&b.0));
+        let are_distinct = series.windows(2).all(|pair| pair[0].0 != pair[1].0);
+        are_distinct.then(|| Self { series, slots: slots | &self.slots, removals })
+    }
+
+    fn size_bytes(&self) -> u64 {
+        let labels: usize = self.series.iter().map(|(labels, _)| labels.as_bytes().len()).sum();
+        (labels + self.series.len() * SERIES_OVERHEAD_BYTES + self.slots.serialized_size()) as u64
+    }
+}
+
+/// What the cache has of a selector.
+#[derive(Clone, Debug)]
+enum CachedSelector {
+    /// Only that it was used: a selector that is used once must not evict those of dashboards.
+    Seen,
+    Sorted(Arc<SortedSeries>),
+}
+
+/// A head, default labels and matchers, as bytes. A matcher itself may hold megabytes of compiled pattern.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct SelectorKey(Arc<[u8]>);
+
+impl SelectorKey {
+    fn new(head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Self {
+        let mut bytes = Vec::new();
+        push_unsigned(&mut bytes, head.id);
+        push_bytes(&mut bytes, defaults.as_bytes());
+        for matcher in matchers {
+            for text in [&*matcher.name, matcher.op.as_str(), &*matcher.value] {
+                push_bytes(&mut bytes, text.as_bytes());
+            }
+        }
+        Self(bytes.into())
+    }
+}
+
+/// The sorted series of recent selectors, for any number of heads, within a limit of bytes.
+#[derive(Debug)]
+pub struct SelectionCache {
+    selector_bytes_max: u64,
+    selectors: Mutex<LruMap<SelectorKey, CachedSelector>>,
+}
+
+impl SelectionCache {
+    /// Creates an empty cache.
+    pub fn new(bytes_max: u64) -> Self {
+        Self { selector_bytes_max: bytes_max / SELECTOR_SHARE, selectors: Mutex::new(LruMap::new(bytes_max)) }
+    }
+
+    /// Returns how many bytes the cache holds.
+    pub fn size_bytes(&self) -> u64 {
+        self.selectors.lock().weight()
+    }
+
+    /// Like [`Head::selection`], but every series gets the labels of `defaults` whose names it lacks. They can change the order
+    /// of series and make two equal, so a caller that gives any must sort. The matchers apply to the stored labels.
+    ///
+    /// # Errors
+    /// Fails like [`Head::selection`].
+    pub fn selection(
+        &self,
+        head: &Head,
+        matchers: &[Matcher],
+        defaults: &LabelSet,
+        range: TimeRange,
+        from_ms: TimestampMs,
+    ) -> Result<HeadSelection, HeadError> {
+        let key = SelectorKey::new(head, matchers, defaults);
+        let cached = self.selectors.lock().get(&key).cloned();
+        let sorted = cached.and_then(|cached| self.sorted(head, matchers, defaults, &key, &cached));
+        let labels = match sorted {
+            Some(sorted) => SelectedLabels::Cached(sorted),
+            None => {
+                self.keep(key, CachedSelector::Seen, 0);
+                SelectedLabels::Copied(Box::new(CopiedLabels::matching(head, matchers, defaults)))
+            }
+        };
+        HeadSelection::new(head, labels, range, from_ms)
+    }
+
+    /// Returns the series that match now, and keeps them. `None` when they cannot be cached.
+    fn sorted(
+        &self,
+        head: &Head,
+        matchers: &[Matcher],
+        defaults: &LabelSet,
+        key: &SelectorKey,
+        cached: &CachedSelector,
+    ) -> Option<Arc<SortedSeries>> {
+        let (known, slots, added, removals) = head.look(|look| {
+            let mut slots = matching::select(look, matchers)?;
+            if slots.len() * SERIES_BYTES_USUAL > self.selector_bytes_max {
+                return Ok(None);
+            }
+            let removals = look.state().removals;
+            let known = match cached {
+                CachedSelector::Sorted(known) if known.removals == removals => Some(known),
+                _ => None,
+            };
+            known.inspect(|known| slots -= &known.slots);
+            let added = CopiedLabels::copy(look, &slots)?;
+            Ok(Some((known, slots, added, removals)))
+        })?;
+        if let Some(known) = known.filter(|_| slots.is_empty()) {
+            return Some(Arc::clone(known));
+        }
+        let added = CopiedLabels::sorted(added, defaults);
+        let sorted = Arc::new(known.cloned().unwrap_or_default().with(added, slots, removals)?);
+        self.keep(key.clone(), CachedSelector::Sorted(Arc::clone(&sorted)), sorted.size_bytes());
+        Some(sorted)
+    }
+
+    /// Replaces the entry of a selector; one that is too large is only removed.
+    fn keep(&self, key: SelectorKey, cached: CachedSelector, series_bytes: u64) {
+        let bytes = series_bytes + (key.0.len() + ENTRY_OVERHEAD_BYTES) as u64;
+        let mut selectors = self.selectors.lock();
+        let replaced = selectors.remove(&key);
+        let evicted = (bytes <= self.selector_bytes_max).then(|| selectors.insert(key, cached, bytes));
+        // Freeing many label sets takes milliseconds.
+        drop(selectors);
+        drop((replaced, evicted));
+    }
+}
