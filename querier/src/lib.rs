@@ -35,6 +35,7 @@ mod fleet;
 mod forward;
 mod heads;
 mod instant;
+mod kept;
 mod limits;
 mod merge;
 mod metrics;

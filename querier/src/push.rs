@@ -4,12 +4,12 @@
 //! merges the states of each group. If a peer does not answer soon, the engine evaluates from samples instead, and that path
 //! reports any error.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{BlockMeta, ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
+use model::{ErrorKind, NodeId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
@@ -22,6 +22,7 @@ use tonic::Status;
 
 use crate::families::{ShardFamily, families};
 use crate::fleet::{CallError, ServedAnswer};
+use crate::kept::KeptSamples;
 use crate::plan::{HeadScope, ReadPlan};
 use crate::select::in_time;
 use crate::view::ClusterView;
@@ -55,38 +56,6 @@ pub(crate) fn divisions(view: &ClusterView) -> Vec<SeriesPartition> {
         SeriesPartition { seams: vec![seam], spans: spans.into(), raw, cluster: None }
     }));
     divisions
-}
-
-/// Which heads kept the end of the window that was published last.
-struct KeptSamples {
-    kept_ms: i64,
-    /// Shards with imported samples for that time in a block: heads do not have those samples.
-    imported: BTreeSet<ShardId>,
-}
-
-impl KeptSamples {
-    fn new(view: &ClusterView, heads: &[HeadScope]) -> Self {
-        let kept_ms = view.state.settings.as_ref().map_or(0, |settings| settings.kept_after_publishing_ms());
-        let ends: BTreeMap<ShardId, TimestampMs> =
-            heads.iter().map(|head| (head.shard, head.from_ms)).collect();
-        let is_imported = |meta: &&BlockMeta| {
-            let end_ms = ends.get(&meta.shard);
-            // A block that was cut from heads alone has the index of a cut.
-            meta.cut_index == 0
-                && end_ms.is_some_and(|end_ms| meta.range.end > end_ms.saturating_sub(kept_ms))
-        };
-        let imported = view.state.catalogue.active().filter(is_imported).map(|meta| meta.shard).collect();
-        Self { kept_ms, imported }
-    }
-
-    /// Returns the time from which a head has all samples.
-    fn begin_ms(&self, view: &ClusterView, head: &HeadScope) -> TimestampMs {
-        let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
-        let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
-        let is_retained = view.state.catalogue.retired_until_ms(head.shard) <= begin_ms;
-        let has_all = is_held && is_retained && !self.imported.contains(&head.shard);
-        if has_all { begin_ms } else { head.from_ms }
-    }
 }
 
 /// Builds one partition for shards between which series moved. The location of samples changes at each border, and where blocks

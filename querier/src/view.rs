@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::{Completeness, TRUNCATED, ViewSource};
 use async_trait::async_trait;
+use bytes::Bytes;
 use cluster::ControlState;
 use model::{
     BlockId, BlockMeta, ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality,
@@ -21,13 +22,13 @@ use storage::{
     Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError, WantedSamples,
 };
 
-use crate::fleet::{CallError, DataFleet, PartAnswers, ViewTerms};
+use crate::fleet::{DataFleet, PartAnswers, ViewTerms};
 use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
 use crate::plan::{ReadPlan, plan};
 use crate::reads::HeadReads;
 use crate::select::{SelectedSeries, in_time, labels_from_wire, select};
-use crate::{changes, heads, push};
+use crate::{changes, heads, kept, push};
 
 /// Pins the control state as it is when a query asks for a view.
 #[derive(Clone)]
@@ -210,14 +211,16 @@ impl ClusterView {
             let request = LabelsRequest { scope: Some(scope), ..base.clone() };
             async move {
                 let answer = in_time(client.series(request)).await?.into_inner();
-                let labels: Result<Vec<LabelSet>, _> =
-                    answer.labels.iter().map(|bytes| labels_from_wire(bytes)).collect();
-                Ok((labels.map_err(CallError::Local)?, answer.served))
+                Ok((answer.labels, answer.served))
             }
         };
         let plan = self.plan(request.range)?;
         let answer = self.fleet.ask(self.terms(), &plan, call).await;
-        self.settle(answer).await
+        let PartAnswers { mut parts, warnings } = self.settle(answer).await?;
+        // A head and the blocks before it often list the same series.
+        parts.dedup();
+        let read = |part: &Vec<Bytes>| part.iter().map(|bytes| labels_from_wire(bytes)).collect();
+        Ok(PartAnswers { parts: parts.iter().map(read).collect::<Result<_, _>>()?, warnings })
     }
 
     /// Returns whether any series that a request selects lacks a label of its own by this name.
@@ -292,7 +295,15 @@ impl ClusterView {
         };
         let mut plan = self.plan(request.range)?;
         let coarse = self.choose(&mut plan, request);
-        let answer = self.fleet.ask(self.terms(), &plan, call).await;
+        // A partial response should lose no more than the head's own time when the head is away.
+        let may_skip_blocks = coarse.is_none() && !self.partial;
+        let of_heads = may_skip_blocks.then(|| kept::without_blocks(self, &plan, request.range)).flatten();
+        let mut answer = self.fleet.ask(self.terms(), of_heads.as_ref().unwrap_or(&plan), call).await;
+        if of_heads.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
+            // The heads kept less than expected; the view is not necessarily too old.
+            plan.heads.iter().for_each(|head| self.fleet.replicas.forget_held(head.shard));
+            answer = self.fleet.ask(self.terms(), &plan, call).await;
+        }
         let PartAnswers { parts, warnings } = self.settle(answer).await?;
         let mut held = memory.empty();
         let mut lists = Vec::with_capacity(parts.len());

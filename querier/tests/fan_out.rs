@@ -556,6 +556,24 @@ async fn heads_that_kept_the_end_of_a_window_evaluate_the_first_steps_after_it()
 }
 
 #[tokio::test]
+async fn samples_that_a_head_kept_are_not_read_from_blocks() {
+    let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
+    let path = "query?query=up[30s]&time=120";
+    let expected = cluster.data(path).await;
+    assert_eq!(gateway.take_asked(), ["blocks 1"], "the head has not said what it kept");
+    ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(0);
+    assert_eq!(cluster.data(path).await, expected);
+    gateway.take_asked();
+    assert_eq!(cluster.data(path).await, expected);
+    assert_eq!(gateway.take_asked(), [""; 0]);
+    assert_eq!(cluster.data(&format!("{path}&partial_response=true")).await, expected);
+    assert_eq!(gateway.take_asked(), ["blocks 1"], "blocks must still answer when the head is away");
+    ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(100_000);
+    assert_eq!(cluster.data(path).await, expected);
+    assert_eq!(gateway.take_asked(), ["blocks 1"], "the head has dropped more than it said");
+}
+
+#[tokio::test]
 async fn shards_of_one_leader_are_asked_together() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
     let part = |of| PeerPart::of(&[(of, &[(1000, 1.0)])]);
