@@ -16,7 +16,7 @@ use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{LabelMatcher, ReadQuery, ReadRequest, label_matcher};
 use selection::ExternalLabels;
-use storage::{MemoryError, QueryMemory, QuerySeries, SelectRequest, StorageError};
+use storage::{MemoryError, QueryMemory, QuerySeries, SampleSource, SelectRequest, StorageError};
 use tracing::{Instrument as _, info_span};
 
 use crate::answer::{self, RemoteSeries};
@@ -102,7 +102,7 @@ impl ReadServer {
         let mut series: Vec<QuerySeries> = series.into_iter().map(with_labels).collect();
         series.retain(|series| ExternalLabels::accepts(&request.matchers, &series.labels));
         series.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Ok(unique(series))
+        Ok(unique(&series))
     }
 
     /// Returns the times that the server is asked for: without `read_recent` only those before the local data begins.
@@ -165,18 +165,20 @@ impl ReadServer {
 }
 
 /// Merges sorted series with the same labels: with and without external labels a server may have two.
-fn unique(series: Vec<QuerySeries>) -> Vec<QuerySeries> {
-    let mut unique: Vec<QuerySeries> = Vec::with_capacity(series.len());
-    for series in series {
-        match unique.last_mut() {
-            Some(last) if last.labels == series.labels => {
-                let own = Arc::clone(&last.samples);
-                last.samples = Arc::new(JoinedSamples { own, other: series.samples });
-            }
-            _ => unique.push(series),
-        }
+fn unique(series: &[QuerySeries]) -> Vec<QuerySeries> {
+    let one =
+        |same: &[QuerySeries]| QuerySeries { labels: same[0].labels.clone(), samples: joined_source(same) };
+    series.chunk_by(|a, b| a.labels == b.labels).map(one).collect()
+}
+
+/// Joins the samples of one or more series; on equal timestamps the earlier series wins. The tree is balanced, since
+/// reading and dropping it take stack for each level.
+fn joined_source(series: &[QuerySeries]) -> Arc<dyn SampleSource> {
+    if let [only] = series {
+        return Arc::clone(&only.samples);
     }
-    unique
+    let (earlier, later) = series.split_at(series.len() / 2);
+    Arc::new(JoinedSamples { own: joined_source(earlier), other: joined_source(later) })
 }
 
 /// Returns the compressed request. Chunks are preferred: they come one after the other, and stay encoded.

@@ -188,6 +188,22 @@ async fn both_forms_are_read_among_own_samples() {
 }
 
 #[tokio::test]
+async fn a_series_that_is_sent_many_times_is_one() {
+    let series = |at: i32| TimeSeries {
+        labels: vec![Label { name: "__name__".to_owned(), value: "up".to_owned() }],
+        samples: vec![Sample { value: f64::from(at), timestamp: i64::from(at % 3) }],
+        ..TimeSeries::default()
+    };
+    let response =
+        ReadResponse { results: vec![QueryResult { timeseries: (0..30_000).map(series).collect() }] };
+    let body = snap::raw::Encoder::new().compress_vec(&response.encode_to_vec()).expect("it is short");
+    let (url, _) = start("application/x-protobuf", body).await;
+    let (mut series, warnings) = select(&format!("{{url: '{url}', read_recent: true}}"), 20).await;
+    series.sort();
+    assert_eq!(series, [" 0@0 1@1 2@2", "own 2@20 3@30"], "{warnings:?}");
+}
+
+#[tokio::test]
 async fn only_those_are_asked_who_may_know() {
     let (url, asked) = start("application/x-protobuf", sampled()).await;
     for (keys, own_start_ms, expected) in [
