@@ -92,11 +92,15 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
     } else {
         &answer.token_type
     };
-    let valid_until = answer.expires_in.filter(|seconds| *seconds > 0);
     Ok(AccessToken {
         authorization: format!("{scheme} {}", answer.access_token),
-        valid_until: valid_until.map(|seconds| Instant::now() + Duration::from_secs(seconds)),
+        valid_until: answer.expires_in.and_then(|seconds| expiry(Instant::now(), seconds)),
     })
+}
+
+/// Returns when a token expires; `None` for a lifetime of zero, or one longer than the clock can count.
+fn expiry(now: Instant, lifetime_seconds: u64) -> Option<Instant> {
+    now.checked_add(Duration::from_secs(lifetime_seconds)).filter(|_| lifetime_seconds > 0)
 }
 
 /// Sends a form with these parameters and those of the configuration, which win.
@@ -123,4 +127,17 @@ async fn exchange(
     let answer = session.send(request).await?;
     let status = answer.status();
     Ok((status, session.read(answer, ANSWER_BYTES_MAX).await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_beyond_the_clock_is_no_expiry() {
+        let now = Instant::now();
+        assert_eq!(expiry(now, 60), Some(now + Duration::from_secs(60)));
+        assert_eq!(expiry(now, 0), None);
+        assert_eq!(expiry(now, u64::MAX), None);
+    }
 }
