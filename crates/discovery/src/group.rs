@@ -18,6 +18,9 @@ const TARGETS_MAX: usize = 250_000;
 const ITEMS_MAX: usize = 4_000_000;
 /// The maximum number of labels per group.
 const LABELS_MAX: usize = 1024;
+/// The maximum size of the labels of all targets of a list. A group's labels count for each of its targets, since the scraper
+/// copies them.
+const LABEL_BYTES_MAX: usize = 256 << 20;
 
 /// Targets with labels that all of them have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +29,28 @@ pub struct TargetGroup {
     pub targets: Vec<LabelSet>,
     /// The labels of all targets.
     pub labels: LabelSet,
+}
+
+/// The size of a list of targets.
+#[derive(Debug, Default)]
+pub(crate) struct TargetTotals {
+    targets: usize,
+    label_bytes: usize,
+}
+
+impl TargetTotals {
+    fn check(&self) -> Result<(), String> {
+        let Self { targets, label_bytes } = *self;
+        if targets > TARGETS_MAX {
+            return Err(format!("{targets} targets, more than the {TARGETS_MAX} allowed"));
+        }
+        if label_bytes > LABEL_BYTES_MAX {
+            return Err(format!(
+                "the labels of all targets take more than the {LABEL_BYTES_MAX} bytes allowed: shorten them, or list fewer targets"
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Collects labels by name, the last value wins.
@@ -109,10 +134,13 @@ pub(crate) fn check_text(text: &str) -> Result<(), String> {
 /// # Errors
 /// A message when they are not.
 pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig>, String> {
-    let targets: usize = groups.iter().map(|group| group.targets.len()).sum();
-    if targets > TARGETS_MAX {
-        return Err(format!("{targets} targets, more than the {TARGETS_MAX} allowed"));
+    let mut totals = TargetTotals::default();
+    for group in &groups {
+        let shared_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+        totals.targets += group.targets.len();
+        totals.label_bytes += group.targets.iter().map(|address| shared_bytes + address.len()).sum::<usize>();
     }
+    totals.check()?;
     match groups.iter().map(|group| group.labels.len()).find(|labels| *labels > LABELS_MAX) {
         Some(labels) => Err(format!("a group with {labels} labels, more than the {LABELS_MAX} allowed")),
         None => Ok(groups),
@@ -212,5 +240,16 @@ mod tests {
             let refusal = from_json(text.into_bytes()).err().unwrap_or_default();
             assert!(refusal.contains(expected), "{refusal}, expected {expected}");
         }
+    }
+
+    #[test]
+    fn labels_of_a_group_count_for_each_target() {
+        let group = |targets: usize| StaticConfig {
+            targets: vec!["a".to_owned(); targets],
+            labels: BTreeMap::from([("x".to_owned(), "y".repeat(100_000))]),
+        };
+        assert!(check_groups(vec![group(2000)]).is_ok());
+        let refusal = check_groups(vec![group(2000), group(2000)]).err().unwrap_or_default();
+        assert!(refusal.contains("268435456 bytes allowed"), "{refusal}");
     }
 }
