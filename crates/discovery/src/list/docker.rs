@@ -8,6 +8,9 @@ use super::{ListClient, ListedTarget, docker_filters};
 use crate::group::{ADDRESS, LabelMap, join_host_port, sanitized};
 use crate::lenient::lenient;
 
+/// How many references `container:<id>` are followed: real chains have one or two, and containers may refer to one another.
+const SHARING_DEPTH_MAX: usize = 16;
+
 lenient! {
     Container {
         #[serde(rename = "Id")]
@@ -110,9 +113,10 @@ pub(super) async fn look(
     let containers: Vec<Container> =
         asker.get(&format!("/containers/json?{}", docker_filters(filters))).await?;
     let networks = networks(asker, "__meta_docker_").await?;
+    let by_id = by_id(&containers);
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| !container.names.is_empty()) {
-        let own = endpoints(container, &containers, rules.only_first_network);
+        let own = endpoints(container, &by_id, rules.only_first_network);
         for endpoint in own {
             add_targets(&mut targets, container, endpoint, networks.get(&endpoint.network_id), rules);
         }
@@ -120,14 +124,22 @@ pub(super) async fn look(
     Ok(targets)
 }
 
+/// Of containers with the same id, the first one counts.
+fn by_id(containers: &[Container]) -> BTreeMap<&str, &Container> {
+    containers.iter().rev().map(|container| (container.id.as_str(), container)).collect()
+}
+
 /// Returns the network endpoints of a container: its own, or those of the container whose network it shares.
-fn endpoints<'a>(container: &'a Container, all: &'a [Container], only_first: bool) -> Vec<&'a Endpoint> {
+fn endpoints<'a>(
+    container: &'a Container,
+    by_id: &BTreeMap<&str, &'a Container>,
+    only_first: bool,
+) -> Vec<&'a Endpoint> {
     let mut owner = container;
-    // Each container is visited once, even if they refer to one another.
-    for _ in all {
+    for _ in 0..SHARING_DEPTH_MAX {
         let shared = owner.host.network_mode.strip_prefix("container:");
         let Some(id) = shared.filter(|_| owner.settings.networks.is_empty()) else { break };
-        let Some(next) = all.iter().find(|other| other.id == id) else { break };
+        let Some(next) = by_id.get(id).copied() else { break };
         owner = next;
     }
     let networks = owner.settings.networks.values().flatten();
@@ -173,5 +185,22 @@ fn add_targets(
             if is_host { rules.host_networking_host.to_owned() } else { join_host_port(ip, rules.port) };
         common.set(ADDRESS, address);
         targets.push(common.build());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_that_share_networks_in_a_circle_have_none() {
+        let container = |at: usize| Container {
+            id: at.to_string(),
+            host: HostConfig { network_mode: format!("container:{}", (at + 1) % 3000) },
+            ..Container::default()
+        };
+        let containers: Vec<Container> = (0..3000).map(container).collect();
+        let by_id = by_id(&containers);
+        assert!(containers.iter().all(|container| endpoints(container, &by_id, true).is_empty()));
     }
 }
