@@ -18,11 +18,14 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 
 use self::api::{Instance, Instances, Reservation, Zones};
 use self::credentials::{AwsCredentials, SignedCall};
-use crate::group::{ADDRESS, LabelMap, TargetGroup, join_host_port, sanitized};
+use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, join_host_port, sanitized};
 use crate::refresh::{FoundParts, PeriodicFinder, whole};
 
 /// How many instances one answer has.
 const PAGE_INSTANCES: u32 = 1000;
+/// How many pages are read: a server whose pages lead to themselves must not be asked for ever. Filters can leave pages
+/// nearly empty, so this is far more than the allowed targets fill.
+const PAGES_MAX: usize = 10_000;
 /// The version of the API.
 const VERSION: &str = "2016-11-15";
 
@@ -111,21 +114,28 @@ impl Ec2Finder {
         }
         let mut targets = Vec::new();
         let mut next = String::new();
-        loop {
+        let mut totals = TargetTotals::default();
+        for _ in 0..PAGES_MAX {
             let text = self.ask(region, format!("{form}{next}")).await;
             let page: Instances =
                 api::read(&text.map_err(|error| format!("could not describe instances: {error}"))?)?;
             for reservation in &page.reservations.items {
                 let instances = reservation.instances.items.iter();
-                targets.extend(
-                    instances.filter_map(|one| target(one, reservation, region, self.instances.port)),
-                );
+                for labels in
+                    instances.filter_map(|one| target(one, reservation, region, self.instances.port))
+                {
+                    totals.add(std::slice::from_ref(&labels), 0)?;
+                    targets.push(labels);
+                }
             }
             if page.next_token.is_empty() {
                 return Ok(vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })]);
             }
             next = format!("&NextToken={}", config::http_url::escape_query(&page.next_token));
         }
+        Err(format!(
+            "the instances fill more than the {PAGES_MAX} pages allowed: check the endpoint, or add filters"
+        ))
     }
 }
 

@@ -39,6 +39,16 @@ pub(crate) struct TargetTotals {
 }
 
 impl TargetTotals {
+    /// Counts more targets; `shared_bytes` is the size of their group's labels.
+    ///
+    /// # Errors
+    /// A message when the list now exceeds the scraper's limits.
+    pub(crate) fn add(&mut self, targets: &[LabelSet], shared_bytes: usize) -> Result<(), String> {
+        self.targets += targets.len();
+        self.label_bytes += targets.iter().map(|own| shared_bytes + own.as_bytes().len()).sum::<usize>();
+        self.check()
+    }
+
     fn check(&self) -> Result<(), String> {
         let Self { targets, label_bytes } = *self;
         if targets > TARGETS_MAX {

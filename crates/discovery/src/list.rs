@@ -32,12 +32,14 @@ use model::LabelSet;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::group::{LabelMap, TargetGroup, sanitized};
+use crate::group::{LabelMap, TargetGroup, TargetTotals, sanitized};
 use crate::http::AGENT;
 use crate::refresh::{FoundParts, PeriodicFinder, whole};
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of all answers of one refresh: the pages of a list are kept until its end.
+const REFRESH_BYTES_MAX: usize = 256 << 20;
 /// How many pages of a list are read: a server whose pages lead to themselves must not be asked for ever.
 const PAGES_MAX: usize = 10_000;
 
@@ -69,6 +71,7 @@ impl PeriodicFinder for ListFinder {
 
     async fn look(&mut self) -> Result<FoundParts, String> {
         let asker = &mut self.asker;
+        asker.bytes_left = REFRESH_BYTES_MAX;
         let port = self.list.port;
         let targets = match &self.list.kind {
             ListKind::Docker { filters, host_networking_host, only_first_network } => {
@@ -92,7 +95,7 @@ impl PeriodicFinder for ListFinder {
             ListKind::DigitalOceanDatabases => digitalocean::databases(asker, port).await?,
             ListKind::HetznerCloud { label_selector } => hetzner::cloud(asker, label_selector, port).await?,
             ListKind::HetznerRobot => hetzner::robot(asker, port).await?,
-            ListKind::Marathon { others } => return marathon::look(asker, others).await,
+            ListKind::Marathon { others } => return within_limits(marathon::look(asker, others).await?),
             ListKind::Kuma { client_id, fetch_timeout_ms } => {
                 kuma::look(asker, client_id.as_deref(), *fetch_timeout_ms, &mut self.kuma).await?
             }
@@ -106,8 +109,17 @@ impl PeriodicFinder for ListFinder {
                 openstack::look(asker, *role, &place, login, port).await?
             }
         };
-        Ok(whole(vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })]))
+        within_limits(vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })])
     }
+}
+
+/// Returns groups as the result of a refresh, unless they exceed the scraper's limits.
+fn within_limits(groups: Vec<Arc<TargetGroup>>) -> Result<FoundParts, String> {
+    let mut totals = TargetTotals::default();
+    for group in &groups {
+        totals.add(&group.targets, group.labels.as_bytes().len())?;
+    }
+    Ok(whole(groups))
 }
 
 /// Sends requests for JSON to one server.
@@ -117,6 +129,8 @@ pub(crate) struct ListClient {
     headers: HeaderMap,
     /// Whether the session finds its token by itself.
     has_own_login: bool,
+    /// What is left of [`REFRESH_BYTES_MAX`] in this refresh.
+    bytes_left: usize,
 }
 
 impl ListClient {
@@ -125,7 +139,13 @@ impl ListClient {
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         let session = HttpSession::new(HttpClientSettings::new(&list.http));
-        Self { server: list.server.clone(), session, headers, has_own_login: false }
+        Self {
+            server: list.server.clone(),
+            session,
+            headers,
+            has_own_login: false,
+            bytes_left: REFRESH_BYTES_MAX,
+        }
     }
 
     /// Authenticates all further requests with an account.
@@ -186,6 +206,12 @@ impl ListClient {
         let status = answer.status();
         let headers = answer.headers().clone();
         let text = self.session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
+            return Err(format!(
+                "{url}: the answers of one refresh take more than the {REFRESH_BYTES_MAX} bytes allowed: ask for fewer targets"
+            ));
+        };
+        self.bytes_left = bytes_left;
         Ok((status, headers, text))
     }
 }

@@ -7,9 +7,11 @@ use serde_json::Value;
 
 use super::{ListClient, add_map, items, text};
 use crate::group::{ADDRESS, LabelMap, TargetGroup, join_host_port};
-use crate::refresh::{FoundParts, whole};
 
-pub(super) async fn look(asker: &mut ListClient, others: &[HttpUrl]) -> Result<FoundParts, String> {
+pub(super) async fn look(
+    asker: &mut ListClient,
+    others: &[HttpUrl],
+) -> Result<Vec<Arc<TargetGroup>>, String> {
     const PATH: &str = "/v2/apps/?embed=apps.tasks";
     let mut answer = asker.get::<Value>(PATH).await;
     for other in others {
@@ -19,7 +21,7 @@ pub(super) async fn look(asker: &mut ListClient, others: &[HttpUrl]) -> Result<F
         let path_and_query = format!("{}{PATH}", other.path_and_query);
         answer = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
     }
-    Ok(whole(items(&answer?["apps"]).map(|app| Arc::new(group(app))).collect()))
+    Ok(items(&answer?["apps"]).map(|app| Arc::new(group(app))).collect())
 }
 
 fn group(app: &Value) -> TargetGroup {

@@ -253,3 +253,38 @@ async fn clouds_and_a_mesh() {
     let answers = [("/v3/discovery:monitoringassignments", assignments)];
     check(&found("kuma_sd_configs: [{server: 'http://SERVER', client_id: c}]", &answers).await, &[expected]);
 }
+
+#[tokio::test]
+async fn the_answers_of_a_refresh_share_one_limit() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound");
+    let router = Router::new().fallback(|| async { "[]" });
+    let serving = tokio::spawn(async move { axum::serve(listener, router).await });
+    let text = format!("scrape_configs: [{{job_name: a, docker_sd_configs: [{{host: 'tcp://{address}'}}]}}]");
+    let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
+    let config = config::parse(&text, sources).expect("a configuration");
+    let DiscoveryConfig::List(list) = &config.scrape_configs[0].discoveries[0] else { panic!("{text}") };
+    let mut finder = ListFinder::new(list);
+    finder.asker.bytes_left = 3;
+    finder.asker.get::<Value>("/networks").await.expect("two bytes fit");
+    let refusal = finder.asker.get::<Value>("/networks").await.expect_err("four do not");
+    assert!(refusal.contains("the answers of one refresh"), "{refusal}");
+    finder.look().await.expect("each refresh has the whole limit");
+    serving.abort();
+}
+
+#[test]
+fn listed_targets_are_limited() {
+    let group = |targets: usize, label_bytes: usize| {
+        let labels = LabelSet::from_pairs([("a", "b".repeat(label_bytes))]);
+        Arc::new(TargetGroup { targets: vec![LabelSet::empty(); targets], labels })
+    };
+    assert!(within_limits(vec![group(250_000, 1)]).is_ok());
+    for (groups, expected) in [
+        (vec![group(250_000, 1), group(1, 1)], "250001 targets, more"),
+        (vec![group(3000, 100_000)], "268435456 bytes allowed"),
+    ] {
+        let refusal = within_limits(groups).err().unwrap_or_default();
+        assert!(refusal.contains(expected), "{refusal}, expected {expected}");
+    }
+}
