@@ -5,6 +5,19 @@
 pub const LABELS_MAX: usize = 1024;
 /// The longest line of a text with a sample, and the largest metric of a protobuf.
 pub const METRIC_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of all series that one histogram or summary expands to: each repeats its name and labels. Leaves room
+/// for 65,536 buckets with nearly 2 KiB of labels.
+const EXPANDED_BYTES_MAX: usize = 128 << 20;
+
+/// Checks the size of a metric that expands to `parts` series, each with `key_bytes` of name and labels.
+pub(crate) fn check_expansion(key_bytes: usize, parts: usize) -> Result<(), String> {
+    if key_bytes.saturating_mul(parts) <= EXPANDED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the {parts} series of a metric take more than the {EXPANDED_BYTES_MAX} bytes allowed: shorten its name and labels, or use fewer buckets"
+    ))
+}
 
 /// Returns the message for a series that has too many labels.
 pub(crate) fn too_many_labels() -> String {

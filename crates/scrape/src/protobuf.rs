@@ -17,7 +17,7 @@ use model::{LabelSetBuilder, TimestampMs};
 
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::{ParseError, ParsePosition};
-use crate::limits::{LABELS_MAX, METRIC_BYTES_MAX, too_long, too_many_labels};
+use crate::limits::{LABELS_MAX, METRIC_BYTES_MAX, check_expansion, too_long, too_many_labels};
 use crate::parser::HistogramForm;
 use crate::quote::quote;
 use family::ProtobufFamily;
@@ -100,6 +100,7 @@ impl<'a> ProtobufReader<'a> {
                 if labels_of(self.metric.labels).nth(LABELS_MAX).is_some() {
                     return Err(self.error(too_many_labels()));
                 }
+                check_expansion(self.key_shared, self.parts.len()).map_err(|message| self.error(message))?;
                 return self.sample().map(Some);
             }
             if !self.read_family()? {

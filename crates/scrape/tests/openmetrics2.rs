@@ -141,6 +141,18 @@ fn what_is_malformed_is_named() {
     }
 }
 
+#[test]
+fn long_labels_are_not_repeated_for_many_buckets() {
+    let value = "x".repeat(100_000);
+    let buckets = (0..2000).map(|bound| format!("{bound}:0")).collect::<Vec<_>>().join(",");
+    let body = format!(
+        "# TYPE h histogram\nh{{a=\"{value}\"}} {{count:0,sum:0,bucket:[{buckets},+Inf:0]}}\n# EOF\n"
+    );
+    let read = printed::entries(ExpositionFormat::OpenMetrics2, HistogramForm::Classic, body.as_bytes());
+    let error = read.map(drop).expect_err("it expands to 200 MB");
+    assert!(error.message.contains("the 2003 series of a metric take more"), "{error}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 

@@ -233,6 +233,21 @@ fn what_is_malformed_is_named() {
     }
 }
 
+#[test]
+fn a_long_name_is_not_repeated_for_many_buckets() {
+    let first_sample = |name_bytes: usize, buckets: usize| {
+        let histogram = message(7, &[message(3, &[]).repeat(buckets)]);
+        let body = family(&"h".repeat(name_bytes), 4, &[message(4, &[histogram])]);
+        let mut parser =
+            scrape::ExpositionParser::new(ExpositionFormat::Protobuf, HistogramForm::Classic, &body);
+        // Help and type come first.
+        (0..3).try_for_each(|_| parser.next_entry().map(drop))
+    };
+    assert_eq!(first_sample(1100, 65_536), Ok(()));
+    let error = first_sample(100_000, 2000).expect_err("it expands to 200 MB");
+    assert!(error.message.contains("the 2003 series of a metric take more"), "{error}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 

@@ -20,7 +20,7 @@ use super::{ByteSpan, unescape};
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::ParseError;
 use crate::float;
-use crate::limits::{LABELS_MAX, METRIC_BYTES_MAX, too_long, too_many_labels};
+use crate::limits::{LABELS_MAX, METRIC_BYTES_MAX, check_expansion, too_long, too_many_labels};
 use crate::parser::HistogramForm;
 use crate::part::PartName;
 use crate::quote::quote;
@@ -330,6 +330,8 @@ impl<'a> OpenMetrics2Reader<'a> {
             self.read_rest()?;
             let parts = composite.into_parts(self.family.metric_type, self.histograms);
             self.parts = parts.map_err(|message| self.cursor.error(message))?;
+            let key_bytes = self.series.end - self.series.start;
+            check_expansion(key_bytes, self.parts.len()).map_err(|message| self.cursor.error(message))?;
         } else {
             let value = self.number()?;
             self.check_value(value).map_err(|message| self.cursor.while_parsing(message))?;
