@@ -20,8 +20,11 @@ use crate::target::ScrapeTarget;
 
 /// Maximum number of samples per scrape, whatever the job allows: limits the effect of a malicious target.
 const SAMPLES_MAX: u64 = 4_000_000;
-/// The number of entries between checks whether reading takes too long.
-const LOOK_ENTRIES: u32 = 4096;
+/// The work between checks whether reading takes too long, in bytes of series keys and exemplars. A count of entries
+/// would not do: one with a thousand long labels takes milliseconds.
+const LOOK_WORK_BYTES: usize = 256 << 10;
+/// The work that any entry counts as, so that at most 4,096 lie between two checks.
+const ENTRY_WORK_BYTES: usize = 64;
 
 /// State while reading one body.
 pub(crate) struct BodyReader<'a> {
@@ -59,13 +62,14 @@ impl<'a> BodyReader<'a> {
         };
         let mut parser = ExpositionParser::new(format, histograms, body);
         let began = Instant::now();
-        let mut entries = 0u32;
+        let mut work_bytes = 0;
         loop {
-            entries = entries.wrapping_add(1);
-            if entries.is_multiple_of(LOOK_ENTRIES)
-                && began.elapsed() > Duration::from_millis(self.target.timeout_ms)
-            {
-                return Err(ScraperError::TooSlow);
+            work_bytes += ENTRY_WORK_BYTES;
+            if work_bytes >= LOOK_WORK_BYTES {
+                work_bytes = 0;
+                if began.elapsed() > Duration::from_millis(self.target.timeout_ms) {
+                    return Err(ScraperError::TooSlow);
+                }
             }
             let expected = self.known.series.expected();
             if let Some((line, sample)) =
@@ -77,8 +81,11 @@ impl<'a> BodyReader<'a> {
             match parser.next_entry()? {
                 None => break,
                 Some(ExpositionEntry::Sample(sample)) => {
+                    work_bytes += parser.series().len();
                     if let Some(line) = self.line(&parser)? {
-                        self.add(line, sample, parser.exemplars())?;
+                        let exemplars = parser.exemplars();
+                        work_bytes += exemplar_bytes(&exemplars);
+                        self.add(line, sample, exemplars)?;
                     }
                 }
                 Some(entry) => self.note(&entry),
@@ -259,5 +266,43 @@ impl<'a> BodyReader<'a> {
             histogram.reduce_resolution(histogram.schema - 1);
         }
         Ok(Arc::new(histogram))
+    }
+}
+
+/// Returns the memory that exemplars take once they are collected.
+fn exemplar_bytes(exemplars: &[SampleExemplar]) -> usize {
+    exemplars.iter().map(|exemplar| size_of::<HandleExemplar>() + exemplar.labels.as_bytes().len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::series_room::SeriesRoom;
+    use crate::target_list::ListMaker;
+
+    /// Returns a target that is never asked, and its state at the start of a scrape.
+    fn target() -> (ScrapeTarget, Box<TargetMemory>) {
+        let text = "scrape_configs: [{job_name: j, scrape_native_histograms: true, static_configs: [{targets: ['t:1']}]}]";
+        let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
+        let config = config::parse(text, sources).expect("a configuration");
+        let jobs: Vec<_> = config.scrape_configs.into_iter().map(Arc::new).collect();
+        let target = ListMaker::default().make(&jobs, |_| discovery::FoundTargets::Waiting).targets.remove(0);
+        let mut known = TargetMemory::new(SeriesRoom::new(usize::MAX));
+        known.series.begin();
+        known.families.begin();
+        (ScrapeTarget::clone(&target), known)
+    }
+
+    #[test]
+    fn the_timeout_is_noticed_after_few_large_series() {
+        let (mut target, mut known) = target();
+        target.timeout_ms = 0;
+        let value = "x".repeat(100_000);
+        let body = format!(
+            "# TYPE h histogram\nh{{a=\"{value}\"}} {{count:0,sum:0,bucket:[1:0,2:0,+Inf:0]}}\n# EOF\n"
+        );
+        let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
+        let read = reader.read(ExpositionFormat::OpenMetrics2, body.as_bytes());
+        assert!(matches!(read, Err(ScraperError::TooSlow)), "{read:?}");
     }
 }
