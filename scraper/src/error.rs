@@ -4,6 +4,7 @@ use http_client::HttpClientError;
 use scrape::ParseError;
 
 use crate::body::BODIES_BYTES_MAX;
+use crate::reading::VALUE_BYTES_MAX;
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +53,11 @@ pub enum ScraperError {
     /// A native histogram exceeds the bucket limit of the job, even at the coarsest resolution.
     #[error("histogram bucket limit exceeded")]
     BucketLimit,
+    /// The native histograms and exemplars of one scrape take too much memory.
+    #[error(
+        "native histograms and exemplars take more than the {VALUE_BYTES_MAX} bytes allowed for a scrape: drop some with metric_relabel_configs, or set native_histogram_bucket_limit"
+    )]
+    ValuesTooLarge,
     /// More targets than the job allows.
     #[error("target_limit exceeded (number of targets: {found}, limit: {limit})")]
     TargetLimit {

@@ -20,6 +20,8 @@ use crate::target::ScrapeTarget;
 
 /// Maximum number of samples per scrape, whatever the job allows: limits the effect of a malicious target.
 const SAMPLES_MAX: u64 = 4_000_000;
+/// Maximum memory for the native histograms and exemplars of a scrape: a bucket of one byte in a body takes eight.
+pub(crate) const VALUE_BYTES_MAX: usize = 256 << 20;
 /// The work between checks whether reading takes too long, in bytes of series keys and exemplars. A count of entries
 /// would not do: one with a thousand long labels takes milliseconds.
 const LOOK_WORK_BYTES: usize = 256 << 10;
@@ -37,6 +39,8 @@ pub(crate) struct BodyReader<'a> {
     /// Name of the family in the last `TYPE` line, if it is a classic histogram to be converted.
     converted: String,
     conversion: HistogramAssembly,
+    /// What is left of [`VALUE_BYTES_MAX`].
+    value_bytes_left: usize,
 }
 
 impl<'a> BodyReader<'a> {
@@ -49,6 +53,7 @@ impl<'a> BodyReader<'a> {
             counts: ScrapeCounts::default(),
             converted: String::new(),
             conversion: HistogramAssembly::default(),
+            value_bytes_left: VALUE_BYTES_MAX,
         }
     }
 
@@ -169,6 +174,10 @@ impl<'a> BodyReader<'a> {
         let is_timed = time_ms.is_some() && !job.track_timestamps_staleness;
         let (meaning, turn) = self.known.series.touch(line, is_timed);
         let LineSeries { series, part } = meaning.clone();
+        // Counted here, since those of a converted histogram pile up before it is pushed.
+        if !exemplars.is_empty() && (series.is_some() || part.is_some()) {
+            self.take_value_bytes(exemplar_bytes(&exemplars))?;
+        }
         if self.conversion.is_of_another(part.as_ref().map(|part| &part.whole)) {
             self.finish_conversion()?;
         }
@@ -234,11 +243,21 @@ impl<'a> BodyReader<'a> {
         let start_ms = sample.start_ms;
         let (value, histogram) = match sample.value {
             SampleValue::Float(value) => (value, None),
-            SampleValue::Histogram(histogram) => (0.0, Some(self.within_limits(histogram)?)),
+            SampleValue::Histogram(histogram) => {
+                let histogram = self.within_limits(histogram)?;
+                self.take_value_bytes(histogram_bytes(&histogram))?;
+                (0.0, Some(histogram))
+            }
         };
         let is_wide = start_ms != TimestampMs::ZERO || histogram.is_some();
         let wide = is_wide.then(|| Box::new(WideValue { start_ms, histogram }));
         self.collected.samples.push(HandleSample { series, time_ms, value, wide });
+        Ok(())
+    }
+
+    fn take_value_bytes(&mut self, bytes: usize) -> Result<(), ScraperError> {
+        self.value_bytes_left =
+            self.value_bytes_left.checked_sub(bytes).ok_or(ScraperError::ValuesTooLarge)?;
         Ok(())
     }
 
@@ -267,6 +286,13 @@ impl<'a> BodyReader<'a> {
         }
         Ok(Arc::new(histogram))
     }
+}
+
+/// Returns the memory that a histogram takes, with the room of buckets that were removed from it.
+fn histogram_bytes(histogram: &FloatHistogram) -> usize {
+    let sides = [&histogram.positive_buckets, &histogram.negative_buckets];
+    let spare: usize = sides.iter().map(|buckets| buckets.capacity() - buckets.len()).sum();
+    histogram.size_bytes() + spare * size_of::<f64>()
 }
 
 /// Returns the memory that exemplars take once they are collected.
@@ -304,5 +330,29 @@ mod tests {
         let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
         let read = reader.read(ExpositionFormat::OpenMetrics2, body.as_bytes());
         assert!(matches!(read, Err(ScraperError::TooSlow)), "{read:?}");
+    }
+
+    #[test]
+    fn histograms_and_exemplars_share_a_budget() {
+        let native = |buckets: usize| {
+            let counts = vec!["1"; buckets].join(",");
+            format!(
+                "# TYPE h histogram\nh {{count:{buckets},sum:1,schema:0,zero_threshold:0,zero_count:0,\
+                 positive_spans:[0:{buckets}],positive_buckets:[{counts}]}}\n# EOF\n"
+            )
+        };
+        let exemplars = |count: usize| format!("m 1{}\n# EOF\n", " # {} 1 1".repeat(count));
+        for (body, fits) in
+            [(native(2), true), (native(500), false), (exemplars(2), true), (exemplars(500), false)]
+        {
+            let (target, mut known) = target();
+            let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
+            reader.value_bytes_left = 2000;
+            let read = reader.read(ExpositionFormat::OpenMetrics2, body.as_bytes());
+            assert!(
+                matches!((&read, fits), (Ok(()), true) | (Err(ScraperError::ValuesTooLarge), false)),
+                "{read:?} {body}"
+            );
+        }
     }
 }
