@@ -34,7 +34,7 @@ impl SampleSource for OtherSamples {
         let found = match &self.samples {
             ReadSamples::Decoded(samples) => within(samples, range),
             ReadSamples::Chunks(chunks) => {
-                let mut found = Samples::default();
+                let mut runs = Vec::new();
                 for chunk in chunks.iter().filter(|chunk| overlap(chunk.range, range)) {
                     let mut decoded = Samples::default();
                     tsdb::decode(chunk.encoding, &chunk.data, &mut decoded).map_err(|error| {
@@ -42,9 +42,9 @@ impl SampleSource for OtherSamples {
                             format!("a chunk that was read of series {} is damaged: {error}", self.labels);
                         StorageError::with_source(ErrorKind::Corrupt, text, error)
                     })?;
-                    found = joined(found, within(&decoded, range));
+                    push_run(&mut runs, within(&decoded, range));
                 }
-                found
+                runs.into_iter().reduce(joined).unwrap_or_default()
             }
         };
         out.extend_from(&found, 0..found.len());
@@ -101,9 +101,22 @@ fn within(samples: &Samples, range: TimeRange) -> Samples {
     found
 }
 
+/// Adds samples to runs that are still to be merged. Samples that overlap a much longer run wait beside it, so each run
+/// is less than half as long as the one before, and chunks in any order take O(n log n).
+fn push_run(runs: &mut Vec<Samples>, mut run: Samples) {
+    while let Some(before) = runs.pop_if(|before| precedes(before, &run) || before.len() <= 2 * run.len()) {
+        run = joined(before, run);
+    }
+    runs.push(run);
+}
+
+fn precedes(first: &Samples, second: &Samples) -> bool {
+    first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next)
+}
+
 /// Merges samples in time order; on equal timestamps the first one wins.
 fn joined(mut first: Samples, second: Samples) -> Samples {
-    if first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next) {
+    if precedes(&first, &second) {
         first.extend_from(&second, 0..second.len());
         return first;
     }
@@ -161,5 +174,24 @@ mod tests {
         let samples = samples(&[(1, 1.0), (2, 2.0), (3, 3.0)]);
         assert_eq!(within(&samples, TimeRange::from_ms(2, 3)).timestamps, [2, 3].map(TimestampMs));
         assert!(within(&samples, TimeRange::from_ms(4, 9)).is_empty());
+    }
+
+    #[test]
+    fn many_chunks_may_descend_and_overlap() {
+        let chunk = |time_ms: i64| ReadChunk {
+            encoding: ChunkEncoding::Xor,
+            range: TimeRange::from_ms(time_ms, time_ms + 1),
+            data: tsdb::encode(&samples(&[(time_ms, 1.0), (time_ms + 1, 2.0)]), 0..2).data,
+        };
+        let source = OtherSamples {
+            labels: LabelSet::empty(),
+            samples: ReadSamples::Chunks((0..10_000).rev().map(chunk).collect()),
+            _memory: Arc::new(storage::QueryMemory::unlimited().empty()),
+        };
+        let mut found = Samples::default();
+        source.read(TimeRange::ALL, &mut found).expect("sound chunks");
+        let expected: Vec<(i64, f64)> =
+            (0..10_000).map(|time_ms| (time_ms, 1.0)).chain([(10_000, 2.0)]).collect();
+        assert_eq!(found, samples(&expected));
     }
 }
