@@ -33,13 +33,16 @@ pub(super) fn read(chunks: &[AggrChunk], aggregate: SlotAggregate) -> Result<Sam
         if adds_up {
             read = counter.add_up(&read, all.timestamps.last().copied());
         }
-        all = match (all.timestamps.last(), read.timestamps.first()) {
-            (Some(last), Some(first)) if last >= first => chain(all, read),
-            _ => {
-                all.extend_from(&read, 0..read.len());
-                all
-            }
-        };
+        // Only the overlap is merged: merging everything for each chunk would be quadratic.
+        let is_before = |time_ms: &TimestampMs| read.timestamps.first().is_none_or(|first| time_ms < first);
+        let overlap_start = all.timestamps.partition_point(is_before);
+        if overlap_start < all.len() {
+            let mut overlap = Samples::default();
+            overlap.extend_from(&all, overlap_start..all.len());
+            all.truncate(overlap_start);
+            read = chain(overlap, read);
+        }
+        all.extend_from(&read, 0..read.len());
     }
     Ok(all)
 }
@@ -215,5 +218,13 @@ mod tests {
         let shown = [0, 10, 20, 25, 30].map(|time_ms| shown_at(&chunks, TimestampMs(time_ms)));
         assert_eq!(shown, [Some(10.0), Some(2.0), Some(3.0), None, Some(5.0)]);
         assert_eq!(shown_at(&[raw(&[(0, 1.0), (10, 7.0)])], TimestampMs(10)), Some(7.0));
+    }
+
+    #[test]
+    fn the_first_of_many_overlapping_chunks_wins() {
+        let chunks: Vec<AggrChunk> = (0..20_000).map(|time| raw(&[(time, 1.0), (time + 1, 2.0)])).collect();
+        let expected: Vec<(i64, f64)> =
+            (0..=20_000).map(|time| (time, if time == 0 { 1.0 } else { 2.0 })).collect();
+        assert_eq!(read(&chunks, SlotAggregate::Last), Ok(samples(&expected)));
     }
 }
