@@ -194,6 +194,18 @@ fn float_and_gauge_histograms_and_their_own_exemplars() {
 }
 
 #[test]
+fn exemplars_that_are_nan_come_last() {
+    let value = |at: u32| if at.is_multiple_of(3) { f64::NAN } else { f64::from(at * 37 % 100) };
+    let exemplars: Vec<Vec<u8>> = (0..100).map(|at| exemplar(16, "x", value(at), Some(1))).collect();
+    let body = family("h", 4, &[message(4, &[message(7, &[double(6, 0.001), exemplars.concat()])])]);
+    let lines = read(HistogramForm::Native, &body).expect("a sound body");
+    let found: Vec<&str> = lines[2].split(" # ").skip(1).filter_map(|text| text.split(' ').nth(1)).collect();
+    let mut expected: Vec<f64> = (0..100).map(value).collect();
+    expected.sort_by(f64::total_cmp);
+    assert_eq!(found, expected.iter().map(f64::to_string).collect::<Vec<_>>());
+}
+
+#[test]
 fn a_float_histogram_may_be_empty() {
     let zeros = [0f64, 0.0].map(f64::to_le_bytes).concat();
     let histogram = [span(12, 0, 2), field(14, FieldValue::Bytes(&zeros))];

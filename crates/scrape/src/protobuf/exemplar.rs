@@ -46,9 +46,7 @@ pub(super) fn read_all(histogram: &[u8]) -> Vec<SampleExemplar> {
     let meant = if own.is_empty() { of_buckets } else { own };
     let mut read: Vec<SampleExemplar> =
         meant.into_iter().filter_map(read).filter(|exemplar| exemplar.time_ms.is_some()).collect();
-    read.sort_by(|a, b| {
-        (a.time_ms, a.value).partial_cmp(&(b.time_ms, b.value)).unwrap_or(a.time_ms.cmp(&b.time_ms))
-    });
+    read.sort_by(|a, b| a.time_ms.cmp(&b.time_ms).then(a.value.total_cmp(&b.value)));
     read
 }
 
