@@ -44,7 +44,7 @@ pub fn whole_labels(labels: &mut LabelSetBuilder, family: &str) {
 /// The series of one histogram received so far.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClassicHistogram {
-    /// Upper bounds with cumulative counts, bounds ascending.
+    /// Upper bounds with cumulative counts, in any order; of equal bounds the first one counts.
     buckets: Vec<(f64, f64)>,
     count: Option<f64>,
     sum: f64,
@@ -57,11 +57,12 @@ impl ClassicHistogram {
             ClassicPart::Count => self.count = Some(value),
             ClassicPart::Sum => self.sum = value,
             ClassicPart::Bucket(bound) => {
-                // Nearly always the next one.
-                let at = self.buckets.iter().rposition(|(before, _)| *before <= bound);
-                if at.is_none_or(|at| self.buckets[at].0 < bound) {
-                    self.buckets.insert(at.map_or(0, |at| at + 1), (bound, value));
+                // Repeated buckets must not fill memory. Free room for as many again keeps sorting rare.
+                if self.buckets.len() == self.buckets.capacity() {
+                    sort_buckets(&mut self.buckets);
+                    self.buckets.reserve(self.buckets.len());
                 }
+                self.buckets.push((bound, value));
             }
         }
     }
@@ -69,6 +70,7 @@ impl ClassicHistogram {
     /// Returns the native histogram and forgets all parts; `None` when their counts contradict one another, or none came.
     pub fn take(&mut self) -> Option<FloatHistogram> {
         let Self { mut buckets, count, sum } = std::mem::take(self);
+        sort_buckets(&mut buckets);
         let count = count.or_else(|| buckets.last().map(|(_, count)| *count))?;
         // The `+Inf` bucket may be left out.
         if buckets.last().is_none_or(|(bound, _)| *bound != f64::INFINITY) {
@@ -94,6 +96,13 @@ impl ClassicHistogram {
         histogram.compact();
         Some(histogram)
     }
+}
+
+/// Sorts buckets by their bounds, and keeps the first of those with equal ones.
+fn sort_buckets(buckets: &mut Vec<(f64, f64)>) {
+    // Adding zero turns -0 into 0: they are the same bound.
+    buckets.sort_by(|(a, _), (b, _)| (a + 0.0).total_cmp(&(b + 0.0)));
+    buckets.dedup_by_key(|(bound, _)| *bound);
 }
 
 #[cfg(test)]
@@ -167,5 +176,16 @@ mod tests {
         ] {
             assert_eq!(whole(&parts), None, "{parts:?}");
         }
+    }
+
+    #[test]
+    fn many_buckets_may_descend_and_repeat() {
+        let bucket = |at: u32| (ClassicPart::Bucket(f64::from(at)), f64::from(at));
+        let ascending: Vec<_> = (0..50_000).map(bucket).collect();
+        let again = ascending.iter().map(|(part, _)| (*part, -1.0));
+        let descending: Vec<_> = ascending.iter().rev().copied().chain(again).collect();
+        assert_eq!(whole(&descending), Some(whole(&ascending).expect("a histogram")));
+        let zeros = [(ClassicPart::Bucket(0.0), 1.0), (ClassicPart::Bucket(-0.0), 2.0)];
+        assert_eq!(whole(&zeros).map(|histogram| histogram.count), Some(1.0));
     }
 }
