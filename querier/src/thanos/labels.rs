@@ -1,5 +1,6 @@
 //! The StoreAPI, and the lists of names and values.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::Completeness;
@@ -33,7 +34,8 @@ impl Store for ThanosServices {
         let wanted = wanted(&request.matchers, (request.start, request.end), request.limit)?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_names(&wanted).await?);
         let mut names = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
-        names.values.retain(|name| !request.without_replica_labels.contains(name));
+        let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
+        names.values.retain(|name| !dropped.contains(name.as_str()));
         let (names, warnings) = reported(names, completeness);
         Ok(Response::new(LabelNamesResponse { names, warnings }))
     }

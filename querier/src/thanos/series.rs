@@ -95,8 +95,8 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
         held.series.iter().map(|series| (series.labels.clone(), Some(Arc::clone(&series.samples))));
     let mut series: Vec<_> = labels.into_iter().map(|labels| (labels, None)).chain(with_samples).collect();
     if !request.without_replica_labels.is_empty() {
-        let dropped: Vec<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
-        series.iter_mut().for_each(|(labels, _)| *labels = labels.without(&dropped));
+        let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
+        series.iter_mut().for_each(|(labels, _)| *labels = labels.filtered(|name| !dropped.contains(name)));
         series.sort_by(|(a, _), (b, _)| a.cmp(b));
     }
     if let Some(shard) = request.shard_info.as_ref().filter(|shard| shard.total_shards > 0) {
