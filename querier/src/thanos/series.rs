@@ -24,7 +24,7 @@ use super::{MESSAGES_MAX, MessageStream, ThanosServices, completeness, matchers,
 
 /// Samples per chunk: Thanos's limits count every chunk as this many.
 const CHUNK_SAMPLES: usize = 120;
-/// A message is sent once it holds this many bytes of chunks.
+/// A message is sent once it holds this many bytes of chunks and labels.
 const MESSAGE_BYTES: usize = 1 << 20;
 
 /// Series ready to send: without replica labels, and only those of the requested shard.
@@ -191,7 +191,7 @@ struct SeriesSender {
     /// The maximum number of series per message; below 2 there are no batches.
     batch_series: usize,
     batch: Vec<Series>,
-    /// The size of the batch's chunks.
+    /// The size of the batch's chunks and labels.
     bytes: usize,
 }
 
@@ -200,8 +200,9 @@ impl SeriesSender {
         if self.batch_series < 2 {
             return self.message(Content::Series(series));
         }
+        let label_bytes: usize = series.labels.iter().map(|label| label.name.len() + label.value.len()).sum();
         self.batch.push(series);
-        self.bytes += bytes;
+        self.bytes += bytes + label_bytes;
         if self.batch.len() >= self.batch_series || self.bytes >= MESSAGE_BYTES {
             return self.flush();
         }
@@ -260,5 +261,21 @@ mod tests {
             |index| ShardInfo { shard_index: index, total_shards: 1_000_003, by: true, labels: Vec::new() };
         let listed = BTreeSet::from(["job", "pod"]);
         assert!(is_in_shard(&labels, &shard(543_572), &listed));
+    }
+
+    #[test]
+    fn labels_alone_fill_a_batch() {
+        let (messages, mut received) = mpsc::channel(8);
+        let mut sender = SeriesSender { messages, batch_series: usize::MAX, batch: Vec::new(), bytes: 0 };
+        let labels = LabelSet::from_pairs([("a", "b".repeat(MESSAGE_BYTES / 2))]);
+        for _ in 0..5 {
+            assert!(sender.series(Series { labels: wire_labels(&labels), chunks: Vec::new() }, 0).is_ok());
+        }
+        assert!(sender.flush().is_ok());
+        let mut sizes = Vec::new();
+        while let Ok(Ok(SeriesResponse { result: Some(Content::Batch(batch)) })) = received.try_recv() {
+            sizes.push(batch.series.len());
+        }
+        assert_eq!(sizes, [2, 2, 1]);
     }
 }
