@@ -3,7 +3,7 @@
 //! The tables were compared with a Prometheus once, pattern by pattern; the properties compare with the engine's own
 //! dialect, where both mean the same.
 
-use model::regexp::{PatternFault, Regexp};
+use model::regexp::{PatternFault, Regexp, SearchPattern};
 use proptest::prelude::*;
 
 /// Patterns that are refused, the message, and the part that is named.
@@ -177,6 +177,8 @@ fn templates_follow_go() {
         let pattern = Regexp::new(pattern).expect(pattern);
         let got = pattern.captures(text).map(|found| found.expand(template));
         assert_eq!(got.as_deref(), expected, "{pattern:?} on {text:?} with {template:?}");
+        let bytes = pattern.captures(text).map(|found| found.expanded_bytes(template));
+        assert_eq!(bytes, expected.map(str::len), "{pattern:?} on {text:?} with {template:?}");
     }
 }
 
@@ -220,6 +222,14 @@ fn hostile_patterns_are_refused_or_linear() {
     let alternation = Regexp::for_matching(&names.join("|")).expect("literals");
     assert_eq!(alternation.set_matches().map(<[String]>::len), Some(15_000));
     assert!(names.iter().all(|name| alternation.is_match(name)) && !alternation.is_match("pod-15000"));
+}
+
+#[test]
+fn replacements_are_measured_before_they_are_built() {
+    let search = SearchPattern::new("x+").expect("valid");
+    assert_eq!(search.replace_all("axxb", "$0$0", 6).as_deref(), Some("axxxxb"));
+    assert_eq!(search.replace_all("axxb", "$0$0", 5), None);
+    assert_eq!(search.replace_all(&"x".repeat(50_000), &"$0".repeat(50_000), 1 << 20), None);
 }
 
 #[test]

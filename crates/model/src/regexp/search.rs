@@ -37,11 +37,12 @@ impl SearchPattern {
         for captures in self.program.captures_iter(text) {
             let span = captures.get_match().expect("an iterator gives matches only").range();
             replaced.push_str(&text[copied..span.start]);
-            replaced.push_str(&RegexpMatch::new(text, captures, &self.names).expand(template));
-            copied = span.end;
-            if replaced.len() > bytes_max {
+            let found = RegexpMatch::new(text, captures, &self.names);
+            if replaced.len().saturating_add(found.expanded_bytes(template)) > bytes_max {
                 return None;
             }
+            replaced.push_str(&found.expand(template));
+            copied = span.end;
         }
         replaced.push_str(&text[copied..]);
         (replaced.len() <= bytes_max).then_some(replaced)

@@ -22,25 +22,36 @@ impl<'t> RegexpMatch<'t> {
         Self { text, captures, names }
     }
 
-    /// Fills a template.
+    /// Fills a template. The result may be as long as the text times the template: see [`RegexpMatch::expanded_bytes`].
     pub fn expand(&self, template: &str) -> String {
         let mut expanded = String::new();
+        self.for_each_piece(template, |piece| expanded.push_str(piece));
+        expanded
+    }
+
+    /// Returns the length of what [`RegexpMatch::expand`] would return, without allocating it.
+    pub fn expanded_bytes(&self, template: &str) -> usize {
+        let mut bytes: usize = 0;
+        self.for_each_piece(template, |piece| bytes = bytes.saturating_add(piece.len()));
+        bytes
+    }
+
+    fn for_each_piece(&self, template: &str, mut visit: impl FnMut(&str)) {
         let mut rest = template;
         while let Some(dollar) = rest.find('$') {
-            expanded.push_str(&rest[..dollar]);
+            visit(&rest[..dollar]);
             rest = &rest[dollar + 1..];
             if let Some(after) = rest.strip_prefix('$') {
-                expanded.push('$');
+                visit("$");
                 rest = after;
             } else if let Some((name, length)) = group_name(rest) {
-                expanded.push_str(self.group(name));
+                visit(self.group(name));
                 rest = &rest[length..];
             } else {
-                expanded.push('$');
+                visit("$");
             }
         }
-        expanded.push_str(rest);
-        expanded
+        visit(rest);
     }
 
     /// Returns the text of a group, or of the first of several with one name that took part in the match.

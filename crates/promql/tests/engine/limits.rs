@@ -332,6 +332,20 @@ async fn what_a_few_small_inputs_grow_to_is_reserved_first() {
 }
 
 #[tokio::test]
+async fn label_values_are_reserved_before_they_are_built() {
+    let long = format!(r#"label_replace(vector(1), "a", "{}", "", "")"#, "x".repeat(100_000));
+    let queries = [
+        format!(r#"label_replace({long}, "b", "{}", "a", ".*")"#, "$0".repeat(50_000)),
+        format!(r#"label_join({long}, "b", ""{})"#, r#", "a""#.repeat(1000)),
+    ];
+    for query in queries {
+        let config = EngineConfig { memory_bytes_max: 4 << 20, ..EngineConfig::default() };
+        let error = instant(config, many(1), &query).await.map(|_| ()).expect_err(&query[..20]);
+        assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
+    }
+}
+
+#[tokio::test]
 async fn what_info_reads_is_explained() {
     let config = EngineConfig { parser: ParserOptions::everything(), ..EngineConfig::default() };
     let data = memory(&["m{instance=\"a\"} 1", "target_info{instance=\"a\",v=\"1\"} 1"].map(str::to_owned));

@@ -47,14 +47,17 @@ pub(in super::super) fn replace(
         let replacement = match expanded.get(value) {
             Some(known) => known.clone(),
             None => {
-                let replacement = regexp.captures(value).map(|found| found.expand(template));
-                meter.charge(value.len() + replacement.as_ref().map_or(0, String::len))?;
+                let found = regexp.captures(value);
+                let bytes = found.as_ref().map_or(0, |found| found.expanded_bytes(template));
+                meter.charge(value.len() + bytes)?;
+                let replacement = found.map(|found| found.expand(template));
                 expanded.insert(value.to_owned(), replacement.clone());
                 replacement
             }
         };
         if let Some(replacement) = replacement {
-            series.labels = with_label(&series.labels, target, replacement, meter)?;
+            reserve_label(&series.labels, target, replacement.len(), meter)?;
+            series.labels = with_label(&series.labels, target, replacement);
             series.drop_name &= target != METRIC_NAME;
         }
     }
@@ -78,25 +81,31 @@ pub(in super::super) fn join(
     note_overwritten(&vector, target, meter);
     for series in &mut vector.series {
         let values: Vec<&str> = sources.iter().map(|source| series.labels.get(source)).collect();
-        series.labels = with_label(&series.labels, target, values.join(separator), meter)?;
+        let separators_bytes = separator.len() * values.len().saturating_sub(1);
+        let values_bytes: usize = values.iter().map(|value| value.len()).sum();
+        reserve_label(&series.labels, target, values_bytes + separators_bytes, meter)?;
+        series.labels = with_label(&series.labels, target, values.join(separator));
         series.drop_name &= target != METRIC_NAME;
     }
     vector.join_equal()?;
     Ok(vector)
 }
 
-/// Sets a label, after its bytes are reserved: texts in a query can be long, and series many.
-fn with_label(
+/// Reserves the bytes of a label set with one more label: texts in a query can be long, and series many.
+fn reserve_label(
     labels: &LabelSet,
     name: &str,
-    value: String,
+    value_bytes: usize,
     meter: &Meter<'_>,
-) -> Result<LabelSet, QueryError> {
+) -> Result<(), QueryError> {
     meter.check()?;
-    meter.charge(labels.as_bytes().len() + name.len() + value.len())?;
+    meter.charge(labels.as_bytes().len() + name.len() + value_bytes)
+}
+
+fn with_label(labels: &LabelSet, name: &str, value: String) -> LabelSet {
     let mut builder = labels.to_builder();
     builder.set(name, value);
-    Ok(builder.build())
+    builder.build()
 }
 
 /// Series that differ in a label may become equal when it is written.
