@@ -5,6 +5,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use model::Regexp;
+use model::regexp::PatternFault;
 
 fuzz_target!(|input: (&str, &str, &str)| {
     let (pattern, text, template) = input;
@@ -21,8 +22,8 @@ fuzz_target!(|input: (&str, &str, &str)| {
                 let _ = found.expand(template);
             }
         }
-        // A set of literals needs no engine, and so no room for one.
-        (Err(_), Ok(fast)) => assert!(fast.set_matches().is_some(), "{pattern:?}"),
+        // Groups take room, and a set of literals needs no engine at all.
+        (Err(error), Ok(_)) => assert_eq!(error.fault, PatternFault::TooLarge, "{pattern:?}"),
         (full, Err(error)) => assert!(full.is_err(), "{pattern:?}: {error}"),
     }
 });

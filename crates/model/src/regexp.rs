@@ -6,7 +6,8 @@
 //! 3. `regex-automata` compiles the rest. Matching is linear in the text; the compiled form has a limit.
 //!
 //! Differences from Go: large character classes count with their size in this engine, so a pattern of thousands
-//! of `\pL` is too large; and the tables are those of a newer Unicode.
+//! of `\pL` is too large; so is one with very many groups, when they may be asked for;
+//! and the tables are those of a newer Unicode.
 
 mod class;
 mod error;
@@ -22,6 +23,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_syntax::hir::{Hir, Look};
 
 pub use self::error::{PatternFault, RegexpError};
@@ -34,6 +36,8 @@ pub use self::template::RegexpMatch;
 const COMPILED_BYTES_MAX: usize = 10 << 20;
 /// Maximum memory per thread for a pattern's lazily built automaton.
 const CACHE_BYTES_MAX: usize = 2 << 20;
+/// Maximum of a pattern's groups times its states. A search keeps 32 bytes for each pair, so this is 64 MiB per thread.
+const GROUP_STATES_MAX: usize = 1 << 21;
 
 /// Returns a pattern that matches this text and nothing else.
 pub fn escape(text: &str) -> String {
@@ -76,16 +80,16 @@ impl Regexp {
         let parsed = parse::parse(pattern, PatternFlags::WHOLE)?;
         let shape = PatternShape::of(&parsed.hir);
         let prefix = shape::prefix(&parsed.hir);
+        let names = if with_groups { parsed.names } else { Vec::new() };
         let program = if with_groups || !shape.is_complete() {
             let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed.hir, Hir::look(Look::End)]);
             Some(
-                compile(&anchored)
+                compile(&anchored, names.len())
                     .ok_or_else(|| RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() })?,
             )
         } else {
             None
         };
-        let names = if with_groups { parsed.names } else { Vec::new() };
         Ok(Self(Arc::new(RegexpInner { source: pattern.into(), shape, prefix, program, names })))
     }
 
@@ -134,13 +138,26 @@ impl Regexp {
     }
 }
 
-fn compile(hir: &Hir) -> Option<Regex> {
+/// Compiles a pattern, unless it is too large. `groups` is the number of its groups, or 0 to leave them all out.
+fn compile(hir: &Hir, groups: usize) -> Option<Regex> {
+    // A group under `{0}` has no states, but templates still search its name.
+    if groups > 0 && groups.saturating_mul(count_states(hir)?.max(groups)) > GROUP_STATES_MAX {
+        return None;
+    }
     let config = Regex::config()
+        .which_captures(if groups > 0 { WhichCaptures::All } else { WhichCaptures::Implicit })
         .nfa_size_limit(Some(COMPILED_BYTES_MAX))
         .hybrid_cache_capacity(CACHE_BYTES_MAX)
         .utf8_empty(true);
     // A parsed pattern can only fail to compile because of its size.
     Regex::builder().configure(config).build_from_hir(hir).ok()
+}
+
+/// Returns how many states a pattern compiles to, which [`Regex`] does not tell; `None` when it is too large.
+fn count_states(hir: &Hir) -> Option<usize> {
+    let config = NFA::config().nfa_size_limit(Some(COMPILED_BYTES_MAX));
+    let automaton = NFA::compiler().configure(config).build_from_hir(hir).ok()?;
+    Some(automaton.states().len())
 }
 
 impl PartialEq for Regexp {

@@ -233,6 +233,15 @@ fn replacements_are_measured_before_they_are_built() {
 }
 
 #[test]
+fn many_groups_are_refused_only_where_they_are_kept() {
+    let many = "(a*)".repeat(1500);
+    assert_eq!(Regexp::new(&many).err().map(|error| error.fault), Some(PatternFault::TooLarge));
+    assert_eq!(SearchPattern::new(&many).err().map(|error| error.fault), Some(PatternFault::TooLarge));
+    assert!(Regexp::for_matching(&many).expect("no groups are kept").is_match("aa"));
+    assert!(Regexp::new(&"(a*)".repeat(100)).is_ok());
+}
+
+#[test]
 fn matching_is_linear_in_the_text() {
     // A backtracking engine would not come to an end.
     let text = "a".repeat(100_000) + "!";

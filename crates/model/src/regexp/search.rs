@@ -21,7 +21,7 @@ impl SearchPattern {
     pub fn new(pattern: &str) -> Result<Self, RegexpError> {
         let parsed = parse(pattern, PatternFlags::WITHIN)?;
         let too_large = || RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() };
-        let program = compile(&parsed.hir).ok_or_else(too_large)?;
+        let program = compile(&parsed.hir, parsed.names.len()).ok_or_else(too_large)?;
         Ok(Self { program, names: parsed.names })
     }
 
