@@ -12,6 +12,7 @@
 mod class;
 mod error;
 mod escape;
+mod fold;
 mod group;
 mod measure;
 mod parse;

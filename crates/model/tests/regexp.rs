@@ -242,6 +242,12 @@ fn many_groups_are_refused_only_where_they_are_kept() {
 }
 
 #[test]
+fn wide_classes_fold_quickly() {
+    let pattern = format!("(?i)[{}]", r"\p{Any}".repeat(1000));
+    assert!(Regexp::for_matching(&pattern).expect("valid").is_match("é"));
+}
+
+#[test]
 fn matching_is_linear_in_the_text() {
     // A backtracking engine would not come to an end.
     let text = "a".repeat(100_000) + "!";

@@ -5,7 +5,8 @@
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
 
 use super::error::{PatternFault, RegexpError};
-use super::parse::{PatternParser, fold};
+use super::fold::fold;
+use super::parse::PatternParser;
 
 type Ranges = &'static [(char, char)];
 
@@ -203,7 +204,7 @@ fn unicode_table(name: &str) -> Option<ClassUnicode> {
     if is_abbreviation { None } else { look_up(&format!("\\p{{sc={canonical}}}")) }
 }
 
-fn look_up(class: &str) -> Option<ClassUnicode> {
+pub(super) fn look_up(class: &str) -> Option<ClassUnicode> {
     match regex_syntax::parse(class).ok()?.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(class),
         // A class of one character.

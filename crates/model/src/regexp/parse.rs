@@ -6,6 +6,7 @@
 use regex_syntax::hir::{Capture, ClassUnicode, ClassUnicodeRange, Hir, Look, Repetition};
 
 use super::error::{PatternFault, RegexpError};
+use super::fold::fold;
 use super::measure::{CLASS_RANGES_MAX, PartKind, PatternSize, REPEAT_MAX};
 
 /// Flags that `(?ismU)` changes.
@@ -353,9 +354,4 @@ fn number(text: &str) -> Option<(u64, &str)> {
         return None;
     }
     Some((digits.parse().unwrap_or(u64::MAX), rest))
-}
-
-/// Adds the case variants of its characters to a class.
-pub(super) fn fold(class: &mut ClassUnicode) {
-    class.try_case_fold_simple().expect("the tables of case folding are compiled in");
 }

@@ -15,9 +15,9 @@ const INLINE_QUERY_BYTES_MAX: usize = 4096;
 pub(crate) const STEPS_MAX: i64 = 11_000;
 
 /// Returns whether a query is long, or may hold regular expressions that compile to much more than their text: counted
-/// repetitions and Unicode classes.
+/// repetitions, Unicode classes and flags, which may fold case.
 fn takes_a_while(query: &str) -> bool {
-    let grows = |pair: &[u8]| matches!(pair, [b'{', b'0'..=b'9'] | [b'\\', b'p' | b'P']);
+    let grows = |pair: &[u8]| matches!(pair, [b'{', b'0'..=b'9'] | [b'\\', b'p' | b'P'] | [b'(', b'?']);
     query.len() > INLINE_QUERY_BYTES_MAX || query.as_bytes().windows(2).any(grows)
 }
 
