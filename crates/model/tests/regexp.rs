@@ -248,6 +248,15 @@ fn wide_classes_fold_quickly() {
 }
 
 #[test]
+fn groups_that_are_merged_at_each_level_are_bounded() {
+    for level in [".)", "b)", "|bc)"] {
+        let nested = |depth: usize| Regexp::for_matching(&("(?:".repeat(depth) + "a" + &level.repeat(depth)));
+        assert!(nested(100).is_ok(), "{level}");
+        assert_eq!(nested(1000).err().map(|error| error.fault), Some(PatternFault::NestingDepth), "{level}");
+    }
+}
+
+#[test]
 fn matching_is_linear_in_the_text() {
     // A backtracking engine would not come to an end.
     let text = "a".repeat(100_000) + "!";

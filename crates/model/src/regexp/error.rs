@@ -29,7 +29,7 @@ pub enum PatternFault {
     TrailingBackslash,
     /// Closing parenthesis without an opening one: `a)`.
     UnexpectedParen,
-    /// Groups and repetitions nested more than 1,000 deep.
+    /// Groups and repetitions nested more than 1,000 deep, or `(?:` groups that are merged too often.
     NestingDepth,
     /// The pattern would take too much memory.
     TooLarge,

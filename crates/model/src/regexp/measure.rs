@@ -1,5 +1,7 @@
 //! Measures parts of a pattern against Go's limits, so that the same patterns are refused.
 
+use regex_syntax::hir::{Class, Hir, HirKind};
+
 /// The greatest count of a repetition, and the greatest product of nested repetitions.
 pub(super) const REPEAT_MAX: u32 = 1000;
 /// Maximum nesting depth of groups, repetitions, sequences and alternatives.
@@ -8,6 +10,22 @@ const HEIGHT_MAX: u32 = 1000;
 const INSTRUCTIONS_MAX: u64 = (128 << 20) / 40;
 /// Maximum number of ranges in all character classes together: a hundred KiB of `\pL` must not become gigabytes.
 pub(super) const CLASS_RANGES_MAX: usize = 1 << 18;
+/// How often, on average, each byte and class range of a pattern may be copied from a `(?:` group into the one around
+/// it. Such groups add no height, and each level copies all that is inside. Go has no such limit.
+pub(super) const COPIES_MAX: usize = 32;
+
+/// Returns how many parts, bytes and ranges are copied when a part is merged with its neighbours.
+pub(super) fn width(hir: &Hir) -> usize {
+    let own = |hir: &Hir| match hir.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(Class::Unicode(class)) => class.ranges().len(),
+        _ => 1,
+    };
+    match hir.kind() {
+        HirKind::Concat(parts) | HirKind::Alternation(parts) => parts.iter().map(own).sum(),
+        _ => own(hir),
+    }
+}
 
 /// Kind of a part, since a sequence within a sequence does not add a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use regex_syntax::hir::{Capture, ClassUnicode, ClassUnicodeRange, Hir, Look, Rep
 
 use super::error::{PatternFault, RegexpError};
 use super::fold::fold;
-use super::measure::{CLASS_RANGES_MAX, PartKind, PatternSize, REPEAT_MAX};
+use super::measure::{CLASS_RANGES_MAX, COPIES_MAX, PartKind, PatternSize, REPEAT_MAX, width};
 
 /// Flags that `(?ismU)` changes.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +57,8 @@ pub(super) struct PatternParser<'p> {
     stack: Vec<StackItem>,
     names: Vec<Option<String>>,
     class_ranges: usize,
+    /// Sum of the widths of the groups without a number that joined several parts.
+    copied: usize,
 }
 
 /// Parses a pattern that begins with these flags.
@@ -68,6 +70,7 @@ pub(super) fn parse(pattern: &str, flags: PatternFlags) -> Result<ParsedPattern,
         stack: Vec::new(),
         names: Vec::new(),
         class_ranges: 0,
+        copied: 0,
     };
     // The text from the last repetition on, when the part before ended with one.
     let mut repetition: Option<&str> = None;
@@ -216,13 +219,21 @@ impl<'p> PatternParser<'p> {
 
     fn close(&mut self) -> Result<(), RegexpError> {
         self.bump();
+        let has_one_part = matches!(self.stack.as_slice(), [.., StackItem::Open(..), _]);
         let (hir, measure) = self.alternatives();
         let Some(StackItem::Open(flags, number)) = self.stack.pop() else {
             return Err(self.fault(PatternFault::UnexpectedParen, self.pattern));
         };
         self.flags = flags;
         match number {
-            None => self.push(hir, measure),
+            None if has_one_part => self.push(hir, measure),
+            None => {
+                self.copied += width(&hir);
+                if self.copied > COPIES_MAX * (self.pattern.len() + self.class_ranges) {
+                    return Err(self.fault(PatternFault::NestingDepth, self.pattern));
+                }
+                self.push(hir, measure)
+            }
             Some(index) => {
                 let group = Hir::capture(Capture { index, name: None, sub: Box::new(hir) });
                 self.push(group, measure.captured())
