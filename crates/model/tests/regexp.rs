@@ -257,6 +257,15 @@ fn groups_that_are_merged_at_each_level_are_bounded() {
 }
 
 #[test]
+fn openings_of_named_classes_are_read_in_linear_time() {
+    let openings = "[:a".repeat(30_000);
+    let pattern = Regexp::for_matching(&format!("[[:digit:]{openings}]")).expect("valid");
+    assert!(pattern.is_match(":") && pattern.is_match("1") && !pattern.is_match("b"));
+    let error = Regexp::for_matching(&format!("[{openings}:]")).expect_err("no class has this name");
+    assert_eq!(error.fault, PatternFault::CharClassRange);
+}
+
+#[test]
 fn matching_is_linear_in_the_text() {
     // A backtracking engine would not come to an end.
     let text = "a".repeat(100_000) + "!";

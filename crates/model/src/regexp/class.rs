@@ -82,7 +82,9 @@ impl PatternParser<'_> {
 
     /// Reads a class within brackets, if there is one.
     fn class_in_brackets(&mut self) -> Result<Option<ClassUnicode>, RegexpError> {
+        // A search that succeeds consumes its text or ends the parse; one that fails would repeat for each `[:`.
         if self.rest.starts_with("[:")
+            && self.last_name_end.is_some_and(|length| length + 2 <= self.rest.len())
             && let Some(end) = self.rest[2..].find(":]")
         {
             let (name, rest) = self.rest.split_at(end + 4);

@@ -54,6 +54,8 @@ pub(super) struct PatternParser<'p> {
     /// Part of the pattern that is not parsed yet.
     pub(super) rest: &'p str,
     pub(super) flags: PatternFlags,
+    /// Length of the pattern from its last `:]` on.
+    pub(super) last_name_end: Option<usize>,
     stack: Vec<StackItem>,
     names: Vec<Option<String>>,
     class_ranges: usize,
@@ -67,6 +69,7 @@ pub(super) fn parse(pattern: &str, flags: PatternFlags) -> Result<ParsedPattern,
         pattern,
         rest: pattern,
         flags,
+        last_name_end: pattern.rfind(":]").map(|at| pattern.len() - at),
         stack: Vec::new(),
         names: Vec::new(),
         class_ranges: 0,
