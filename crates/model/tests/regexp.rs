@@ -266,6 +266,13 @@ fn openings_of_named_classes_are_read_in_linear_time() {
 }
 
 #[test]
+fn sets_that_are_too_much_work_are_left_to_the_engine() {
+    let pattern = Regexp::for_matching(&format!("[a-p][a-p][a-d]{}", "(a)".repeat(1500))).expect("valid");
+    assert!(pattern.set_matches().is_none());
+    assert!(pattern.is_match(&format!("ppd{}", "a".repeat(1500))) && !pattern.is_match("ppda"));
+}
+
+#[test]
 fn matching_is_linear_in_the_text() {
     // A backtracking engine would not come to an end.
     let text = "a".repeat(100_000) + "!";

@@ -8,6 +8,8 @@ const SET_MAX: usize = 1 << 16;
 const PRODUCT_MAX: usize = 1024;
 /// How many bytes the texts of a set may have together.
 const SET_BYTES_MAX: usize = 4 << 20;
+/// How many bytes may be written while a set is built: each part of a sequence copies all texts so far.
+const WORK_BYTES_MAX: usize = 4 * SET_BYTES_MAX;
 /// How many characters a class may have and still count as alternatives.
 const CLASS_CHARS_MAX: usize = 16;
 
@@ -44,7 +46,8 @@ pub(super) struct GappedLiterals {
 impl PatternShape {
     pub(super) fn of(hir: &Hir) -> Self {
         let parts = parts(hir);
-        if let Some(mut set) = product(&parts) {
+        let mut work_bytes = 0;
+        if let Some(mut set) = product(&parts, &mut work_bytes) {
             set.sort_unstable();
             set.dedup();
             return Self::Set(set);
@@ -140,16 +143,17 @@ fn parts(hir: &Hir) -> Vec<&Hir> {
     all[from..all.len() - after].to_vec()
 }
 
-/// Returns all texts that a sequence matches, unless they are too many.
-fn product(parts: &[&Hir]) -> Option<Vec<String>> {
+/// Returns all texts that a sequence matches, unless they are too many or too much work.
+fn product(parts: &[&Hir], work_bytes: &mut usize) -> Option<Vec<String>> {
     let mut heads = vec![String::new()];
     for part in parts {
-        let tails = literals(part)?;
+        let tails = literals(part, work_bytes)?;
         let count = heads.len() * tails.len();
         let allowed = if heads.len() > 1 && tails.len() > 1 { PRODUCT_MAX } else { SET_MAX };
         let bytes = |texts: &[String]| texts.iter().map(String::len).sum::<usize>();
         let size = bytes(&heads) * tails.len() + bytes(&tails) * heads.len();
-        if count > allowed || size > SET_BYTES_MAX {
+        *work_bytes += size + count * size_of::<String>();
+        if count > allowed || size > SET_BYTES_MAX || *work_bytes > WORK_BYTES_MAX {
             return None;
         }
         let joined = heads.iter().flat_map(|head| tails.iter().map(move |tail| format!("{head}{tail}")));
@@ -158,21 +162,22 @@ fn product(parts: &[&Hir]) -> Option<Vec<String>> {
     Some(heads)
 }
 
-/// Returns all texts that a part matches, unless they are too many.
-fn literals(hir: &Hir) -> Option<Vec<String>> {
+/// Returns all texts that a part matches, unless they are too many or too much work.
+fn literals(hir: &Hir, work_bytes: &mut usize) -> Option<Vec<String>> {
     match hir.kind() {
         HirKind::Empty => Some(vec![String::new()]),
         HirKind::Literal(Literal(bytes)) => Some(vec![std::str::from_utf8(bytes).ok()?.to_owned()]),
-        HirKind::Capture(capture) => literals(&capture.sub),
-        HirKind::Concat(parts) => product(&parts.iter().collect::<Vec<_>>()),
+        HirKind::Capture(capture) => literals(&capture.sub, work_bytes),
+        HirKind::Concat(parts) => product(&parts.iter().collect::<Vec<_>>(), work_bytes),
         HirKind::Alternation(parts) => {
             let mut all = Vec::new();
             let mut bytes = 0;
             for part in parts {
-                let texts = literals(part)?;
+                let texts = literals(part, work_bytes)?;
+                *work_bytes += texts.len() * size_of::<String>();
                 bytes += texts.iter().map(String::len).sum::<usize>();
                 all.extend(texts);
-                if all.len() > SET_MAX || bytes > SET_BYTES_MAX {
+                if all.len() > SET_MAX || bytes > SET_BYTES_MAX || *work_bytes > WORK_BYTES_MAX {
                     return None;
                 }
             }
@@ -184,7 +189,7 @@ fn literals(hir: &Hir) -> Option<Vec<String>> {
             (count <= CLASS_CHARS_MAX).then(|| chars().map(String::from).collect())
         }
         HirKind::Repetition(repetition) if (repetition.min, repetition.max) == (0, Some(1)) => {
-            let mut texts = literals(&repetition.sub)?;
+            let mut texts = literals(&repetition.sub, work_bytes)?;
             texts.push(String::new());
             Some(texts)
         }
