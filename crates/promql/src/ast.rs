@@ -273,6 +273,8 @@ impl ExprNode {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
     pub(crate) nodes: Vec<ExprNode>,
+    /// The type of each node, from the type check. A rewrite must not change any.
+    pub(crate) types: Vec<ValueType>,
     /// Whether UTF-8 names are printed without quotes.
     pub(crate) unquoted_utf8_names: FeatureGate,
 }
@@ -309,30 +311,9 @@ impl Expr {
         self.type_of(self.root())
     }
 
-    /// Returns the type of a node. Linear in nested parentheses and signs.
-    pub fn type_of(&self, mut id: NodeId) -> ValueType {
-        loop {
-            return match &self.node(id).kind {
-                NodeKind::Number(_) | NodeKind::Duration(_) => ValueType::Scalar,
-                NodeKind::String(_) => ValueType::String,
-                NodeKind::Paren(child) | NodeKind::Unary(_, child) => {
-                    id = *child;
-                    continue;
-                }
-                NodeKind::Binary(binary) => {
-                    // Left-deep chains are long; the right side is the short one.
-                    if self.type_of(binary.rhs) == ValueType::Vector {
-                        ValueType::Vector
-                    } else {
-                        id = binary.lhs;
-                        continue;
-                    }
-                }
-                NodeKind::Aggregate(_) | NodeKind::Selector(_) => ValueType::Vector,
-                NodeKind::Call(function, _) => function.returns,
-                NodeKind::Range(..) | NodeKind::Subquery(_) => ValueType::Matrix,
-            };
-        }
+    /// Returns the type of a node.
+    pub fn type_of(&self, id: NodeId) -> ValueType {
+        self.types[id.index()]
     }
 
     /// Returns the first node under a node that is not a parenthesis.

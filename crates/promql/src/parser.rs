@@ -90,8 +90,9 @@ pub fn parse_with(query: &str, options: ParserOptions) -> Result<Expr, ParseErro
     }
     parser.expression(0)?;
     parser.expect_end()?;
-    let mut expr = Expr { nodes: parser.nodes, unquoted_utf8_names: options.unquoted_utf8_names };
-    for id in check::check(query, &expr)? {
+    let mut expr =
+        Expr { nodes: parser.nodes, types: Vec::new(), unquoted_utf8_names: options.unquoted_utf8_names };
+    for id in check::check(query, &mut expr)? {
         if let NodeKind::Binary(binary) = &mut expr.nodes[id.index()].kind {
             binary.matching = VectorMatching::default();
         }

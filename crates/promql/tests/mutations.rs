@@ -175,3 +175,11 @@ fn deep_queries_are_refused_and_long_ones_are_not() {
     let error = parse(&selectors("a=~\"(x.{900})+y\"", 5)).map(|_| ()).expect_err("gigabytes");
     assert!(error.message.contains("64 MiB"), "{error}");
 }
+
+#[test]
+fn types_in_a_long_chain_are_known_at_once() {
+    let expr = parse(&format!("a{}", "+1".repeat(30_000))).expect("valid");
+    let vectors = expr.nodes().filter(|(id, _)| expr.type_of(*id) == expr.value_type());
+    assert_eq!(expr.value_type().as_str(), "vector");
+    assert_eq!(vectors.count(), 30_001);
+}

@@ -12,11 +12,13 @@ use crate::ast::{
 use crate::error::ParseError;
 use crate::function::{FunctionArity, FunctionKind, FunctionSpec};
 
-/// Checks the types of all nodes. Returns the operators whose matching has no meaning, since one side is not a vector.
-pub(super) fn check(query: &str, expr: &Expr) -> Result<Vec<NodeId>, ParseError> {
+/// Checks the types of all nodes and stores them in the tree. Returns the operators whose matching has no meaning,
+/// since one side is not a vector.
+pub(super) fn check(query: &str, expr: &mut Expr) -> Result<Vec<NodeId>, ParseError> {
     let types = Vec::with_capacity(expr.nodes.len());
     let mut unmatched = Vec::new();
-    let mut checker = TypeChecker { query, expr, types, data_labels: data_label_selectors(expr) };
+    let data_labels = data_label_selectors(expr);
+    let mut checker = TypeChecker { query, expr: &*expr, types, data_labels };
     for (id, node) in expr.nodes() {
         let value_type = checker.node(id, node).map_err(|error| checker.first_fault(id, error))?;
         checker.types.push(value_type);
@@ -26,6 +28,8 @@ pub(super) fn check(query: &str, expr: &Expr) -> Result<Vec<NodeId>, ParseError>
             unmatched.push(id);
         }
     }
+    let TypeChecker { types, .. } = checker;
+    expr.types = types;
     Ok(unmatched)
 }
 
