@@ -53,27 +53,44 @@ impl QueryAnnotations {
 
     /// Returns warnings and infos, at most this many of each, and then how many more there were.
     pub(crate) fn into_texts(self, query: &str, max: usize) -> (Vec<String>, Vec<String>) {
-        let mut warnings = Vec::new();
-        let mut infos = Vec::new();
-        for ((level, text), place) in self.found {
+        (self.texts(AnnotationLevel::Warning, query, max), self.texts(AnnotationLevel::Info, query, max))
+    }
+
+    fn texts(&self, level: AnnotationLevel, query: &str, max: usize) -> Vec<String> {
+        let name = match level {
+            AnnotationLevel::Warning => "warning",
+            AnnotationLevel::Info => "info",
+        };
+        let mut found = self.iter().filter(|(known, _, _)| *known == level);
+        let mut texts = Vec::new();
+        // A position takes a pass over the query, so only those that are shown get one.
+        for (_, text, place) in found.by_ref().take(max) {
             let (line, column) = position(query, place.span.start);
-            match level {
-                AnnotationLevel::Warning => {
-                    warnings.push(format!("PromQL warning: {text} ({line}:{column})"))
-                }
-                AnnotationLevel::Info => infos.push(format!("PromQL info: {text} ({line}:{column})")),
-            }
+            texts.push(format!("PromQL {name}: {text} ({line}:{column})"));
         }
-        truncate(&mut warnings, max, "warning");
-        truncate(&mut infos, max, "info");
-        (warnings, infos)
+        let more = found.count();
+        if more > 0 {
+            texts.push(format!("{more} more {name} annotations omitted"));
+        }
+        texts
     }
 }
 
-fn truncate(texts: &mut Vec<String>, max: usize, level: &str) {
-    if texts.len() > max {
-        let more = texts.len() - max;
-        texts.truncate(max);
-        texts.push(format!("{more} more {level} annotations omitted"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_those_that_are_shown_get_a_position() {
+        let query = " ".repeat(200_000);
+        let place = AnnotationPlace { node: NodeId(0), span: PositionRange { start: 199_999, end: 200_000 } };
+        let mut annotations = QueryAnnotations::default();
+        annotations.add(AnnotationLevel::Info, "i".to_owned(), place);
+        for number in 0..9000 {
+            annotations.add(AnnotationLevel::Warning, number.to_string(), place);
+        }
+        let (warnings, infos) = annotations.into_texts(&query, 1);
+        assert_eq!(warnings, ["PromQL warning: 0 (1:200000)", "8999 more warning annotations omitted"]);
+        assert_eq!(infos, ["PromQL info: i (1:200000)"]);
     }
 }
