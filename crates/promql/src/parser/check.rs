@@ -128,7 +128,8 @@ impl TypeChecker<'_> {
         if op.is_comparison() && !binary.return_bool && scalars {
             return self.fail(binary.op_span, "comparisons between scalars must use BOOL modifier");
         }
-        if let Some(label) = matching.labels.iter().find(|l| matching.on && matching.include.contains(l)) {
+        let included: HashSet<&str> = matching.include.iter().map(String::as_str).collect();
+        if let Some(label) = matching.labels.iter().find(|l| matching.on && included.contains(l.as_str())) {
             let label = quote(label);
             let message = format!("label {label} must not occur in ON and GROUP clause at once");
             return self.fail(binary.op_span, message);
