@@ -134,17 +134,18 @@ impl SilenceDraft {
         if self.matcher_sets.is_empty() {
             return Err("at least one matcher set required".to_owned());
         }
-        for (index, set) in self.matcher_sets.iter().enumerate() {
-            check_set(index, set)?;
-        }
-        if self.ends_at < self.starts_at {
-            return Err("end time must not be before start time".to_owned());
-        }
+        // The size comes first: it limits the work of compiling the patterns.
         let size = self.size_bytes();
         if size > SILENCE_BYTES_MAX {
             return Err(format!(
                 "silence exceeded maximum size: {size} bytes (limit: {SILENCE_BYTES_MAX} bytes)"
             ));
+        }
+        for (index, set) in self.matcher_sets.iter().enumerate() {
+            check_set(index, set)?;
+        }
+        if self.ends_at < self.starts_at {
+            return Err("end time must not be before start time".to_owned());
         }
         Ok(())
     }
@@ -259,5 +260,13 @@ mod tests {
         }
         let long = SilenceDraft { comment: "x".repeat(SILENCE_BYTES_MAX), ..draft("a", 0, 1) };
         assert!(long.check().is_err_and(|error| error.contains("maximum size")));
+    }
+
+    #[test]
+    fn the_size_is_checked_before_patterns_are_compiled() {
+        let mut long = draft("a", 0, 1);
+        long.matcher_sets[0][0].op = MatchOp::Regex;
+        long.matcher_sets[0][0].value = ")".repeat(SILENCE_BYTES_MAX);
+        assert!(long.check().is_err_and(|error| error.starts_with("silence exceeded maximum size")));
     }
 }
