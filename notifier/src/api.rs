@@ -25,6 +25,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
 use model::TimestampMs;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -49,15 +50,22 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) started_at: TimestampMs,
     pub(crate) metrics: NotifierMetrics,
     pub(crate) failures: watch::Receiver<FailureReasons>,
+    /// The silences as of the last request, kept so that each pattern is compiled once. Locked only off the async threads.
+    pub(crate) silences: Mutex<Arc<SilenceIndex>>,
 }
 
 impl AlertmanagerApi {
-    fn snapshot(&self) -> NotifierSnapshot {
-        NotifierSnapshot::new(
-            self.view.borrow().clone(),
-            Arc::clone(&self.setup.borrow()),
-            TimestampMs::now(),
-        )
+    /// Returns the present state with its silences. Sorts all alerts and compiles new patterns: not for the async threads.
+    fn snapshot(&self) -> (NotifierSnapshot, Arc<SilenceIndex>) {
+        let mut kept = self.silences.lock();
+        // Read under the lock: an older view would drop patterns that another request has just compiled.
+        let view = self.view.borrow().clone();
+        let index: &mut Arc<SilenceIndex> = &mut kept;
+        Arc::make_mut(index).refresh(&view.state);
+        let silences = Arc::clone(index);
+        drop(kept);
+        let setup = Arc::clone(&self.setup.borrow());
+        (NotifierSnapshot::new(view, setup, TimestampMs::now()), silences)
     }
 }
 

@@ -74,6 +74,7 @@ impl NotifierRole {
             started_at: self.started_at,
             metrics: self.metrics.clone(),
             failures: self.failures.subscribe(),
+            silences: parking_lot::Mutex::default(),
         }))
     }
 

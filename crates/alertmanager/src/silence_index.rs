@@ -13,13 +13,13 @@ use crate::silence::{SilenceId, StoredSilence};
 use crate::state::AlertmanagerState;
 
 /// One set of matchers of a silence, compiled.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct CompiledSet {
     matchers: Vec<AlertMatcher>,
 }
 
-/// The silences of a state, ready to be looked up.
-#[derive(Debug, Default)]
+/// The silences of a state, ready to be looked up. Clones share the compiled patterns.
+#[derive(Clone, Debug, Default)]
 pub struct SilenceIndex {
     compiled: BTreeMap<SilenceId, (Arc<StoredSilence>, Vec<CompiledSet>)>,
     /// By a label that must have a value: the silence, and which of its sets.

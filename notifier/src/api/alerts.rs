@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use alertmanager::{
-    AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert, SilenceIndex,
-};
+use alertmanager::{AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert};
 use axum::body::Bytes;
 use axum::extract::{Query, State};
 use axum::http::HeaderMap;
@@ -60,10 +58,12 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    let filter = AlertFilter::read(&parameters)?;
-    let snapshot = api.snapshot();
-    let mut silences = SilenceIndex::default();
-    silences.refresh(&snapshot.view.state);
+    service::blocking(move || listed(&api, &parameters)).await?
+}
+
+fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = AlertFilter::read(parameters)?;
+    let (snapshot, silences) = api.snapshot();
     let mut found = snapshot.look(&silences, &LastSteps::default(), |look| {
         let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts);
         let hiding = HidingState { silences: &silences, inhibitors, at: look.now };

@@ -4,6 +4,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::ErrorKind;
 use serde_json::json;
+use tokio::task::JoinError;
 
 use crate::book::BookError;
 
@@ -46,6 +47,13 @@ impl From<BookError> for ApiFault {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::Sentence(status, error.to_string())
+    }
+}
+
+impl From<JoinError> for ApiFault {
+    fn from(_: JoinError) -> Self {
+        let message = "the work on this request ended without a result: see the server's log, and try again";
+        Self::Sentence(StatusCode::INTERNAL_SERVER_ERROR, message.to_owned())
     }
 }
 

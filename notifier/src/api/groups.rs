@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use alertmanager::message::{NotificationMessage, TextMap};
-use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, SilenceIndex, plan};
+use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -20,18 +20,16 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    let filter = AlertFilter::read(&parameters)?;
-    let with_muted = flag(&parameters, "muted");
-    let snapshot = api.snapshot();
-    let external_url = api.external_url.clone();
-    let shown = service::blocking(move || {
-        let mut silences = SilenceIndex::default();
-        silences.refresh(&snapshot.view.state);
-        snapshot.look(&silences, &LastSteps::default(), |look| {
-            groups(&snapshot, look, &filter, with_muted, &external_url)
-        })
+    service::blocking(move || listed(&api, &parameters)).await?
+}
+
+fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = AlertFilter::read(parameters)?;
+    let with_muted = flag(parameters, "muted");
+    let (snapshot, silences) = api.snapshot();
+    let shown = snapshot.look(&silences, &LastSteps::default(), |look| {
+        groups(&snapshot, look, &filter, with_muted, &api.external_url)
     });
-    let shown = shown.await.map_err(|_| ApiFault::content("the groups cannot be made"))?;
     Ok(answer(&shown))
 }
 

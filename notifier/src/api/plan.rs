@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alertmanager::{AlertFingerprint, AlertStatus, LastSteps, PlannerInput, SilenceIndex, plan};
+use alertmanager::{AlertFingerprint, AlertStatus, LastSteps, PlannerInput, plan};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -16,14 +16,12 @@ use super::{AlertmanagerApi, answer, time};
 use crate::worker::FailureReasons;
 
 pub(super) async fn show(State(api): State<Arc<AlertmanagerApi>>) -> Result<Response, ApiFault> {
-    let snapshot = api.snapshot();
     let failures = Arc::clone(&api.failures.borrow());
-    let shown = service::blocking(move || {
-        let mut silences = SilenceIndex::default();
-        silences.refresh(&snapshot.view.state);
-        snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures))
+    let response = service::blocking(move || {
+        let (snapshot, silences) = api.snapshot();
+        answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures)))
     });
-    Ok(answer(&shown.await.map_err(|_| ApiFault::content("the plan cannot be made"))?))
+    Ok(response.await?)
 }
 
 fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {

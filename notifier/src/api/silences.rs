@@ -25,11 +25,15 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    let filter = query::matchers(&parameters, "filter").map_err(ApiFault::content)?;
+    service::blocking(move || listed(&api, &parameters)).await?
+}
+
+fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = query::matchers(parameters, "filter").map_err(ApiFault::content)?;
     let state = Arc::clone(&api.view.borrow().state);
     let now = TimestampMs::now();
     let is_wanted = |silence: &&Arc<StoredSilence>| {
-        flag(&parameters, silence.draft.state(now).as_str()) && has_matchers(&silence.draft, &filter)
+        flag(parameters, silence.draft.state(now).as_str()) && has_matchers(&silence.draft, &filter)
     };
     let mut found: Vec<&Arc<StoredSilence>> = state.silences().filter(is_wanted).collect();
     // Active silences that end soonest, pending ones that begin soonest, and those that expired last come first.
@@ -68,7 +72,24 @@ pub(super) async fn post(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiFault> {
-    let posted = body::read(&headers, &body, "silence")?;
+    let given_id = given_id(&headers);
+    // Even a short pattern may take long to compile.
+    let (edited, draft, now) = service::blocking(move || read_checked(&headers, &body)).await??;
+    let not_found = || ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned());
+    let edited = match edited.as_str() {
+        "" => None,
+        id => Some(id.parse().map_err(|_| not_found())?),
+    };
+    let new_id = given_id.unwrap_or_else(|| SilenceId::from_random(Uuid::new_v4().into_bytes()));
+    match api.book.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
+        CommandResult::Silence(id) => Ok(answer(&json!({ "silenceID": id.to_string() }))),
+        CommandResult::Done => Ok(answer(&json!({ "silenceID": new_id.to_string() }))),
+    }
+}
+
+/// Reads a valid silence. Returns it between the id of the one that it changes and the time at which it was checked.
+fn read_checked(headers: &HeaderMap, body: &[u8]) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
+    let posted = body::read(headers, body, "silence")?;
     let (edited, draft) = read_draft(&posted)?;
     let now = TimestampMs::now();
     if draft.starts_at >= draft.ends_at {
@@ -78,16 +99,7 @@ pub(super) async fn post(
         return Err(ApiFault::content("Failed to create silence: end time can't be in the past"));
     }
     draft.check().map_err(|fault| ApiFault::content(format!("invalid silence: {fault}")))?;
-    let not_found = || ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned());
-    let edited = match edited.as_str() {
-        "" => None,
-        id => Some(id.parse().map_err(|_| not_found())?),
-    };
-    let new_id = given_id(&headers).unwrap_or_else(|| SilenceId::from_random(Uuid::new_v4().into_bytes()));
-    match api.book.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
-        CommandResult::Silence(id) => Ok(answer(&json!({ "silenceID": id.to_string() }))),
-        CommandResult::Done => Ok(answer(&json!({ "silenceID": new_id.to_string() }))),
-    }
+    Ok((edited, draft, now))
 }
 
 /// Returns the id that the sender chose, so that retries of the request create only one silence.

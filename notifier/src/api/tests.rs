@@ -120,3 +120,29 @@ async fn the_plan_says_why_and_when() {
     assert_eq!(group["alerts"][0]["state"], "nobody to tell");
     assert!(group["nextLookAt"].as_str().is_some_and(|time| time.parse::<Timestamp>().is_ok()));
 }
+
+#[tokio::test]
+async fn listings_follow_the_silences() {
+    let router = router();
+    let alert = json!([{ "labels": { "alertname": "a" }, "endsAt": "2100-01-01T00:00:00Z" }]).to_string();
+    assert_eq!(ask(&router, &json!({ "path": "/api/v2/alerts", "body": alert }), &[]).await.0, 200);
+    let mut id = Value::Null;
+    // Each silence replaces the one before it.
+    for (pattern, is_silenced) in [("a|b", true), ("b|c", false), ("a.*", true)] {
+        let silence = json!({
+            "id": id,
+            "matchers": [{ "name": "alertname", "value": pattern, "isRegex": true }],
+            "startsAt": "2000-01-01T00:00:00Z",
+            "endsAt": "2100-01-01T00:00:00Z",
+            "createdBy": "me",
+            "comment": "why",
+        });
+        let post = json!({ "path": "/api/v2/silences", "body": silence.to_string() });
+        let (_, text) = ask(&router, &post, &[]).await;
+        id = serde_json::from_str::<Value>(&text).expect("JSON")["silenceID"].clone();
+        let (_, text) = ask(&router, &json!({ "path": "/api/v2/alerts" }), &[]).await;
+        let alerts: Value = serde_json::from_str(&text).expect("JSON");
+        let expected = if is_silenced { json!([id]) } else { json!([]) };
+        assert_eq!(alerts[0]["status"]["silencedBy"], expected, "{pattern}");
+    }
+}
