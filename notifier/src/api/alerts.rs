@@ -11,12 +11,16 @@ use config::alertmanager::AlertMatcher;
 use model::labels::quote;
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
+use service::WorkSize;
 
 use super::body::{self, BodyObject, WRONG_FORM};
 use super::fault::ApiFault;
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
 use super::{AlertmanagerApi, HiddenBy, HidingState, answer, shown_alert};
 use crate::metrics::StatusLabel;
+
+/// The largest body of alerts that is read on an async thread: a few alerts, which take less time than waking another thread.
+const SMALL_BODY_BYTES_MAX: usize = 8 << 10;
 
 /// Which alerts are asked for.
 pub(super) struct AlertFilter {
@@ -92,7 +96,21 @@ pub(super) async fn post(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiFault> {
-    let posted = body::read(&headers, &body, "alerts")?;
+    let size = WorkSize::small_if(body.len() <= SMALL_BODY_BYTES_MAX);
+    let book = Arc::clone(&api.book);
+    let (commands, faults) = size.run(move || read_posted(&api, &headers, &body)).await??;
+    // Valid alerts are accepted even if others are invalid.
+    futures::future::try_join_all(commands.into_iter().map(|command| book.commit(command))).await?;
+    if faults.is_empty() { Ok(().into_response()) } else { Err(ApiFault::content(faults.join("\n"))) }
+}
+
+/// Reads posted alerts. Returns the commands that store the valid ones, and the faults of the others.
+fn read_posted(
+    api: &AlertmanagerApi,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiFault> {
+    let posted = body::read(headers, body, "alerts")?;
     let now = TimestampMs::now();
     let resolve_timeout_ms = api.setup.borrow().config.resolve_timeout_ms;
     let posted = match &posted {
@@ -120,11 +138,8 @@ pub(super) async fn post(
             }
         }
     }
-    // Valid alerts are accepted even if others are invalid.
-    let news = api.view.borrow().state.news(valid);
-    let commands = AlertmanagerCommand::put_alerts(news).into_iter().map(|command| api.book.commit(command));
-    futures::future::try_join_all(commands).await?;
-    if faults.is_empty() { Ok(().into_response()) } else { Err(ApiFault::content(faults.join("\n"))) }
+    let state = Arc::clone(&api.view.borrow().state);
+    Ok((AlertmanagerCommand::put_alerts(state.news(valid)), faults))
 }
 
 /// An alert as it was posted.

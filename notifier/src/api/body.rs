@@ -14,6 +14,10 @@ use super::fault::ApiFault;
 
 /// The maximum number of JSON objects per body: an alert has three.
 const OBJECTS_MAX: usize = 300_000;
+/// The maximum number of JSON lists per body. An alert needs none, but one that was listed and is posted again has four.
+const LISTS_MAX: usize = 300_000;
+/// The maximum number of commas between values per body: as many as the largest body has if it holds only `"a":"b",`.
+const COMMAS_MAX: usize = super::BODY_BYTES_MAX / 8;
 /// Error code for a missing field.
 const REQUIRED: u16 = 602;
 /// Error code for a value with the right type and a wrong format.
@@ -33,12 +37,37 @@ pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value
     if body.is_empty() {
         return Err(required(what));
     }
-    // Each object uses hundreds of bytes of memory, however short its text is.
-    let objects = body.iter().filter(|byte| **byte == b'{').count();
-    if objects > OBJECTS_MAX {
-        return Err(unreadable(what, format_args!("it has {objects} objects, more than {OBJECTS_MAX}")));
-    }
+    check_counts(body).map_err(|reason| unreadable(what, reason))?;
     serde_json::from_slice(body).map_err(|error| unreadable(what, error))
+}
+
+/// Refuses a body with too many parts: each uses tens or hundreds of bytes of memory, however short its text is.
+fn check_counts(body: &[u8]) -> Result<(), String> {
+    let mut objects = 0_usize;
+    let mut lists = 0_usize;
+    let mut commas = 0_usize;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for byte in body {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = is_quoted,
+            b'"' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'{' => objects += 1,
+            b'[' => lists += 1,
+            b',' => commas += 1,
+            _ => {}
+        }
+    }
+    for (count, limit, name) in
+        [(objects, OBJECTS_MAX, "objects"), (lists, LISTS_MAX, "lists"), (commas, COMMAS_MAX, "values")]
+    {
+        if count > limit {
+            return Err(format!("it has {count} {name}, more than {limit}"));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a body that is not JSON, or has the wrong type.
@@ -142,6 +171,22 @@ mod tests {
             ("x", None),
         ] {
             assert_eq!(parse_time(text).map(|time| time.map(|time| time.0)), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn parts_are_counted_outside_strings() {
+        let lists = "[".repeat(LISTS_MAX + 1);
+        let too_many_lists = Some("it has 300001 lists, more than 300000");
+        for (body, expected) in [
+            (format!("[{}{{}}]", "{},".repeat(OBJECTS_MAX - 1)), None),
+            ("{".repeat(OBJECTS_MAX + 1), Some("it has 300001 objects, more than 300000")),
+            (",".repeat(COMMAS_MAX + 1), Some("it has 2097153 values, more than 2097152")),
+            (format!(r#""\"{lists}""#), None),
+            (format!(r#""\\"{lists}"#), too_many_lists),
+            (lists, too_many_lists),
+        ] {
+            assert_eq!(check_counts(body.as_bytes()).err().as_deref(), expected, "{}", &body[..8]);
         }
     }
 }
