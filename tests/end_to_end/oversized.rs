@@ -98,7 +98,8 @@ fn requests() -> Vec<OversizedRequest> {
             "more than the 2097152 allowed",
         ),
         alerts(vec![b' '; 17 << 20], ""),
-        alerts(b"[".repeat(15 << 20), "recursion limit exceeded"),
+        alerts(b"[".repeat(100_000), "recursion limit exceeded"),
+        alerts(b"[".repeat(15 << 20), "lists, more than 300000"),
         alerts(
             format!("[{}{{}}]", "{\"labels\":{\"a\":\"b\"}},".repeat(700_000)).into(),
             "objects, more than 300000",
