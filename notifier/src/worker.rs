@@ -181,8 +181,10 @@ impl NotifierWorker {
             planned.finished.iter().for_each(|alert| self.ends.note_told(alert));
             let posted = planned.finished.iter().filter(|alert| state.alert(&alert.labels).is_some());
             let labels: Vec<LabelSet> = posted.map(|alert| alert.labels.clone()).collect();
-            if !labels.is_empty() {
-                self.commit(AlertmanagerCommand::ForgetAlerts { labels, at: now }).await;
+            for command in AlertmanagerCommand::forget_alerts(labels, now) {
+                if !self.commit(command).await {
+                    break;
+                }
             }
         }
         let next = planned.plan.next_look?;

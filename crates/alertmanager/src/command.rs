@@ -91,6 +91,12 @@ impl AlertmanagerCommand {
         parts(alerts, encoding::alert_bytes).map(Self::PutAlerts).collect()
     }
 
+    /// Returns commands that each forget some of the alerts.
+    pub fn forget_alerts(labels: Vec<LabelSet>, at: TimestampMs) -> Vec<Self> {
+        let size = |labels: &LabelSet| labels.as_bytes().len();
+        parts(labels, size).map(|labels| Self::ForgetAlerts { labels, at }).collect()
+    }
+
     /// Returns commands that each hold some of the log entries; a long entry is split.
     pub fn log(entries: Vec<(LogKey, LogEntry)>) -> Vec<Self> {
         let mut begun = Vec::new();

@@ -194,3 +194,16 @@ fn a_long_entry_is_split() {
     }
     assert_eq!(state.logged(&key).map(|logged| &**logged), Some(&entry));
 }
+
+#[test]
+fn many_alerts_are_forgotten_in_parts() {
+    let all: Vec<LabelSet> =
+        (0..5000).map(|number| LabelSet::from_pairs([("instance", format!("{number:0100}"))])).collect();
+    let mut forgotten = Vec::new();
+    for command in AlertmanagerCommand::forget_alerts(all.clone(), TimestampMs(1)) {
+        assert!(command.encode().len() <= COMMAND_BYTES_MAX);
+        let AlertmanagerCommand::ForgetAlerts { labels, .. } = command else { panic!("another command") };
+        forgotten.extend(labels);
+    }
+    assert_eq!(forgotten, all);
+}
