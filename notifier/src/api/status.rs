@@ -35,7 +35,8 @@ pub(super) async fn receivers(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    let filter = ReceiverFilter::read(&parameters)?;
+    // Even a short pattern may take long to compile.
+    let filter = service::blocking(move || ReceiverFilter::read(&parameters)).await??;
     let setup = Arc::clone(&api.setup.borrow());
     let receivers = setup.config.receivers.iter().filter(|receiver| filter.takes_labels(receiver));
     let shown = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));
