@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 use model::LabelSet;
+use model::exemplar::LABEL_CHARS_MAX;
 use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use storage::{SentLabels, SeriesLabels};
@@ -20,6 +21,8 @@ const PAIR: &str = "cluster";
 const REPLICA: &str = "__replica__";
 /// How many labels a series may have; a sender that sends more is broken.
 const LABELS_MAX: usize = 1024;
+/// Labels of an exemplar with more bytes have too many characters to be stored: a character takes at most four.
+const EXEMPLAR_LABEL_BYTES_MAX: usize = 4 * LABEL_CHARS_MAX;
 /// The field of a series that holds its labels.
 pub(super) const LABELS: u32 = 1;
 
@@ -97,8 +100,12 @@ fn shown(pairs: &[Pair<'_>]) -> String {
     format!("{{{}}}", texts.collect::<Vec<_>>().join(", "))
 }
 
-/// Builds the labels of an exemplar; `None` when they are invalid.
+/// Builds the labels of an exemplar; `None` when they are invalid, or certainly too long to be stored.
 pub(super) fn exemplar_labels(pairs: Vec<Pair<'_>>) -> Option<LabelSet> {
+    // Before any text is read: in remote write 2.0, many exemplars may refer to one long text.
+    if pairs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > EXEMPLAR_LABEL_BYTES_MAX {
+        return None;
+    }
     let mut texts = Vec::with_capacity(pairs.len());
     for (name, value) in pairs {
         match (std::str::from_utf8(name), std::str::from_utf8(value)) {

@@ -386,6 +386,18 @@ mod tests {
         assert_eq!(decode_request(&request), Err(WriteError::TooManyLabels));
     }
 
+    #[test]
+    fn exemplars_that_are_too_long_are_not_copied() {
+        let longest = "\u{1f600}".repeat(model::exemplar::LABEL_CHARS_MAX - "job".len());
+        let symbols = [symbols(), bytes(4, &vec![b'x'; 1 << 16]), bytes(4, longest.as_bytes())].concat();
+        let exemplar = |name: u8, value: u8| bytes(4, &bytes(1, &[name, value]));
+        let one = series(&[bytes(1, &[1, 2]), exemplar(3, 13), exemplar(13, 0), exemplar(3, 14)]);
+        let decoded = decode_request(&[symbols, one].concat()).unwrap();
+        let labels = LabelSet::from_pairs([("job", longest.as_str())]);
+        let expected = Exemplar { labels, value: 0.0, time_ms: TimestampMs::ZERO };
+        assert_eq!(decoded.request.series[0].exemplars, [expected]);
+    }
+
     proptest! {
         #[test]
         fn no_bytes_are_too_strange(tail in prop::collection::vec(any::<u8>(), 0..200)) {
