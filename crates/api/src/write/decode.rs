@@ -7,6 +7,9 @@ use storage::WriteRequest;
 
 use super::{BODY_BYTES_MAX, v1, v2};
 
+/// Maximum decoded size of one request: eight times the largest body, as for OpenTelemetry.
+const DECODED_BYTES_MAX: usize = 256 << 20;
+
 /// The messages that senders choose from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Message {
@@ -31,6 +34,10 @@ pub(super) enum WriteError {
         "the labels of all series take more than the {BODY_BYTES_MAX} bytes allowed: send smaller batches"
     )]
     TooManyLabels,
+    #[error(
+        "once decoded, the request takes more than the {DECODED_BYTES_MAX} bytes allowed: send smaller batches"
+    )]
+    DecodedTooLarge,
     #[error("not a protobuf of the message that the content type names: {0}")]
     Protobuf(#[from] FieldError),
 }
@@ -42,6 +49,24 @@ pub(super) struct DecodedWrite {
     pub(super) request: WriteRequest,
     /// A description of the data that cannot be stored, with counts and the first reason.
     pub(super) invalid: Option<String>,
+}
+
+/// How many more bytes the decoded request may take. An empty message has two bytes, and up to 200 once decoded.
+pub(super) struct Room(pub(super) usize);
+
+impl Default for Room {
+    fn default() -> Self {
+        Self(DECODED_BYTES_MAX)
+    }
+}
+
+impl Room {
+    /// Counts decoded bytes; fails when there is no room for them.
+    pub(super) fn take(&mut self, bytes: usize) -> Result<(), WriteError> {
+        let Some(left) = self.0.checked_sub(bytes) else { return Err(WriteError::DecodedTooLarge) };
+        self.0 = left;
+        Ok(())
+    }
 }
 
 /// Counts of invalid data that is left out.

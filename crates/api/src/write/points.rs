@@ -4,12 +4,15 @@
 
 use std::sync::Arc;
 
-use model::protobuf::{FieldError, FieldValue, MessageFields};
+use model::protobuf::{FieldValue, MessageFields};
 use model::{Exemplar, FloatHistogram, LabelSet, MetricType, TimestampMs};
 use storage::{SeriesLabels, SeriesWrite};
 
-use super::decode::Invalid;
+use super::decode::{Invalid, Room, WriteError};
 use super::histogram::{SentPoint, decode_histogram};
+
+/// The decoded size of a sample, or of a reference to a histogram, with the start that it may have.
+const POINT_BYTES: usize = size_of::<(TimestampMs, f64)>() + size_of::<(TimestampMs, TimestampMs)>();
 
 /// The points of one series.
 #[derive(Default)]
@@ -27,7 +30,7 @@ impl Points {
     }
 
     /// Adds a sample, the message `Sample`.
-    pub(super) fn push_sample(&mut self, bytes: &[u8]) -> Result<(), FieldError> {
+    pub(super) fn push_sample(&mut self, bytes: &[u8], room: &mut Room) -> Result<(), WriteError> {
         let mut fields = MessageFields::new("a sample", bytes);
         let mut time_ms = TimestampMs::ZERO;
         let mut value = 0.0;
@@ -37,19 +40,26 @@ impl Points {
                 (1, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
                 (2, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
                 (3, FieldValue::Varint(ms)) => start_ms = TimestampMs(ms as i64),
-                (1..=3, _) => return Err(fields.wrong_type()),
+                (1..=3, _) => return Err(fields.wrong_type().into()),
                 _ => {}
             }
         }
+        room.take(POINT_BYTES)?;
         self.samples.push((time_ms, value));
         self.push_start(time_ms, start_ms);
         Ok(())
     }
 
     /// Adds a histogram, the message `Histogram`; one that cannot be stored is counted.
-    pub(super) fn push_histogram(&mut self, bytes: &[u8], invalid: &mut Invalid) -> Result<(), FieldError> {
+    pub(super) fn push_histogram(
+        &mut self,
+        bytes: &[u8],
+        invalid: &mut Invalid,
+        room: &mut Room,
+    ) -> Result<(), WriteError> {
         match decode_histogram(bytes)? {
             Ok(SentPoint { time_ms, start_ms, histogram }) => {
+                room.take(POINT_BYTES + histogram.size_bytes())?;
                 self.histograms.push((time_ms, Arc::new(histogram)));
                 self.push_start(time_ms, start_ms);
             }
@@ -59,8 +69,17 @@ impl Points {
     }
 
     /// Adds an exemplar, unless its labels are invalid.
-    pub(super) fn push_exemplar(&mut self, labels: Option<LabelSet>, value: f64, time_ms: TimestampMs) {
-        self.exemplars.extend(labels.map(|labels| Exemplar { labels, value, time_ms }));
+    pub(super) fn push_exemplar(
+        &mut self,
+        labels: Option<LabelSet>,
+        value: f64,
+        time_ms: TimestampMs,
+        room: &mut Room,
+    ) -> Result<(), WriteError> {
+        let Some(labels) = labels else { return Ok(()) };
+        room.take(size_of::<Exemplar>() + labels.as_bytes().len())?;
+        self.exemplars.push(Exemplar { labels, value, time_ms });
+        Ok(())
     }
 
     fn push_start(&mut self, time_ms: TimestampMs, start_ms: TimestampMs) {

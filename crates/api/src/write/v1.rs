@@ -6,21 +6,28 @@ use model::varint::push_bytes;
 use model::{MetricMetadata, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
-use super::decode::{DecodedWrite, Invalid, WriteError};
+use super::decode::{DecodedWrite, Invalid, Room, WriteError};
 use super::labels::{LABELS, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
 pub(super) fn decode_request(bytes: &Bytes) -> Result<DecodedWrite, WriteError> {
+    decode_within(bytes, Room::default())
+}
+
+fn decode_within(bytes: &Bytes, mut room: Room) -> Result<DecodedWrite, WriteError> {
     let mut fields = MessageFields::new("the request", bytes);
     let mut request = WriteRequest::default();
     let mut invalid = Invalid::default();
     while let Some(field) = fields.next()? {
         match field {
             (1, FieldValue::Bytes(series)) => {
-                request.series.extend(decode_series(bytes, series, &mut invalid)?)
+                request.series.extend(decode_series(bytes, series, &mut invalid, &mut room)?)
             }
-            (3, FieldValue::Bytes(bytes)) => request.metadata.push(decode_metadata(bytes)?),
+            (3, FieldValue::Bytes(bytes)) => {
+                room.take(size_of::<MetricMetadata>() + bytes.len())?;
+                request.metadata.push(decode_metadata(bytes)?);
+            }
             (1 | 3, _) => return Err(fields.wrong_type().into()),
             _ => {}
         }
@@ -33,7 +40,8 @@ fn decode_series(
     body: &Bytes,
     message: &[u8],
     invalid: &mut Invalid,
-) -> Result<Option<SeriesWrite>, FieldError> {
+    room: &mut Room,
+) -> Result<Option<SeriesWrite>, WriteError> {
     let mut fields = MessageFields::new("a series", message);
     let labels = fields.run_of(LABELS)?;
     let mut are_scattered = false;
@@ -41,16 +49,17 @@ fn decode_series(
     while let Some(field) = fields.next()? {
         match field {
             (LABELS, FieldValue::Bytes(_)) => are_scattered = true,
-            (2, FieldValue::Bytes(bytes)) => points.push_sample(bytes)?,
-            (3, FieldValue::Bytes(bytes)) => push_exemplar(bytes, &mut points)?,
-            (4, FieldValue::Bytes(bytes)) => points.push_histogram(bytes, invalid)?,
-            (1..=4, _) => return Err(fields.wrong_type()),
+            (2, FieldValue::Bytes(bytes)) => points.push_sample(bytes, room)?,
+            (3, FieldValue::Bytes(bytes)) => push_exemplar(bytes, &mut points, room)?,
+            (4, FieldValue::Bytes(bytes)) => points.push_histogram(bytes, invalid, room)?,
+            (1..=4, _) => return Err(fields.wrong_type().into()),
             _ => {}
         }
     }
     if points.is_empty() {
         return Ok(None);
     }
+    room.take(size_of::<SeriesWrite>())?;
     let bytes = if are_scattered { gather_labels(message)? } else { body.slice_ref(labels) };
     Ok(Some(points.into_series(sent(bytes))))
 }
@@ -69,7 +78,7 @@ fn gather_labels(message: &[u8]) -> Result<Bytes, FieldError> {
 }
 
 /// Reads an exemplar, and skips it if its labels are invalid: as in Prometheus, that does not make the request fail.
-fn push_exemplar(bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
+fn push_exemplar(bytes: &[u8], points: &mut Points, room: &mut Room) -> Result<(), WriteError> {
     let mut fields = MessageFields::new("an exemplar", bytes);
     let mut pairs = Vec::new();
     let mut value = 0.0;
@@ -79,12 +88,11 @@ fn push_exemplar(bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
             (1, FieldValue::Bytes(bytes)) => pairs.push(read_label(bytes)?),
             (2, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
             (3, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
-            (1..=3, _) => return Err(fields.wrong_type()),
+            (1..=3, _) => return Err(fields.wrong_type().into()),
             _ => {}
         }
     }
-    points.push_exemplar(exemplar_labels(pairs), value, time_ms);
-    Ok(())
+    points.push_exemplar(exemplar_labels(pairs), value, time_ms, room)
 }
 
 fn decode_metadata(bytes: &[u8]) -> Result<MetricMetadata, FieldError> {
@@ -269,6 +277,33 @@ mod tests {
             "not a protobuf of the message that the content type names: the request has a length past its end, 15 bytes before its end"
         );
         assert!(decode_bytes(&[1 << 3, 1]).is_err(), "a series must be a message");
+    }
+
+    #[test]
+    fn empty_messages_count_with_their_decoded_size() {
+        let empty = |number: u8, count: usize| nested(number, &[]).repeat(count);
+        for (what, bytes) in [
+            ("series", series(&[empty(2, 1)]).repeat(100)),
+            ("samples", series(&[empty(2, 400)])),
+            ("exemplars", series(&[empty(3, 400)])),
+            ("histograms", series(&[empty(4, 100)])),
+            ("metadata", empty(3, 200)),
+        ] {
+            let bytes = Bytes::from(bytes);
+            assert_eq!(decode_within(&bytes, Room(10_000)), Err(WriteError::DecodedTooLarge), "{what}");
+            assert!(decode_request(&bytes).is_ok(), "{what}");
+        }
+    }
+
+    #[test]
+    fn ordinary_series_have_room_in_a_body_of_any_size() {
+        let labels = [label(b"__name__", b"up"), label(b"job", b"a")].concat();
+        let floats = series(&[labels.clone(), sample(7, 1.0)]);
+        let histograms = series(&[labels, nested(4, &integer(8, 6).0)]);
+        for bytes in [floats, histograms] {
+            let share = Room::default().0 / super::super::BODY_BYTES_MAX * bytes.len();
+            assert!(decode_within(&Bytes::from(bytes), Room(share)).is_ok());
+        }
     }
 
     proptest! {

@@ -16,16 +16,21 @@ use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, FieldValue, MessageFields};
 use model::varint::{ByteCursor, push_bytes, push_unsigned, unsigned_len};
 use model::{MetricMetadata, MetricType, TimestampMs};
-use storage::WriteRequest;
+use storage::{SeriesWrite, WriteRequest};
 
 use super::BODY_BYTES_MAX;
-use super::decode::{DecodedWrite, Invalid, WriteError};
+use super::decode::{DecodedWrite, Invalid, Room, WriteError};
 use super::labels::{LABELS, Pair, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
 pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
-    let mut reader = SeriesReader { symbols: read_symbols(bytes)?, ..SeriesReader::default() };
+    decode_within(bytes, Room::default())
+}
+
+fn decode_within(bytes: &[u8], mut room: Room) -> Result<DecodedWrite, WriteError> {
+    let symbols = read_symbols(bytes, &mut room)?;
+    let mut reader = SeriesReader { symbols, room, ..SeriesReader::default() };
     let mut fields = MessageFields::new("the request", bytes);
     let mut series = Vec::new();
     while let Some(field) = fields.next()? {
@@ -44,13 +49,16 @@ pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
 }
 
 /// Reads the table of texts, which may be anywhere in the message.
-fn read_symbols(bytes: &[u8]) -> Result<Vec<&[u8]>, FieldError> {
+fn read_symbols<'a>(bytes: &'a [u8], room: &mut Room) -> Result<Vec<&'a [u8]>, WriteError> {
     let mut fields = MessageFields::new("the request", bytes);
     let mut symbols = Vec::new();
     while let Some(field) = fields.next()? {
         match field {
-            (4, FieldValue::Bytes(symbol)) => symbols.push(symbol),
-            (4, _) => return Err(fields.wrong_type()),
+            (4, FieldValue::Bytes(symbol)) => {
+                room.take(size_of::<&[u8]>())?;
+                symbols.push(symbol);
+            }
+            (4, _) => return Err(fields.wrong_type().into()),
             _ => {}
         }
     }
@@ -91,6 +99,7 @@ struct SeriesReader<'a> {
     /// How long the texts of `families` are together; many may refer to one long text.
     families_bytes: usize,
     invalid: Invalid,
+    room: Room,
 }
 
 impl<'a> SeriesReader<'a> {
@@ -104,8 +113,10 @@ impl<'a> SeriesReader<'a> {
         while let Some(field) = fields.next()? {
             match field {
                 (1, value) => push_references(&fields, value, &mut references)?,
-                (2, FieldValue::Bytes(bytes)) => points.push_sample(bytes)?,
-                (3, FieldValue::Bytes(bytes)) => points.push_histogram(bytes, &mut self.invalid)?,
+                (2, FieldValue::Bytes(bytes)) => points.push_sample(bytes, &mut self.room)?,
+                (3, FieldValue::Bytes(bytes)) => {
+                    points.push_histogram(bytes, &mut self.invalid, &mut self.room)?
+                }
                 (4, FieldValue::Bytes(bytes)) => self.exemplar(bytes, &mut points)?,
                 (5, FieldValue::Bytes(bytes)) => reported = self.metadata(bytes)?,
                 (6, FieldValue::Varint(ms)) => created_ms = TimestampMs(ms as i64),
@@ -124,22 +135,25 @@ impl<'a> SeriesReader<'a> {
                 return Ok(None);
             }
         };
+        self.room.take(size_of::<SeriesWrite>())?;
         if let Some((_, name)) = pairs.iter().find(|(name, _)| *name == METRIC_NAME.as_bytes()) {
-            self.note_family(family_of(name, reported.metric_type), reported);
+            self.note_family(family_of(name, reported.metric_type), reported)?;
         }
         Ok(Some((self.write_labels(&pairs)?, points)))
     }
 
     /// Records a family's metadata, unless it is known or empty, or all texts together become too long.
-    fn note_family(&mut self, family: &'a [u8], reported: SentMetadata<'a>) {
+    fn note_family(&mut self, family: &'a [u8], reported: SentMetadata<'a>) -> Result<(), WriteError> {
         let bytes = family.len() + reported.help.len() + reported.unit.len();
         if reported.is_nothing() || self.families_bytes + bytes > BODY_BYTES_MAX {
-            return;
+            return Ok(());
         }
         if let Entry::Vacant(entry) = self.families.entry(family) {
+            self.room.take(size_of::<MetricMetadata>() + bytes)?;
             entry.insert(reported);
             self.families_bytes += bytes;
         }
+        Ok(())
     }
 
     /// Finds the texts of labels.
@@ -184,7 +198,7 @@ impl<'a> SeriesReader<'a> {
     }
 
     /// Reads an exemplar, and skips it if its labels are invalid; that does not make the request fail.
-    fn exemplar(&self, bytes: &[u8], points: &mut Points) -> Result<(), FieldError> {
+    fn exemplar(&mut self, bytes: &[u8], points: &mut Points) -> Result<(), WriteError> {
         let mut fields = MessageFields::new("an exemplar", bytes);
         let mut references = Vec::new();
         let mut value = 0.0;
@@ -194,13 +208,12 @@ impl<'a> SeriesReader<'a> {
                 (1, value) => push_references(&fields, value, &mut references)?,
                 (2, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
                 (3, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
-                (2 | 3, _) => return Err(fields.wrong_type()),
+                (2 | 3, _) => return Err(fields.wrong_type().into()),
                 _ => {}
             }
         }
         let labels = self.pairs(&references).ok().and_then(exemplar_labels);
-        points.push_exemplar(labels, value, time_ms);
-        Ok(())
+        points.push_exemplar(labels, value, time_ms, &mut self.room)
     }
 
     /// Reads the family metadata of a series. A missing symbol reads as empty.
@@ -260,7 +273,6 @@ mod tests {
 
     use model::{Exemplar, LabelSet};
     use proptest::prelude::*;
-    use storage::SeriesWrite;
 
     use super::super::decode::{Message, decode};
     use super::super::histogram::tests::{bytes, double, integer, varint};
@@ -396,6 +408,20 @@ mod tests {
         let labels = LabelSet::from_pairs([("job", longest.as_str())]);
         let expected = Exemplar { labels, value: 0.0, time_ms: TimestampMs::ZERO };
         assert_eq!(decoded.request.series[0].exemplars, [expected]);
+    }
+
+    #[test]
+    fn empty_messages_count_with_their_decoded_size() {
+        let empty = |number: u8, count: usize| bytes(number, &[]).repeat(count);
+        for (what, request) in [
+            ("series", series(&[empty(2, 1)]).repeat(100)),
+            ("histograms", series(&[empty(3, 100)])),
+            ("exemplars", series(&[empty(4, 400)])),
+            ("symbols", empty(4, 1000)),
+        ] {
+            assert_eq!(decode_within(&request, Room(10_000)), Err(WriteError::DecodedTooLarge), "{what}");
+            assert!(decode_request(&request).is_ok(), "{what}");
+        }
     }
 
     proptest! {
