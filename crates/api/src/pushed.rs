@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
@@ -22,6 +22,7 @@ use http::{HeaderMap, Method, StatusCode, header};
 use model::ErrorKind;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use storage::StorageError;
+use tokio::task::{JoinError, spawn_blocking};
 
 use crate::body::decompress;
 use crate::intake::answer;
@@ -92,6 +93,12 @@ impl From<String> for Refusal {
     }
 }
 
+impl From<JoinError> for Refusal {
+    fn from(error: JoinError) -> Self {
+        Self(StatusCode::INTERNAL_SERVER_ERROR, format!("the push could not be read: {error}"))
+    }
+}
+
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, reason) = self;
@@ -122,28 +129,38 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         groups.delete(labels).await?;
         return Ok(StatusCode::ACCEPTED);
     }
-    let body = read_body(&parts.headers, body).await?;
-    let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let format = read::format(content_type.unwrap_or_default());
-    let families = read::families(format, &body, &labels).map_err(|error| error.to_string())?;
-    let fault = match &families {
-        Ok(families) => read::check_types(families, &labels, &groups.groups().await?).err(),
-        Err(reason) => Some(reason.clone()),
-    };
-    if let Some(reason) = fault {
-        groups.note_failure(labels).await?;
-        return Err(
-            format!("pushed metrics are invalid or inconsistent with existing metrics: {reason}").into()
-        );
-    }
-    let others = if parts.method == Method::PUT { OtherFamilies::Dropped } else { OtherFamilies::Kept };
-    groups.push(labels, families.unwrap_or_default(), others).await?;
-    Ok(StatusCode::OK)
-}
-
-async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, String> {
     let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
     let body = body.map_err(|error| format!("the request body cannot be read: {error}"))?;
+    let headers = parts.headers;
+    let group = labels.clone();
+    let families = spawn_blocking(move || {
+        let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let format = read::format(content_type.unwrap_or_default());
+        read::families(format, &decompressed(&headers, body)?, &group)
+    });
+    let checked = match families.await?? {
+        Ok(families) => {
+            let known = groups.groups().await?;
+            let group = labels.clone();
+            spawn_blocking(move || read::check_types(&families, &group, &known).map(|()| families)).await?
+        }
+        Err(reason) => Err(reason),
+    };
+    match checked {
+        Ok(families) => {
+            let others =
+                if parts.method == Method::PUT { OtherFamilies::Dropped } else { OtherFamilies::Kept };
+            groups.push(labels, families, others).await?;
+            Ok(StatusCode::OK)
+        }
+        Err(reason) => {
+            groups.note_failure(labels).await?;
+            Err(format!("pushed metrics are invalid or inconsistent with existing metrics: {reason}").into())
+        }
+    }
+}
+
+fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
     let encoding =
         headers.get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("unreadable"));
     match encoding {

@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::TimestampMs;
-use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use model::pushed::{GROUP_BYTES_MAX, GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use serde::{Deserialize, Serialize};
 
 use crate::state::StateError;
 
 /// Maximum number of groups.
 const GROUPS_MAX: usize = 5_000;
-/// Maximum bytes of one group.
-pub const GROUP_BYTES_MAX: usize = 128 << 10;
 /// Maximum bytes of all groups together.
 const BYTES_MAX: usize = 8 << 20;
 

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{MetricType, TimestampMs};
 
+/// Maximum size of one group, as [`PushedGroup::bytes`] counts it.
+pub const GROUP_BYTES_MAX: usize = 128 << 10;
+
 /// Labels that identify a group; they always include `job`.
 pub type GroupLabels = BTreeMap<String, String>;
 

@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use model::labels::{METRIC_NAME, is_legacy_label_name, quote};
-use model::pushed::{GroupLabels, PushedFamily, PushedGroup};
+use model::pushed::{GROUP_BYTES_MAX, GroupLabels, PushedFamily, PushedGroup};
 use model::{LabelSet, MetricType, SampleValue};
-use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
+use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 
 /// The suffix of a label's name when its value is encoded.
 const BASE64_SUFFIX: &str = "@base64";
 /// Families that say when a group was pushed; a push must not contain them.
 pub(super) const PUSH_TIME: &str = "push_time_seconds";
 pub(super) const PUSH_FAILURE_TIME: &str = "push_failure_time_seconds";
+/// Maximum number of labels of a group: as many as a series may have.
+const GROUP_LABELS_MAX: usize = 1024;
+/// Maximum bytes of the labels that a body gives its series, kept or not. Text cannot reach it; protobuf repeats the
+/// labels of a histogram for each bucket.
+const LABELS_BYTES_MAX: usize = 4 * super::BODY_BYTES_MAX;
 
 /// Reads the labels of a group from a path; `None` when it is not one of a group.
 ///
@@ -87,17 +92,24 @@ pub(super) fn format(content_type: &str) -> ExpositionFormat {
 /// Reads the families of a body, and gives their series the group's labels.
 ///
 /// # Errors
-/// The outer error when the body cannot be parsed; the inner error when it cannot be stored.
+/// The outer error when the body cannot be parsed or exceeds a limit; the inner error when its metrics are invalid.
 pub(super) fn families(
     format: ExpositionFormat,
     body: &[u8],
     group: &GroupLabels,
-) -> Result<Result<BTreeMap<String, PushedFamily>, String>, ParseError> {
+) -> Result<Result<BTreeMap<String, PushedFamily>, String>, String> {
+    if group.len() > GROUP_LABELS_MAX {
+        return Err(format!("the path has {} labels, more than the {GROUP_LABELS_MAX} allowed", group.len()));
+    }
+    let added = group.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let added: Vec<(&str, &str)> = added.filter(|(_, value)| !value.is_empty()).collect();
     let mut families: BTreeMap<String, PushedFamily> = BTreeMap::new();
     let mut parser = ExpositionParser::new(format, HistogramForm::Classic, body);
     let mut series = HashSet::new();
     let mut fault = None;
-    while let Some(entry) = parser.next_entry()? {
+    let mut labels_bytes = 0;
+    let mut samples_bytes = 0;
+    while let Some(entry) = parser.next_entry().map_err(|error| error.to_string())? {
         match entry {
             ExpositionEntry::Type { family, metric_type } => {
                 families.entry(family.to_owned()).or_default().metric_type = metric_type;
@@ -110,25 +122,58 @@ pub(super) fn families(
                 if sample.time_ms.is_some() {
                     fault.get_or_insert_with(|| "pushed metrics must not have timestamps".to_owned());
                 }
-                let mut labels = parser.labels()?;
-                group.iter().for_each(|(name, value)| {
-                    labels.set(name, value);
-                });
-                let labels = labels.build();
-                let family = family_of(labels.metric_name(), &families).to_owned();
-                let family = families.entry(family).or_default();
-                if let SampleValue::Float(value) = sample.value {
-                    scrape::write::sample_line(&mut family.samples, labels.iter(), value, None);
+                let sent = parser.labels().map_err(|error| error.to_string())?.build();
+                labels_bytes += sent.as_bytes().len();
+                // The group's labels are the same in all series, so the others tell series apart.
+                let own = label_set(sent.iter().filter(|(name, _)| !group.contains_key(*name)));
+                let all = || label_set(own.iter().chain(added.iter().copied()));
+                let family = family_of(own.metric_name(), &families);
+                let is_kept = family != PUSH_TIME && family != PUSH_FAILURE_TIME;
+                let samples = &mut families.entry(family.to_owned()).or_default().samples;
+                if is_kept && let SampleValue::Float(value) = sample.value {
+                    let before = samples.len();
+                    scrape::write::sample_line(samples, all().iter(), value, None);
+                    samples_bytes += samples.len() - before;
                 }
-                if !series.insert(labels.clone()) {
-                    fault.get_or_insert_with(|| repeated(&labels));
+                if !series.insert(own.clone()) {
+                    fault.get_or_insert_with(|| repeated(&all()));
                 }
             }
         }
+        if let Some(reason) = excess(samples_bytes, labels_bytes) {
+            return fault.map_or(Err(reason), |fault| Ok(Err(fault)));
+        }
     }
-    families
-        .retain(|name, family| !family.samples.is_empty() && name != PUSH_TIME && name != PUSH_FAILURE_TIME);
-    Ok(fault.map_or(Ok(families), Err))
+    if let Some(fault) = fault {
+        return Ok(Err(fault));
+    }
+    families.retain(|_, family| !family.samples.is_empty());
+    let pushed = PushedGroup { labels: group.clone(), families, ..PushedGroup::default() };
+    let bytes = pushed.bytes();
+    if bytes > GROUP_BYTES_MAX {
+        return Err(format!("refused: a group of {bytes} bytes, at most {GROUP_BYTES_MAX} are kept"));
+    }
+    Ok(Ok(pushed.families))
+}
+
+/// Says which limit the series so far exceed. Each line repeats the group's labels, so this cannot wait for the end.
+fn excess(samples_bytes: usize, labels_bytes: usize) -> Option<String> {
+    if samples_bytes > GROUP_BYTES_MAX {
+        return Some(format!(
+            "refused: a group of at least {samples_bytes} bytes, at most {GROUP_BYTES_MAX} are kept"
+        ));
+    }
+    (labels_bytes > LABELS_BYTES_MAX).then(|| {
+        format!(
+            "the labels of all series take more than the {LABELS_BYTES_MAX} bytes allowed: push fewer series"
+        )
+    })
+}
+
+fn label_set<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> LabelSet {
+    let mut labels: Vec<(&str, &str)> = labels.collect();
+    labels.sort_unstable();
+    LabelSet::from_sorted(labels).expect("each name is there once, and no text is empty")
 }
 
 fn repeated(labels: &LabelSet) -> String {
@@ -254,5 +299,27 @@ mod tests {
             Ok(()),
             "a group may change its mind"
         );
+    }
+
+    #[test]
+    fn reading_stops_when_the_group_is_too_large() {
+        let group = labels(&[("job", "j".repeat(50_000).as_str())]);
+        let read = |body: &str| families(ExpositionFormat::Text, body.as_bytes(), &group);
+        let lines =
+            |name: &str| (0..1000).map(|at| format!("{name}{{a=\"{at}\"}} 1\n")).collect::<Vec<_>>().concat();
+        let reason = "refused: a group of at least 150057 bytes, at most 131072 are kept";
+        assert_eq!(read(&lines("up")), Err(reason.to_owned()));
+        let help = format!("# HELP up {}\nup 1\n", "h".repeat(40_000));
+        assert_eq!(read(&help), Err("refused: a group of 140018 bytes, at most 131072 are kept".to_owned()));
+        // What is not kept does not count.
+        assert_eq!(read(&lines(PUSH_TIME)), Ok(Ok(BTreeMap::new())));
+    }
+
+    #[test]
+    fn a_group_has_no_more_labels_than_a_series() {
+        let group: GroupLabels =
+            (0..=GROUP_LABELS_MAX).map(|at| (format!("a{at}"), "x".to_owned())).collect();
+        let reason = "the path has 1025 labels, more than the 1024 allowed";
+        assert_eq!(families(ExpositionFormat::Text, b"up 1\n", &group), Err(reason.to_owned()));
     }
 }
