@@ -4,8 +4,11 @@
 
 use std::sync::Arc;
 
+use model::Matcher;
+use promql::ParserOptions;
+
 use crate::ApiError;
-use crate::params::Params;
+use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 use crate::sources::Admin;
 
@@ -21,11 +24,14 @@ pub(crate) async fn delete_series(served: Arc<QueryApi>, params: Params) -> Resu
     }
     let range = params.range()?;
     let parser = served.queries.engine().config().parser;
-    let parse = |text| {
-        promql::parse_matchers(text, parser).map_err(|e| ApiError::parameter("match[]", e.to_string()))
-    };
-    let selectors = params.all("match[]").map(parse).collect::<Result<_, _>>()?;
+    let selectors = parsing::selectors(params.selector_texts(), parser, matchers).await?;
+    let selectors = selectors.map_err(|reason| ApiError::parameter("match[]", reason))?;
     Ok(admin.delete_series(selectors, range).await?)
+}
+
+/// Parses a selector that may select everything.
+fn matchers(text: &str, options: ParserOptions) -> Result<Vec<Matcher>, String> {
+    promql::parse_matchers(text, options).map_err(|error| error.to_string())
 }
 
 pub(crate) async fn clean_tombstones(served: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {

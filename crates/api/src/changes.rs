@@ -85,7 +85,7 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Api
     let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
     let engine = served.queries.engine();
     let options = options(&params, engine)?;
-    let expr = promql::parse_with(params.get("query"), engine.config().parser);
+    let expr = served.parsed_query(&params).await?;
     let expr = Arc::new(expr.map_err(QueryError::Parse)?);
     let parts = expr.series_parts();
     if parts.is_empty() {

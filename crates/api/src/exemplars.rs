@@ -18,9 +18,7 @@ pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<A
     if range.is_empty() {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
     }
-    let parser = served.queries.engine().config().parser;
-    let query =
-        promql::parse_with(params.get("query"), parser).map_err(|e| ApiError::BadData(e.to_string()))?;
+    let query = served.parsed_query(&params).await?.map_err(|e| ApiError::BadData(e.to_string()))?;
     let selectors: Vec<_> = query.selectors().map(<[_]>::to_vec).collect();
     if selectors.is_empty() {
         return Ok(ApiAnswer::new(0, |json| json.raw("[]")));

@@ -65,7 +65,7 @@ async fn answer(
     takes_gzip: bool,
 ) -> Result<Vec<u8>, ApiError> {
     let params = Params::read(request).await?;
-    let selectors = served.selectors(&params).map_err(ApiError::BadData)?;
+    let selectors = served.selectors(&params, ApiError::BadData).await?;
     let engine = served.queries.engine();
     let now_ms = served.queries.now_ms();
     let range = TimeRange::new(now_ms - engine.config().lookback_ms, now_ms);

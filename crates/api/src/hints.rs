@@ -57,7 +57,7 @@ struct EmptyQuery<'a> {
 /// `query`, and optional `time` and the options of `query`.
 pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let engine = served.queries.engine();
-    let expr = promql::parse_with(params.get("query"), engine.config().parser).map_err(QueryError::Parse)?;
+    let expr = served.parsed_query(&params).await?.map_err(QueryError::Parse)?;
     let riddle = EmptyQuery {
         served: &served,
         expr,

@@ -15,7 +15,7 @@ use crate::query_api::QueryApi;
 
 /// `/api/v1/labels`: optional `match[]`, `start`, `end`, `limit`.
 pub(crate) async fn names(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let request = request(&served, &params)?;
+    let request = request(&served, &params).await?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.label_names(&request).await?);
     Ok(texts(served.queries.read(reach(&params), run).await?))
 }
@@ -26,7 +26,7 @@ pub(crate) async fn values(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     if name.is_empty() {
         return Err(ApiError::BadData(format!("invalid label name: {name:?}")));
     }
-    let request = request(&served, &params)?;
+    let request = request(&served, &params).await?;
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.label_values(&name, &request).await?);
     Ok(texts(served.queries.read(reach(&params), run).await?))
 }
@@ -38,7 +38,7 @@ pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     }
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = served.selectors(&params).map_err(|reason| ApiError::parameter("match[]", reason))?;
+    let selectors = served.selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
     let found = served.queries.read(reach(&params), run).await?;
@@ -92,10 +92,10 @@ fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError>
     Ok(usize::try_from(count).ok().filter(|_| !is_all))
 }
 
-fn request(served: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError> {
+async fn request(served: &QueryApi, params: &Params) -> Result<LabelRequest, ApiError> {
     let limit = params.limit()?;
     let range = params.range()?;
-    let selectors = served.selectors(params).map_err(ApiError::BadData)?;
+    let selectors = served.selectors(params, ApiError::BadData).await?;
     Ok(LabelRequest { selectors, range, limit })
 }
 

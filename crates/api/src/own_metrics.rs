@@ -13,7 +13,7 @@ use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm,
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::json::{JsonWriter, Members};
-use crate::params::Params;
+use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 
 const METRIC_NAME: &str = "__name__";
@@ -45,10 +45,12 @@ struct OwnSeries {
 pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let pattern = match params.get("metric_name_pattern") {
         "" => None,
-        pattern => Some(
-            Matcher::new(MatchOp::Regex, METRIC_NAME, pattern)
-                .map_err(|error| ApiError::parameter("metric_name_pattern", error.to_string()))?,
-        ),
+        pattern => {
+            let pattern = pattern.to_owned();
+            let compile = move || Matcher::new(MatchOp::Regex, METRIC_NAME, pattern);
+            let matcher = parsing::off_thread(compile).await?;
+            Some(matcher.map_err(|error| ApiError::parameter("metric_name_pattern", error.to_string()))?)
+        }
     };
     // Collectors read files, so they run off the async threads.
     let read = tokio::task::spawn_blocking(move || families((served.metrics)().as_bytes())).await;

@@ -4,11 +4,13 @@
 //! A parameter that occurs in both is taken from the body first, as Go's `FormValue` does; repeated ones (`match[]`)
 //! are taken from both. The bytes of forms are read in `form`. Source of the texts: Prometheus `web/api/v1/api.go`.
 
+pub(crate) mod parsing;
+
 use axum::RequestExt;
 use axum::extract::{Path, Request};
 use http::HeaderMap;
 use model::{Matcher, TimeRange, TimestampMs};
-use promql::{ParserOptions, QUERY_BYTES_MAX};
+use promql::ParserOptions;
 
 use crate::{ApiError, form};
 
@@ -99,13 +101,9 @@ impl Params {
         }
     }
 
-    /// Returns the selectors of `match[]`, or a message about an invalid one.
-    pub(crate) fn selectors(&self, options: ParserOptions) -> Result<Vec<Vec<Matcher>>, String> {
-        let bytes: usize = self.all("match[]").map(str::len).sum();
-        if bytes > QUERY_BYTES_MAX {
-            return Err(format!("match[] has {bytes} bytes, more than the {QUERY_BYTES_MAX} allowed"));
-        }
-        self.all("match[]").map(|text| selector(text, options)).collect()
+    /// Returns the texts of `match[]`.
+    pub(crate) fn selector_texts(&self) -> Vec<String> {
+        self.all("match[]").map(str::to_owned).collect()
     }
 }
 

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use model::Matcher;
+use promql::{Expr, ParseError};
 
-use crate::params::Params;
+use crate::ApiError;
+use crate::params::{Params, parsing, selector};
 use crate::queries::Queries;
 use crate::sources::{Admin, ClusterSource, ProcessStatus, RulesSource, TargetsSource};
 
@@ -27,8 +29,19 @@ pub struct QueryApi {
 }
 
 impl QueryApi {
-    /// Returns the selectors of `match[]`, parsed with the engine's options, or a message about an invalid one.
-    pub(crate) fn selectors(&self, params: &Params) -> Result<Vec<Vec<Matcher>>, String> {
-        params.selectors(self.queries.engine().config().parser)
+    /// Returns the selectors of `match[]`, parsed with the engine's options; `invalid` makes the error from a message.
+    pub(crate) async fn selectors(
+        &self,
+        params: &Params,
+        invalid: fn(String) -> ApiError,
+    ) -> Result<Vec<Vec<Matcher>>, ApiError> {
+        let options = self.queries.engine().config().parser;
+        parsing::selectors(params.selector_texts(), options, selector).await?.map_err(invalid)
+    }
+
+    /// Returns the `query`, parsed with the engine's options. The inner error says why it is invalid.
+    pub(crate) async fn parsed_query(&self, params: &Params) -> Result<Result<Expr, ParseError>, ApiError> {
+        let options = self.queries.engine().config().parser;
+        parsing::promql_text(params.get("query"), move |text| promql::parse_with(text, options)).await
     }
 }

@@ -25,6 +25,7 @@ use proto::prometheus::{
 use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
 
 use crate::ApiError;
+use crate::params::parsing::{PATTERNS_BYTES_MAX, off_thread};
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
@@ -32,8 +33,6 @@ use crate::sources::Completeness;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How many queries one request has at most.
 const QUERIES_MAX: usize = 100;
-/// How much memory the patterns of all queries may take once they are compiled.
-const PATTERNS_BYTES_MAX: usize = 64 << 20;
 /// How many samples an answer has at most; Prometheus's default.
 const SAMPLES_MAX: usize = 50_000_000;
 
@@ -60,7 +59,7 @@ fn refuse(error: &ApiError) -> Response {
 async fn answer(served: &Arc<QueryApi>, body: Body) -> Result<Response, ApiError> {
     let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
     let body = body.map_err(|error| ApiError::BadData(error.to_string()))?;
-    let (queries, form) = decode(&body).map_err(ApiError::BadData)?;
+    let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     let memory = served.queries.engine().query_memory();
     let requests = &queries;
     let held = &memory;

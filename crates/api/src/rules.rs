@@ -29,7 +29,7 @@ struct Wanted {
 /// Optional `type` (`alert`, `record`), `rule_name[]`, `rule_group[]`, `file[]` and `match[]`; with `group_limit` this many groups at a
 /// time, from `group_next_token` on. With `exclude_alerts` the rules' alerts are left out.
 pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let wanted = Wanted::read(&served, &params)?;
+    let wanted = Wanted::read(&served, &params).await?;
     let limit = page_size(&params)?;
     let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
     let RuleGroups { mut groups, warnings } = served.rules.groups(alerts, &clusters(&params)).await?;
@@ -91,11 +91,12 @@ fn page_size(params: &Params) -> Result<usize, ApiError> {
 }
 
 impl Wanted {
-    fn read(served: &QueryApi, params: &Params) -> Result<Self, ApiError> {
+    async fn read(served: &QueryApi, params: &Params) -> Result<Self, ApiError> {
         let kind = params.get("type").to_lowercase();
         if !matches!(kind.as_str(), "" | "alert" | "record") {
             return Err(ApiError::parameter("type", format!("not supported value {kind:?}")));
         }
+        let selectors = served.selectors(params, ApiError::BadData).await?;
         // Grafana also sends these parameters with empty values.
         let list = |name: &'static str| {
             params.all(name).filter(|text| !text.is_empty()).map(str::to_owned).collect::<Vec<_>>()
@@ -104,7 +105,7 @@ impl Wanted {
             names: list("rule_name[]"),
             groups: list("rule_group[]"),
             files: list("file[]"),
-            selectors: served.selectors(params).map_err(ApiError::BadData)?,
+            selectors,
             kind,
         })
     }

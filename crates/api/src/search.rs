@@ -99,7 +99,7 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
     if range.end < range.start {
         return Err(ApiError::BadData("end timestamp must not be before start timestamp".to_owned()));
     }
-    let selectors = served.selectors(params).map_err(ApiError::BadData)?;
+    let selectors = served.selectors(params, ApiError::BadData).await?;
     let terms = Terms::read(params)?;
     let order = order(params, &terms)?;
     let limit = positive(params, "limit", LIMIT_DEFAULT)?;

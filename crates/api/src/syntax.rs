@@ -8,7 +8,7 @@ use promql::Expr;
 
 use crate::ApiError;
 use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
-use crate::params::Params;
+use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 
 /// `/api/v1/format_query`: the `query` on several lines where it is long.
@@ -35,9 +35,9 @@ async fn parsed<T: Send + 'static>(
 ) -> Result<T, ApiError> {
     let query = params.get("query").to_owned();
     let options = served.queries.engine().config().parser;
-    let work = tokio::task::spawn_blocking(move || {
+    let work = parsing::off_thread(move || {
         let expr = promql::parse_with(&query, options);
         make(&expr.map_err(|error| ApiError::parameter("query", error.to_string()))?)
     });
-    work.await.map_err(|error| ApiError::Internal(format!("the query could not be parsed: {error}")))?
+    work.await?
 }

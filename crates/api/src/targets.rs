@@ -8,7 +8,7 @@ use model::{ErrorKind, TimestampMs};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
-use crate::params::{Params, selector};
+use crate::params::{Params, parsing, selector};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{ActiveTarget, RelabelStep, TargetMetadata, Targets, TargetsMetadata};
@@ -67,8 +67,11 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     };
     let matchers = match params.get("match_target") {
         "" => Vec::new(),
-        text => selector(text, served.queries.engine().config().parser)
-            .map_err(|reason| ApiError::parameter("match_target", reason))?,
+        text => {
+            let options = served.queries.engine().config().parser;
+            let parsed = parsing::promql_text(text, move |text| selector(text, options)).await?;
+            parsed.map_err(|reason| ApiError::parameter("match_target", reason))?
+        }
     };
     let family = params.get("metric").to_owned();
     let mut found = match limit {

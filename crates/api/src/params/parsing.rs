@@ -1,0 +1,109 @@
+//! Parses queries and selectors without holding up the async threads.
+//!
+//! A few bytes of a regular expression may take megabytes, and a tenth of a second, to compile. Short texts without
+//! one are parsed where the caller runs: a listing takes less than a millisecond, so a change of threads would show.
+
+use model::Matcher;
+use promql::{ParserOptions, QUERY_BYTES_MAX};
+
+use crate::ApiError;
+
+/// The longest text that is parsed on an async thread.
+const INLINE_BYTES_MAX: usize = 4096;
+/// How much memory the patterns of one request may take once they are compiled.
+pub(crate) const PATTERNS_BYTES_MAX: usize = 64 << 20;
+
+/// Returns the matchers of one selector, or a message if it is invalid.
+pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, String>;
+
+/// Runs a parser off the async threads; fails only when it panics or the process stops.
+pub(crate) async fn off_thread<T: Send + 'static>(
+    parse: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let parsed = tokio::task::spawn_blocking(parse).await;
+    parsed.map_err(|error| ApiError::Internal(format!("the request could not be parsed: {error}")))
+}
+
+/// Parses PromQL, off the async threads when that may take a while.
+pub(crate) async fn promql_text<T: Send + 'static>(
+    text: &str,
+    parse: impl FnOnce(&str) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    if is_quick(&[text]) {
+        return Ok(parse(text));
+    }
+    let text = text.to_owned();
+    off_thread(move || parse(&text)).await
+}
+
+/// Parses the selectors of `match[]`, off the async threads when that may take a while. The inner error is a message
+/// about an invalid selector, or a limit that all exceed together.
+pub(crate) async fn selectors(
+    texts: Vec<String>,
+    options: ParserOptions,
+    parse: ParseSelector,
+) -> Result<Result<Vec<Vec<Matcher>>, String>, ApiError> {
+    if is_quick(&texts) {
+        return Ok(selectors_within(PATTERNS_BYTES_MAX, &texts, options, parse));
+    }
+    off_thread(move || selectors_within(PATTERNS_BYTES_MAX, &texts, options, parse)).await
+}
+
+/// Returns whether texts are short and have no regular expression, which follows `=~` or `!~`.
+fn is_quick(texts: &[impl AsRef<str>]) -> bool {
+    let bytes: usize = texts.iter().map(|text| text.as_ref().len()).sum();
+    bytes <= INLINE_BYTES_MAX && !texts.iter().any(|text| text.as_ref().contains('~'))
+}
+
+fn selectors_within(
+    patterns_bytes_max: usize,
+    texts: &[String],
+    options: ParserOptions,
+    parse: ParseSelector,
+) -> Result<Vec<Vec<Matcher>>, String> {
+    let bytes: usize = texts.iter().map(String::len).sum();
+    if bytes > QUERY_BYTES_MAX {
+        return Err(format!("match[] has {bytes} bytes, more than the {QUERY_BYTES_MAX} allowed"));
+    }
+    let mut selectors = Vec::with_capacity(texts.len());
+    let mut patterns_bytes = 0;
+    for text in texts {
+        let matchers = parse(text, options)?;
+        patterns_bytes += matchers.iter().map(Matcher::pattern_size_bytes).sum::<usize>();
+        if patterns_bytes > patterns_bytes_max {
+            return Err(format!(
+                "the regular expressions of match[] take more than the {patterns_bytes_max} bytes allowed: \
+                 use fewer or simpler ones"
+            ));
+        }
+        selectors.push(matchers);
+    }
+    Ok(selectors)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::params::selector;
+
+    #[test]
+    fn the_patterns_of_all_selectors_count_together() {
+        let text = r#"{a=~"x[0-9]+y"}"#;
+        let options = ParserOptions::default();
+        let one = selector(text, options).unwrap()[0].pattern_size_bytes();
+        let parse =
+            |count: usize| selectors_within(3 * one, &vec![text.to_owned(); count], options, selector);
+        assert_eq!(parse(3).unwrap().len(), 3);
+        assert!(parse(4).unwrap_err().starts_with("the regular expressions of match[] take more than"));
+    }
+
+    #[tokio::test]
+    async fn only_short_plain_texts_are_parsed_where_the_caller_runs() {
+        let caller = std::thread::current().id();
+        let long = "a".repeat(INLINE_BYTES_MAX + 1);
+        for (text, is_inline) in [(r#"up{a="b"}"#, true), (r#"up{a!~"b"}"#, false), (long.as_str(), false)] {
+            let thread = promql_text(text, |_| std::thread::current().id()).await.unwrap();
+            assert_eq!(thread == caller, is_inline, "{text}");
+        }
+    }
+}
