@@ -26,6 +26,8 @@ const PARTS_MAX: usize = 4;
 const RANGE_MS: i64 = 60_000;
 const LIMIT_DEFAULT: usize = 20;
 const LIMIT_MAX: usize = 1000;
+/// Each series of a part repeats the query; fewer are listed where these copies would take more than this.
+const REPEATED_BYTES_MAX: usize = 4 << 20;
 /// Labels are compared over this many of the series that changed the most.
 const COMPARED_MAX: usize = 10_000;
 const LABELS_MAX: usize = 5;
@@ -82,7 +84,7 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Api
     if range_ms <= 0 {
         return Err(ApiError::parameter("range", "it must be positive"));
     }
-    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
+    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(limit_max(params.get("query")));
     let engine = served.queries.engine();
     let options = options(&params, engine)?;
     let expr = served.parsed_query(&params).await?;
@@ -121,6 +123,11 @@ pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<Api
         });
     };
     Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
+}
+
+/// Returns how many series of each part may be listed for a query.
+fn limit_max(query: &str) -> usize {
+    (REPEATED_BYTES_MAX / query.len().max(1)).clamp(1, LIMIT_MAX)
 }
 
 async fn evaluate(
@@ -203,4 +210,16 @@ fn write_part(json: &mut JsonWriter, part: &Ranked) {
             });
         });
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_query_lists_fewer_series() {
+        for (bytes, expected) in [(0, LIMIT_MAX), (4096, LIMIT_MAX), (64 << 10, 64), (2 << 20, 2)] {
+            assert_eq!(limit_max(&"a".repeat(bytes)), expected, "{bytes}");
+        }
+    }
 }
