@@ -23,6 +23,8 @@ use crate::sources::{Asked, Reach, Steps};
 
 /// Maximum number of selectors checked per query.
 const SELECTORS_MAX: usize = 8;
+/// Maximum number of matchers checked per selector; each takes a read with all the others.
+const MATCHERS_MAX: usize = 16;
 const HINTS_MAX: usize = 3;
 /// How far back earlier samples are looked for, and in which steps.
 const PAST_MS: i64 = 86_400_000;
@@ -31,6 +33,10 @@ const PAST_STEP_MS: i64 = 300_000;
 const NAMES_MS: i64 = 3_600_000;
 /// Minimum Jaro-Winkler similarity of a suggested name.
 const LIKENESS_MIN: f64 = 0.86;
+/// Longer texts are not compared for similarity, which takes the product of both lengths.
+const COMPARED_CHARS_MAX: usize = 256;
+/// A text that is more than this many times as long as another cannot reach [`LIKENESS_MIN`].
+const LENGTH_RATIO_MAX: usize = 4;
 /// The time over which the sample interval is measured.
 const MEASURED_MS: i64 = 600_000;
 /// Ranges that people write, ms.
@@ -153,7 +159,7 @@ impl EmptyQuery<'_> {
 
     /// Finds the condition without which there are series, and suggests existing values.
     async fn wrong_label(&self, selector: NodeId, matchers: &[Matcher]) -> Result<Vec<Hint>, ApiError> {
-        for wrong in matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME) {
+        for wrong in matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME).take(MATCHERS_MAX) {
             let others: Vec<Matcher> = matchers.iter().filter(|matcher| *matcher != wrong).cloned().collect();
             if others.is_empty() || !self.matches(&others).await? {
                 continue;
@@ -276,8 +282,14 @@ impl EmptyQuery<'_> {
 
 /// Returns the entries of `known` that resemble the written text, most similar first.
 fn alike<'a>(written: &str, known: &'a [String]) -> Vec<&'a str> {
+    let written_chars = written.chars().count();
     let likeness = |name: &String| {
-        if name.starts_with(written) { 1.0 } else { strsim::jaro_winkler(written, name) }
+        if name.starts_with(written) {
+            return 1.0;
+        }
+        let chars = name.chars().count();
+        let longest = COMPARED_CHARS_MAX.min(LENGTH_RATIO_MAX * chars.min(written_chars));
+        if chars.max(written_chars) <= longest { strsim::jaro_winkler(written, name) } else { 0.0 }
     };
     let mut found: Vec<(f64, &String)> = known.iter().map(|name| (likeness(name), name)).collect();
     found.retain(|(likeness, _)| !written.is_empty() && *likeness >= LIKENESS_MIN);
@@ -285,4 +297,16 @@ fn alike<'a>(written: &str, known: &'a [String]) -> Vec<&'a str> {
         b.total_cmp(a).then_with(|| name.len().cmp(&other.len())).then_with(|| name.cmp(other))
     });
     found.into_iter().take(HINTS_MAX).map(|(_, name)| name.as_str()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_texts_are_alike_only_by_their_beginning() {
+        let long = "a".repeat(90_000);
+        let known = [format!("{long}b"), format!("b{long}"), "a".to_owned()];
+        assert_eq!(alike(&long, &known), [known[0].as_str()]);
+    }
 }

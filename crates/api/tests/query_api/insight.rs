@@ -77,3 +77,13 @@ async fn an_empty_result_has_a_reason_and_a_way_out() {
     assert!((1000..1300).contains(&time), "{hints}");
     assert_eq!(data("query_hints", &[("query", "up"), ("time", "500")]).await, json!([]));
 }
+
+#[tokio::test]
+async fn only_the_first_matchers_are_checked_for_a_hint() {
+    for (harmless, has_hint) in [(15, true), (16, false)] {
+        let matchers: Vec<String> = (0..harmless).map(|at| format!("a{at}=\"\"")).collect();
+        let query = format!("up{{{},job=\"c\"}}", matchers.join(","));
+        let hints = data("query_hints", &[("query", query.as_str()), ("time", "500")]).await;
+        assert_eq!(hints != json!([]), has_hint, "{query}: {hints}");
+    }
+}
