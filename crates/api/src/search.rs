@@ -33,6 +33,8 @@ const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 10_000;
 const BATCH_MAX: usize = 1000;
 const TERMS_MAX: usize = 32;
+/// The longest term; each is compared with every value.
+const TERM_BYTES_MAX: usize = 1024;
 /// Only this many characters of a value are compared with the terms.
 const COMPARED_CHARS_MAX: usize = 1024;
 
@@ -235,6 +237,10 @@ impl Terms {
         let given = params.all("search[]").count();
         if given > TERMS_MAX {
             let reason = format!("too many search[] terms: got {given}, maximum is {TERMS_MAX}");
+            return Err(ApiError::BadData(reason));
+        }
+        if let Some(bytes) = params.all("search[]").map(str::len).find(|bytes| *bytes > TERM_BYTES_MAX) {
+            let reason = format!("search[] term too long: got {bytes} bytes, maximum is {TERM_BYTES_MAX}");
             return Err(ApiError::BadData(reason));
         }
         let terms = params.all("search[]").filter(|term| !term.is_empty()).map(fold).collect();

@@ -61,3 +61,11 @@ async fn searches_say_what_is_wrong() {
         check_error(&format!("search/{path}"), 400, "bad_data", error).await;
     }
 }
+
+#[tokio::test]
+async fn terms_are_bounded() {
+    let path = format!("search/metric_names?search[]=up&search[]={}", "a".repeat(1025));
+    check_error(&path, 400, "bad_data", "search[] term too long: got 1025 bytes, maximum is 1024").await;
+    let path = format!("search/metric_names?{}", "search[]=a&".repeat(33));
+    check_error(&path, 400, "bad_data", "too many search[] terms: got 33, maximum is 32").await;
+}
