@@ -4,9 +4,10 @@
 //! are, unless histograms are configured to be native.
 
 use model::{Exemplar, LabelSet, TimestampMs};
+use storage::SeriesWrite;
 
 use crate::histograms;
-use crate::labels::{LabelPairs, label_set};
+use crate::labels::LabelPairs;
 use crate::translate::SeriesCollector;
 use crate::wire::{
     Exemplar as SentExemplar, ExponentialHistogramDataPoint, HistogramDataPoint, NumberDataPoint,
@@ -64,8 +65,7 @@ macro_rules! common {
 }
 
 /// Adds one float.
-fn add_float(out: &mut SeriesCollector<'_>, labels: LabelSet, when: PointTimes, value: f64) {
-    let series = out.series(labels);
+fn add_float(series: &mut SeriesWrite, when: PointTimes, value: f64) {
     series.samples.push((when.time_ms, if when.is_end { model::stale_nan() } else { value }));
     if when.start_ms != TimestampMs::ZERO && !when.is_end {
         series.starts.push((when.time_ms, when.start_ms));
@@ -81,9 +81,9 @@ impl DataPoint for NumberDataPoint {
             Some(number_data_point::Value::AsInt(value)) => value as f64,
             None => 0.0,
         };
-        let labels = label_set(labels, family, None);
-        add_float(out, labels.clone(), self.when(), value);
-        out.series(labels).exemplars.extend(self.exemplars.iter().map(exemplar));
+        let series = out.series(labels, family, None);
+        add_float(series, self.when(), value);
+        series.exemplars.extend(self.exemplars.iter().map(exemplar));
         Ok(())
     }
 }
@@ -95,15 +95,14 @@ impl DataPoint for HistogramDataPoint {
         let when = self.when();
         if out.rules.converts_histograms {
             let histogram = if when.is_end { histograms::stale() } else { histograms::explicit(self)? };
-            let series =
-                out.histogram(label_set(labels, family, None), when.time_ms, when.start_ms, histogram);
+            let series = out.histogram(labels, family, when.time_ms, when.start_ms, histogram);
             series.exemplars.extend(self.exemplars.iter().map(exemplar));
             return Ok(());
         }
         if let Some(sum) = self.sum {
-            add_float(out, label_set(labels, &format!("{family}_sum"), None), when, sum);
+            add_float(out.series(labels, &format!("{family}_sum"), None), when, sum);
         }
-        add_float(out, label_set(labels, &format!("{family}_count"), None), when, self.count as f64);
+        add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);
         let bucket = format!("{family}_bucket");
         let mut count = 0u64;
         let mut bounds = Vec::new();
@@ -112,16 +111,16 @@ impl DataPoint for HistogramDataPoint {
         for (bound, more) in given.filter(|(bound, _)| **bound != f64::INFINITY) {
             out.room()?;
             count = count.saturating_add(*more);
-            let labels = label_set(labels, &bucket, Some(("le", &model::float::format_plain(*bound))));
-            add_float(out, labels.clone(), when, count as f64);
-            bounds.push((*bound, labels));
+            let place = out.place(labels, &bucket, Some(("le", &model::float::format_plain(*bound))));
+            add_float(out.series_at(place), when, count as f64);
+            bounds.push((*bound, place));
         }
-        let last = label_set(labels, &bucket, Some(("le", "+Inf")));
-        add_float(out, last.clone(), when, self.count as f64);
+        let last = out.place(labels, &bucket, Some(("le", "+Inf")));
+        add_float(out.series_at(last), when, self.count as f64);
         bounds.push((f64::INFINITY, last));
         for exemplar in self.exemplars.iter().map(exemplar) {
-            if let Some((_, labels)) = bounds.iter().find(|(bound, _)| exemplar.value <= *bound) {
-                out.series(labels.clone()).exemplars.push(exemplar);
+            if let Some((_, place)) = bounds.iter().find(|(bound, _)| exemplar.value <= *bound) {
+                out.series_at(*place).exemplars.push(exemplar);
             }
         }
         Ok(())
@@ -134,7 +133,7 @@ impl DataPoint for ExponentialHistogramDataPoint {
     fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
         let when = self.when();
         let histogram = if when.is_end { histograms::stale() } else { histograms::exponential(self)? };
-        let series = out.histogram(label_set(labels, family, None), when.time_ms, when.start_ms, histogram);
+        let series = out.histogram(labels, family, when.time_ms, when.start_ms, histogram);
         series.exemplars.extend(self.exemplars.iter().map(exemplar));
         Ok(())
     }
@@ -145,14 +144,14 @@ impl DataPoint for SummaryDataPoint {
 
     fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
         let when = self.when();
-        add_float(out, label_set(labels, &format!("{family}_sum"), None), when, self.sum);
-        add_float(out, label_set(labels, &format!("{family}_count"), None), when, self.count as f64);
+        add_float(out.series(labels, &format!("{family}_sum"), None), when, self.sum);
+        add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);
         for quantile in &self.quantile_values {
             out.room()?;
             let shown = model::float::format_plain(quantile.quantile);
-            let labels = label_set(labels, family, Some(("quantile", &shown)));
+            let series = out.series(labels, family, Some(("quantile", &shown)));
             // A quantile is not a counter, so it has no start.
-            add_float(out, labels, PointTimes { start_ms: TimestampMs::ZERO, ..when }, quantile.value);
+            add_float(series, PointTimes { start_ms: TimestampMs::ZERO, ..when }, quantile.value);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
-use crate::labels::{ScopeLabels, label_set};
+use crate::labels::{LabelPairs, ScopeLabels, label_set};
 use crate::names::{NameKind, metric_name, unit_name};
 use crate::points::DataPoint;
 use crate::wire::metric::Data;
@@ -83,27 +83,43 @@ impl SeriesCollector<'_> {
         if self.label_bytes <= LABEL_BYTES_MAX { Ok(()) } else { Err(text()) }
     }
 
-    /// Returns the series of a label set.
-    pub(crate) fn series(&mut self, labels: LabelSet) -> &mut SeriesWrite {
+    /// Returns the index of the series with the labels that [`label_set`] builds; adds the series if it is new.
+    pub(crate) fn place(&mut self, pairs: &LabelPairs, name: &str, more: Option<(&str, &str)>) -> usize {
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
-        let place = *self.places.entry(labels).or_insert_with_key(|labels| {
+        *self.places.entry(label_set(pairs, name, more)).or_insert_with_key(|labels| {
             *label_bytes += labels.as_bytes().len();
             series.push(SeriesWrite::new(labels.clone()));
             series.len() - 1
-        });
-        &mut series[place]
+        })
+    }
+
+    /// Returns the series at an index from [`Self::place`].
+    pub(crate) fn series_at(&mut self, place: usize) -> &mut SeriesWrite {
+        &mut self.translation.request.series[place]
+    }
+
+    /// Returns the series that [`Self::place`] finds or adds.
+    pub(crate) fn series(
+        &mut self,
+        pairs: &LabelPairs,
+        name: &str,
+        more: Option<(&str, &str)>,
+    ) -> &mut SeriesWrite {
+        let place = self.place(pairs, name, more);
+        self.series_at(place)
     }
 
     /// Adds a histogram, and returns its series.
     pub(crate) fn histogram(
         &mut self,
-        labels: LabelSet,
+        pairs: &LabelPairs,
+        name: &str,
         time_ms: TimestampMs,
         start_ms: TimestampMs,
         histogram: FloatHistogram,
     ) -> &mut SeriesWrite {
-        let series = self.series(labels);
+        let series = self.series(pairs, name, None);
         series.histograms.push((time_ms, Arc::new(histogram)));
         if start_ms != TimestampMs::ZERO {
             series.starts.push((time_ms, start_ms));
@@ -187,7 +203,7 @@ impl SeriesCollector<'_> {
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
-        let series = self.series(label_set(&labels, "target_info", None));
+        let series = self.series(&labels, "target_info", None);
         for time_ms in times {
             // Several resources may have the same labels.
             if !series.samples.iter().any(|(known, _)| *known == time_ms) {
@@ -262,6 +278,30 @@ mod tests {
         }
     }
 
+    fn classic_histogram(bounds: &[f64], exemplars: &[f64]) -> Metric {
+        let exemplar = |value: &f64| crate::wire::Exemplar {
+            value: Some(crate::wire::exemplar::Value::AsDouble(*value)),
+            ..crate::wire::Exemplar::default()
+        };
+        let point = HistogramDataPoint {
+            bucket_counts: vec![0; bounds.len() + 1],
+            explicit_bounds: bounds.to_vec(),
+            exemplars: exemplars.iter().map(exemplar).collect(),
+            ..HistogramDataPoint::default()
+        };
+        let histogram = crate::wire::Histogram { data_points: vec![point], aggregation_temporality: 2 };
+        Metric { name: "h".into(), data: Some(metric::Data::Histogram(histogram)), ..Metric::default() }
+    }
+
+    /// Returns the values of the exemplars of each bucket's series.
+    fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
+        let sent = request(Vec::new(), vec![classic_histogram(bounds, exemplars)]);
+        let translation = translate(&sent, &OtlpConfig::default());
+        // The first series is the count.
+        let buckets = translation.request.series.iter().skip(1);
+        buckets.map(|series| series.exemplars.iter().map(|exemplar| exemplar.value).collect()).collect()
+    }
+
     fn shown(translation: &TranslatedRequest) -> Vec<String> {
         let series = translation.request.series.iter();
         series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
@@ -294,18 +334,16 @@ mod tests {
             ..OtlpConfig::default()
         };
         let long = vec![attribute("long", &"x".repeat(1 << 20))];
-        let histogram = HistogramDataPoint {
-            bucket_counts: vec![0; 1000],
-            explicit_bounds: (0..999).map(f64::from).collect(),
-            ..HistogramDataPoint::default()
-        };
-        let histogram = crate::wire::Histogram { data_points: vec![histogram], aggregation_temporality: 2 };
-        let data = Some(metric::Data::Histogram(histogram));
-        let metrics =
-            vec![Metric { name: "h".into(), data, ..Metric::default() }, gauge("x", &[(7, "a"), (8, "b")])];
+        let bounds: Vec<f64> = (0..999).map(f64::from).collect();
+        let metrics = vec![classic_histogram(&bounds, &[]), gauge("x", &[(7, "a"), (8, "b")])];
         let translation = translate(&request(long, metrics), &rules);
         assert_eq!(translation.rejected, 3);
         assert!(translation.request.series.len() < 70);
+    }
+
+    #[test]
+    fn equal_bounds_share_a_series() {
+        assert_eq!(exemplars_by_bucket(&[1.0; 1000], &[0.5, 2.0]), [[0.5], [2.0]]);
     }
 
     proptest! {
