@@ -105,7 +105,9 @@ impl DataPoint for HistogramDataPoint {
         add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);
         let bucket = format!("{family}_bucket");
         let mut count = 0u64;
-        let mut bounds = Vec::new();
+        // An exemplar belongs to the first bound that is not below it. Only a bound above all earlier ones can be
+        // that one, so these ascend in whatever order they were sent.
+        let mut bounds: Vec<(f64, usize)> = Vec::new();
         // The bucket of all observations is always there, also when it is given a bound.
         let given = self.explicit_bounds.iter().zip(&self.bucket_counts);
         for (bound, more) in given.filter(|(bound, _)| **bound != f64::INFINITY) {
@@ -113,14 +115,17 @@ impl DataPoint for HistogramDataPoint {
             count = count.saturating_add(*more);
             let place = out.place(labels, &bucket, Some(("le", &model::float::format_plain(*bound))));
             add_float(out.series_at(place), when, count as f64);
-            bounds.push((*bound, place));
+            if !bound.is_nan() && bounds.last().is_none_or(|(highest, _)| bound > highest) {
+                bounds.push((*bound, place));
+            }
         }
         let last = out.place(labels, &bucket, Some(("le", "+Inf")));
         add_float(out.series_at(last), when, self.count as f64);
         bounds.push((f64::INFINITY, last));
         for exemplar in self.exemplars.iter().map(exemplar) {
-            if let Some((_, place)) = bounds.iter().find(|(bound, _)| exemplar.value <= *bound) {
-                out.series_at(*place).exemplars.push(exemplar);
+            if !exemplar.value.is_nan() {
+                let (_, place) = bounds[bounds.partition_point(|(bound, _)| *bound < exemplar.value)];
+                out.series_at(place).exemplars.push(exemplar);
             }
         }
         Ok(())

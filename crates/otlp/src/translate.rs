@@ -346,6 +346,22 @@ mod tests {
         assert_eq!(exemplars_by_bucket(&[1.0; 1000], &[0.5, 2.0]), [[0.5], [2.0]]);
     }
 
+    #[test]
+    fn an_exemplar_goes_to_the_first_bound_that_is_not_below_it() {
+        let bounds = [f64::NAN, f64::NEG_INFINITY, 5.0, 1.0, f64::NAN, 7.0];
+        let exemplars = [f64::NAN, f64::NEG_INFINITY, 0.5, 5.0, 6.0, 8.0, f64::INFINITY];
+        let expected =
+            [vec![], vec![f64::NEG_INFINITY], vec![0.5, 5.0], vec![], vec![6.0], vec![8.0, f64::INFINITY]];
+        assert_eq!(exemplars_by_bucket(&bounds, &exemplars), expected);
+    }
+
+    #[test]
+    fn many_exemplars_find_their_bucket_among_many_bounds() {
+        let bounds: Vec<f64> = (0..20_000).map(f64::from).collect();
+        let found = exemplars_by_bucket(&bounds, &vec![1e9; 20_000]);
+        assert_eq!(found[20_000].len(), 20_000);
+    }
+
     proptest! {
         #[test]
         fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
