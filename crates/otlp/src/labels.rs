@@ -20,6 +20,8 @@ const SERVICE_NAMESPACE: &str = "service.namespace";
 const SERVICE_INSTANCE: &str = "service.instance.id";
 /// The attributes that make `job` and `instance`.
 const IDENTIFYING: [&str; 3] = [SERVICE_NAMESPACE, SERVICE_NAME, SERVICE_INSTANCE];
+/// What a label costs beside its text, so that many short labels do not count as little work.
+const LABEL_OVERHEAD_BYTES: usize = 16;
 
 /// Labels that are being built.
 pub(crate) type LabelPairs = BTreeMap<String, String>;
@@ -76,6 +78,11 @@ impl ScopeLabels {
             self.scope.insert(format!("otel_scope_{name}"), value.clone());
         }
         Ok(())
+    }
+
+    /// Returns the cost of copying these labels for one point.
+    pub(crate) fn cost_bytes(&self) -> u64 {
+        cost_bytes(&self.promoted) + cost_bytes(&self.scope) + cost_bytes(&self.identity)
     }
 
     /// Returns the labels of a point, without its name.
@@ -137,6 +144,11 @@ fn own_labels<'a>(
         }
     }
     Ok(pairs)
+}
+
+/// Returns the cost of copying labels. Empty ones count too: they are in no label set, but are read for each.
+pub(crate) fn cost_bytes(pairs: &LabelPairs) -> u64 {
+    pairs.iter().map(|(name, value)| (name.len() + value.len() + LABEL_OVERHEAD_BYTES) as u64).sum()
 }
 
 /// Builds a label set with a name and one more label, which win over others of the same name.

@@ -7,7 +7,7 @@ use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
-use crate::labels::{LabelPairs, ScopeLabels, label_set};
+use crate::labels::{LabelPairs, ScopeLabels, cost_bytes, label_set};
 use crate::names::{NameKind, metric_name, unit_name};
 use crate::points::DataPoint;
 use crate::wire::metric::Data;
@@ -21,6 +21,10 @@ const TARGET_INFO_MAX: i64 = 100;
 /// How many bytes the labels of all series of a request take at most: one long attribute of a resource would otherwise be
 /// multiplied by its points.
 const LABEL_BYTES_MAX: usize = 64 << 20;
+/// How many bytes of labels are built for a request at most, which bounds its time: they are built again for each point
+/// and bucket, also when the series is known or the point is left out. The largest body has room for two million
+/// buckets; this allows 2 KiB for each.
+const BUILT_BYTES_MAX: u64 = 4 << 30;
 
 /// A translated request.
 #[derive(Debug, Default, PartialEq)]
@@ -35,13 +39,7 @@ pub struct TranslatedRequest {
 
 /// Translates a request.
 pub fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> TranslatedRequest {
-    let mut out = SeriesCollector {
-        rules,
-        places: HashMap::new(),
-        label_bytes: 0,
-        translation: TranslatedRequest::default(),
-        times: None,
-    };
+    let mut out = SeriesCollector::new(rules);
     for resource in &request.resource_metrics {
         out.resource(resource);
     }
@@ -66,25 +64,46 @@ pub(crate) struct SeriesCollector<'a> {
     pub(crate) rules: &'a OtlpConfig,
     places: HashMap<LabelSet, usize>,
     label_bytes: usize,
+    /// Counts towards [`BUILT_BYTES_MAX`].
+    built_bytes: u64,
     translation: TranslatedRequest,
     /// The first and the last time of the current resource.
     times: Option<(TimestampMs, TimestampMs)>,
 }
 
-impl SeriesCollector<'_> {
-    /// Returns whether there is room for another series.
+impl<'a> SeriesCollector<'a> {
+    fn new(rules: &'a OtlpConfig) -> Self {
+        Self {
+            rules,
+            places: HashMap::new(),
+            label_bytes: 0,
+            built_bytes: 0,
+            translation: TranslatedRequest::default(),
+            times: None,
+        }
+    }
+
+    /// Returns whether there is room for another label set.
     ///
     /// # Errors
     /// A message when there is no room.
     pub(crate) fn room(&self) -> Result<(), String> {
-        let text = || {
-            format!("the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches")
-        };
-        if self.label_bytes <= LABEL_BYTES_MAX { Ok(()) } else { Err(text()) }
+        if self.label_bytes > LABEL_BYTES_MAX {
+            return Err(format!(
+                "the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches"
+            ));
+        }
+        if self.built_bytes > BUILT_BYTES_MAX {
+            return Err(format!(
+                "the labels of all points and buckets take more than {BUILT_BYTES_MAX} bytes: send smaller batches"
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the index of the series with the labels that [`label_set`] builds; adds the series if it is new.
     pub(crate) fn place(&mut self, pairs: &LabelPairs, name: &str, more: Option<(&str, &str)>) -> usize {
+        self.built_bytes += cost_bytes(pairs) + name.len() as u64;
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
         *self.places.entry(label_set(pairs, name, more)).or_insert_with_key(|labels| {
@@ -186,7 +205,10 @@ impl SeriesCollector<'_> {
 
     fn points<P: DataPoint>(&mut self, points: &[P], family: &str, origin: &ScopeLabels) {
         for point in points {
-            let labels = self.room().and_then(|()| origin.labels(point.attributes(), self.rules));
+            let labels = self.room().and_then(|()| {
+                self.built_bytes += origin.cost_bytes();
+                origin.labels(point.attributes(), self.rules)
+            });
             if let Err(reason) = labels.and_then(|labels| point.add(family, &labels, self)) {
                 self.reject(1, reason);
                 continue;
@@ -360,6 +382,30 @@ mod tests {
         let bounds: Vec<f64> = (0..20_000).map(f64::from).collect();
         let found = exemplars_by_bucket(&bounds, &vec![1e9; 20_000]);
         assert_eq!(found[20_000].len(), 20_000);
+    }
+
+    #[test]
+    fn labels_count_each_time_they_are_built() {
+        let rules = OtlpConfig::default();
+        let too_coarse = crate::wire::ExponentialHistogramDataPoint { scale: -5, ..Default::default() };
+        let too_coarse = crate::wire::ExponentialHistogram {
+            data_points: vec![too_coarse; 20],
+            aggregation_temporality: 2,
+        };
+        let data = Some(metric::Data::ExponentialHistogram(too_coarse));
+        for (metric, rejected) in [
+            (gauge("x", &[(7, ""); 20]), 16),
+            (classic_histogram(&[1.0; 20], &[]), 2),
+            (Metric { name: "h".into(), data, ..Metric::default() }, 21),
+        ] {
+            let long = vec![attribute("service.name", &"x".repeat(1000))];
+            let sent = request(long, vec![metric, gauge("late", &[(7, "")])]);
+            let mut out = SeriesCollector::new(&rules);
+            out.built_bytes = BUILT_BYTES_MAX - 10_000;
+            out.resource(&sent.resource_metrics[0]);
+            assert_eq!(out.translation.rejected, rejected);
+            assert!(out.room().is_err_and(|reason| reason.contains("all points and buckets")));
+        }
     }
 
     proptest! {
