@@ -1,6 +1,6 @@
 //! Translates a request to a write.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use config::OtlpConfig;
@@ -59,6 +59,13 @@ fn in_time_order<T>(points: &mut [T], time_ms: impl Fn(&T) -> TimestampMs) {
     }
 }
 
+/// The times of the first samples of a series.
+#[derive(Default)]
+struct KnownTimes {
+    times: HashSet<TimestampMs>,
+    samples_read: usize,
+}
+
 /// Collects the samples of each series.
 pub(crate) struct SeriesCollector<'a> {
     pub(crate) rules: &'a OtlpConfig,
@@ -69,6 +76,8 @@ pub(crate) struct SeriesCollector<'a> {
     translation: TranslatedRequest,
     /// The first and the last time of the current resource.
     times: Option<(TimestampMs, TimestampMs)>,
+    /// By the index of a series of `target_info`: several resources may have the same labels.
+    target_info_times: HashMap<usize, KnownTimes>,
 }
 
 impl<'a> SeriesCollector<'a> {
@@ -80,6 +89,7 @@ impl<'a> SeriesCollector<'a> {
             built_bytes: 0,
             translation: TranslatedRequest::default(),
             times: None,
+            target_info_times: HashMap::new(),
         }
     }
 
@@ -225,13 +235,12 @@ impl<'a> SeriesCollector<'a> {
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
-        let series = self.series(&labels, "target_info", None);
-        for time_ms in times {
-            // Several resources may have the same labels.
-            if !series.samples.iter().any(|(known, _)| *known == time_ms) {
-                series.samples.push((time_ms, 1.0));
-            }
-        }
+        let place = self.place(&labels, "target_info", None);
+        let samples = &mut self.translation.request.series[place].samples;
+        let known = self.target_info_times.entry(place).or_default();
+        known.times.extend(samples[known.samples_read..].iter().map(|(time_ms, _)| *time_ms));
+        known.samples_read = samples.len();
+        samples.extend(times.filter(|time_ms| !known.times.contains(time_ms)).map(|time_ms| (time_ms, 1.0)));
         Ok(())
     }
 }
@@ -406,6 +415,21 @@ mod tests {
             assert_eq!(out.translation.rejected, rejected);
             assert!(out.room().is_err_and(|reason| reason.contains("all points and buckets")));
         }
+    }
+
+    #[test]
+    fn resources_with_the_same_labels_share_their_target_info() {
+        let resource = |at: u64| {
+            let attributes = vec![attribute("service.name", "shop"), attribute("host.name", "h")];
+            let first_ms = at % 600;
+            let metric = gauge("x", &[(first_ms, ""), (first_ms + 15_000_000, "")]);
+            request(attributes, vec![metric]).resource_metrics
+        };
+        let sent = ExportMetricsServiceRequest { resource_metrics: (0..700).flat_map(resource).collect() };
+        let translation = translate(&sent, &OtlpConfig::default());
+        let times = translation.request.series[1].samples.iter().map(|(time_ms, _)| time_ms.0);
+        let expected = (0..=100_i64).flat_map(|step| (0..600).map(move |at| step * TARGET_INFO_STEP_MS + at));
+        assert!(times.eq(expected));
     }
 
     proptest! {
