@@ -3,7 +3,7 @@
 
 use std::mem::size_of;
 
-use model::protobuf::{FieldValue, MessageFields};
+use model::protobuf::{FieldError, FieldValue, MessageFields};
 
 use crate::wire;
 
@@ -56,18 +56,21 @@ static VALUE: MessageShape =
 static VALUES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &VALUE)] };
 static ATTRIBUTES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
 
-/// Checks that a protobuf request is not too large once decoded. The decoder reports malformed bytes.
+/// Checks that a protobuf request is not too large once decoded.
 ///
 /// # Errors
-/// A message for the sender when the request is too large.
+/// A message for the sender when the request is too large, or when it cannot be weighed to its end: the decoder skips
+/// groups, which OTLP does not use, and would decode whatever follows them.
 pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
-    check(weigh(&REQUEST, bytes, DEPTH_MAX, bytes.len()))
+    let total = weigh(&REQUEST, bytes, DEPTH_MAX, bytes.len())
+        .map_err(|error| format!("not a protobuf of ExportMetricsServiceRequest: {error}"))?;
+    check(total)
 }
 
 /// Checks that a JSON request is not too large once decoded.
 ///
 /// # Errors
-/// Fails like [`check_protobuf`].
+/// A message for the sender when the request is too large.
 pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
     check(text.iter().filter(|byte| **byte == b'{').count() * OBJECT_BYTES)
 }
@@ -82,20 +85,20 @@ fn check(bytes: usize) -> Result<(), String> {
 }
 
 /// Adds the decoded size of the messages within a message; stops when the total is too large.
-fn weigh(shape: &MessageShape, bytes: &[u8], depth: usize, mut total: usize) -> usize {
+fn weigh(shape: &MessageShape, bytes: &[u8], depth: usize, mut total: usize) -> Result<usize, FieldError> {
     let mut fields = MessageFields::new("a message", bytes);
-    while let Ok(Some((number, value))) = fields.next() {
+    while let Some((number, value)) = fields.next()? {
         let inner = shape.fields.iter().find(|(of, _)| *of == number);
         if let (FieldValue::Bytes(message), Some((_, inner))) = (value, inner)
             && depth > 0
         {
-            total = weigh(inner, message, depth - 1, total + inner.bytes);
+            total = weigh(inner, message, depth - 1, total + inner.bytes)?;
         }
         if total > DECODED_BYTES_MAX {
             break;
         }
     }
-    total
+    Ok(total)
 }
 
 #[cfg(test)]
@@ -126,5 +129,14 @@ mod tests {
             crate::from_json(text.as_bytes()).is_err_and(|refusal| refusal.contains("send smaller batches"))
         );
         assert!(crate::from_json(b"{\"resourceMetrics\":[{},{}]}").is_ok());
+    }
+
+    #[test]
+    fn what_cannot_be_weighed_is_refused() {
+        // An empty group as field 15: before a resource, and within one.
+        for bytes in [[0x7b, 0x7c, 0x0a, 0], [0x0a, 2, 0x7b, 0x7c]] {
+            let refusal = crate::from_protobuf(&bytes).err().unwrap_or_default();
+            assert!(refusal.contains("an unknown wire type"), "{bytes:?}: {refusal}");
+        }
     }
 }
