@@ -72,7 +72,23 @@ pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
 /// # Errors
 /// A message for the sender when the request is too large.
 pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
-    check(text.iter().filter(|byte| **byte == b'{').count() * OBJECT_BYTES)
+    check(json_messages(text) * OBJECT_BYTES)
+}
+
+/// Counts what may become a message: objects, and lists within lists, since serde reads a struct from a list too.
+/// A list that is the value of a field is part of its object.
+fn json_messages(text: &[u8]) -> usize {
+    let mut messages = 0;
+    let mut previous = b' ';
+    for &byte in text {
+        match (previous, byte) {
+            (_, b' ' | b'\t' | b'\n' | b'\r') => continue,
+            (_, b'{') | (b'[' | b',', b'[') => messages += 1,
+            _ => {}
+        }
+        previous = byte;
+    }
+    messages
 }
 
 fn check(bytes: usize) -> Result<(), String> {
@@ -138,5 +154,11 @@ mod tests {
             let refusal = crate::from_protobuf(&bytes).err().unwrap_or_default();
             assert!(refusal.contains("an unknown wire type"), "{bytes:?}: {refusal}");
         }
+    }
+
+    #[test]
+    fn a_list_in_place_of_an_object_is_weighed() {
+        assert_eq!(json_messages(br#"{"resourceMetrics": [{}, {"scopeMetrics": []}]}"#), 3);
+        assert_eq!(json_messages(br#"{"resourceMetrics": [ [],[], []]}"#), 4);
     }
 }
