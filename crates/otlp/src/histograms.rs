@@ -5,8 +5,8 @@
 
 use model::FloatHistogram;
 use model::histogram::{
-    CUSTOM_BUCKETS_SCHEMA, EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN, HistogramSpan, SentHistogram,
-    SentSide,
+    CUSTOM_BUCKETS_SCHEMA, EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN, HISTOGRAM_BUCKETS_MAX,
+    HistogramSpan, SentHistogram, SentSide,
 };
 
 use crate::wire::{Buckets, ExponentialHistogramDataPoint, HistogramDataPoint};
@@ -79,6 +79,11 @@ fn side(buckets: impl Iterator<Item = (i64, u64)>) -> Result<SentSide, String> {
         match filled.last_mut().filter(|(last, _)| *last == index) {
             Some((_, sum)) => *sum = sum.wrapping_add(count),
             None => filled.push((index, count)),
+        }
+        if filled.len() > HISTOGRAM_BUCKETS_MAX {
+            return Err(format!(
+                "histogram has more than the {HISTOGRAM_BUCKETS_MAX} buckets that are stored: send fewer buckets"
+            ));
         }
     }
     let mut side = SentSide::default();
@@ -163,5 +168,12 @@ mod tests {
         let found = explicit(&point).unwrap();
         assert_eq!((found.schema, found.custom_bounds), (-53, vec![0.5, 1.0, 5.0]));
         assert_eq!((found.positive_spans[0].offset, found.positive_buckets), (1, vec![2.0, 1.0, 3.0]));
+    }
+
+    #[test]
+    fn too_many_buckets_are_not_laid_out() {
+        let buckets = |count: usize| (0..count as i64).map(|index| (index, 1));
+        assert_eq!(side(buckets(HISTOGRAM_BUCKETS_MAX)).unwrap().deltas.len(), HISTOGRAM_BUCKETS_MAX);
+        assert!(side(buckets(HISTOGRAM_BUCKETS_MAX + 1)).unwrap_err().contains("send fewer buckets"));
     }
 }

@@ -11,6 +11,11 @@ use crate::wire;
 const DECODED_BYTES_MAX: usize = 256 << 20;
 /// Maximum decoded size of one object of the JSON form.
 const OBJECT_BYTES: usize = 128;
+/// The field of [`BUCKETS`] that holds the counts.
+const COUNTS_FIELD: u32 = 2;
+/// How much a count of an exponential bucket grows at most when it is decoded: its bytes in the body, at least one, are
+/// in the total already.
+const COUNT_GROWTH_BYTES: usize = size_of::<u64>() - 1;
 /// How deep messages are weighed; the decoder refuses deeper ones.
 const DEPTH_MAX: usize = 100;
 
@@ -42,8 +47,9 @@ static HISTOGRAM: MessageShape =
 static EXPONENTIALS: MessageShape = MessageShape { bytes: 0, fields: &[(1, &EXPONENTIAL)] };
 static EXPONENTIAL: MessageShape = MessageShape {
     bytes: size_of::<wire::ExponentialHistogramDataPoint>(),
-    fields: &[(1, &ATTRIBUTE), (11, &EXEMPLAR)],
+    fields: &[(1, &ATTRIBUTE), (8, &BUCKETS), (9, &BUCKETS), (11, &EXEMPLAR)],
 };
+static BUCKETS: MessageShape = MessageShape { bytes: 0, fields: &[] };
 static SUMMARIES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &SUMMARY)] };
 static SUMMARY: MessageShape =
     MessageShape { bytes: size_of::<wire::SummaryDataPoint>(), fields: &[(6, &QUANTILE), (7, &ATTRIBUTE)] };
@@ -110,11 +116,22 @@ fn weigh(shape: &MessageShape, bytes: &[u8], depth: usize, mut total: usize) -> 
         {
             total = weigh(inner, message, depth - 1, total + inner.bytes)?;
         }
+        if std::ptr::eq(shape, &BUCKETS) && number == COUNTS_FIELD {
+            total += varints(value) * COUNT_GROWTH_BYTES;
+        }
         if total > DECODED_BYTES_MAX {
             break;
         }
     }
     Ok(total)
+}
+
+/// Counts the numbers of a repeated field: one, or packed.
+fn varints(value: FieldValue<'_>) -> usize {
+    match value {
+        FieldValue::Bytes(packed) => packed.iter().filter(|byte| **byte < 0x80).count(),
+        _ => 1,
+    }
 }
 
 #[cfg(test)]
@@ -160,5 +177,17 @@ mod tests {
     fn a_list_in_place_of_an_object_is_weighed() {
         assert_eq!(json_messages(br#"{"resourceMetrics": [{}, {"scopeMetrics": []}]}"#), 3);
         assert_eq!(json_messages(br#"{"resourceMetrics": [ [],[], []]}"#), 4);
+    }
+
+    #[test]
+    fn counts_of_exponential_buckets_are_weighed() {
+        let buckets = |bucket_counts: Vec<u64>| Some(wire::Buckets { offset: 3, bucket_counts });
+        let point = wire::ExponentialHistogramDataPoint {
+            positive: buckets(vec![1; 100]),
+            negative: buckets(vec![300; 10]),
+            ..Default::default()
+        };
+        let bytes = prost::Message::encode_to_vec(&point);
+        assert_eq!(weigh(&EXPONENTIAL, &bytes, DEPTH_MAX, 0), Ok(110 * COUNT_GROWTH_BYTES));
     }
 }
