@@ -276,6 +276,7 @@ impl<'t> TemplateRunner<'t> {
 
     fn template(&mut self, dot: &TemplateValue, call: &'t TemplateCall) -> Result<(), RunStop> {
         self.at = MessagePlace::Call(call);
+        self.count(1 + call.name.len() / TEXT_BYTES_PER_STEP)?;
         let Some(template) = self.setting.templates.get(&call.name) else {
             return self.fail(format!("template {} not defined", format::quote(&call.name)));
         };

@@ -32,6 +32,19 @@ fn what_takes_too_much_is_refused() {
     check_refused(values, bytes);
 }
 
+/// Spends nine tenths of the steps in little time, so that tests need not run through them.
+const MOST_STEPS: &str = r#"{{ $long := printf "%64000d" 1 }}{{ range 900 }}{{ $n := len $long }}{{ end }}"#;
+
+#[test]
+fn a_call_of_a_template_is_a_step() {
+    let mut text = r#"{{ define "0" }}{{ end }}"#.to_owned();
+    for level in 1..=25 {
+        let calls = format!(r#"{{{{ template "{}" }}}}"#, level - 1).repeat(3);
+        text.push_str(&format!(r#"{{{{ define "{level}" }}}}{calls}{{{{ end }}}}"#));
+    }
+    check_refused(&format!(r#"{text}{MOST_STEPS}{{{{ template "25" }}}}"#), "more than 1000000 steps");
+}
+
 #[test]
 fn what_is_nested_too_deeply_is_refused() {
     let nested = |open: &str, close: &str| format!("{}1{}", open.repeat(100_000), close.repeat(100_000));
