@@ -20,7 +20,8 @@ use crate::value::{SafeKind, TemplateValue};
 /// Templates by name.
 pub(crate) type Templates = BTreeMap<String, Arc<Template>>;
 
-/// Maximum steps per run: a step is a command, a round of a loop, or [`TEXT_BYTES_PER_STEP`] bytes of text.
+/// Maximum steps per run: a step is a command, an argument, a call of a template, a round of a loop, or
+/// [`TEXT_BYTES_PER_STEP`] bytes of text that are read or made.
 const STEPS_MAX: usize = 1_000_000;
 /// This many bytes of text in a value count as a step, so that steps bound the memory too.
 const TEXT_BYTES_PER_STEP: usize = 64;
@@ -245,7 +246,7 @@ impl<'t> TemplateRunner<'t> {
         }
         let inner = self.variables.len();
         while let Some((key, item)) = next {
-            self.count(1)?;
+            self.count(1 + text_steps(&key))?;
             self.set_loop_variables(pipeline, key, &item)?;
             let ending = self.nodes(&item, body)?;
             self.variables.truncate(inner);
@@ -318,6 +319,11 @@ impl<'t> TemplateRunner<'t> {
         }
         Ok(())
     }
+}
+
+/// Returns the cost of reading or copying a text in steps; other values have none.
+fn text_steps(value: &TemplateValue) -> usize {
+    value.as_text().map_or(0, |text| text.len() / TEXT_BYTES_PER_STEP)
 }
 
 /// Marks a value that the template already escaped, so that it is not escaped twice.

@@ -1,7 +1,7 @@
 //! Calls of functions and methods.
 
 use super::place::MessagePlace;
-use super::{RunStop, TEXT_BYTES_PER_STEP, TemplateRunner};
+use super::{RunStop, TEXT_BYTES_PER_STEP, TemplateRunner, text_steps};
 use crate::functions::{FunctionArguments, FunctionBody, FunctionFault, TemplateFunction};
 use crate::syntax::CommandOperand;
 use crate::value::TemplateValue;
@@ -44,11 +44,14 @@ impl<'t> TemplateRunner<'t> {
         }
         let mut values: Vec<TemplateValue> = of.into_iter().collect();
         for (number, arg) in args.iter().enumerate() {
+            self.count(1)?;
             values.push(self.argument(dot, function.kind_of(number), arg)?);
         }
         if let Some(last) = last {
             values.push(self.checked(function.kind_of(args.len()), last)?);
         }
+        let read: usize = values.iter().map(text_steps).sum();
+        self.count(read)?;
         let answer = match &function.run {
             FunctionBody::Pure(run) => run(&FunctionArguments(&values)),
             FunctionBody::Within(run) => run(self.setting.surroundings, &FunctionArguments(&values)),
@@ -56,7 +59,10 @@ impl<'t> TemplateRunner<'t> {
         };
         match answer {
             Ok(value) => {
-                self.count(size_in_steps(&value))?;
+                // All other functions share the items of the lists that they return.
+                let copied = if name == "query" { text_bytes(&value) / TEXT_BYTES_PER_STEP } else { 0 };
+                // Text that passes through a function counts once.
+                self.count((size_in_steps(&value) + copied).saturating_sub(read))?;
                 Ok(value)
             }
             Err(FunctionFault::Asks(query)) => Err(RunStop::Asks(query)),
@@ -77,6 +83,7 @@ impl<'t> TemplateRunner<'t> {
     ) -> Result<TemplateValue, RunStop> {
         let mut value = TemplateValue::Nil;
         for arg in args {
+            self.count(1)?;
             value = self.argument(dot, crate::functions::ArgumentKind::Any, arg)?;
             if value.is_true() == decisive {
                 return Ok(value);
@@ -89,9 +96,18 @@ impl<'t> TemplateRunner<'t> {
 /// Returns the cost of a new value in steps, so that a run cannot fill the memory.
 fn size_in_steps(value: &TemplateValue) -> usize {
     match value {
-        TemplateValue::String(text) | TemplateValue::Safe(_, text) => text.len() / TEXT_BYTES_PER_STEP,
         TemplateValue::List(list) => list.len(),
         TemplateValue::Map(map) => map.len(),
-        _ => 0,
+        _ => text_steps(value),
+    }
+}
+
+/// Returns the length of all texts in a value, the keys of maps included.
+fn text_bytes(value: &TemplateValue) -> usize {
+    match value {
+        TemplateValue::List(list) => list.iter().map(text_bytes).sum(),
+        TemplateValue::Map(map) => map.iter().map(|(key, item)| key.len() + text_bytes(item)).sum(),
+        TemplateValue::Record(record) => record.iter().map(|(_, field)| text_bytes(field)).sum(),
+        _ => value.as_text().map_or(0, str::len),
     }
 }

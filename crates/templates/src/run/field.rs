@@ -1,7 +1,7 @@
 //! Commands and operands: constants, variables, and chains of fields.
 
 use super::place::MessagePlace;
-use super::{RunStop, TemplateRunner};
+use super::{RunStop, TemplateRunner, text_steps};
 use crate::functions::ArgumentKind;
 use crate::syntax::{CommandOperand, OperandTerm, PipelineCommand};
 use crate::time::GoDuration;
@@ -74,7 +74,9 @@ impl<'t> TemplateRunner<'t> {
             OperandTerm::Nil if kind.takes_nil() => return Ok(TemplateValue::Nil),
             OperandTerm::Nil => return self.fail(format!("cannot assign nil to {}", kind.name())),
             OperandTerm::Bool(_) | OperandTerm::Number(_) | OperandTerm::String(..) => {
-                return self.constant(kind, operand);
+                let value = self.constant(kind, operand)?;
+                self.count(text_steps(&value))?;
+                return Ok(value);
             }
             OperandTerm::Dot => dot.clone(),
             OperandTerm::Fields(names) => self.chain(dot, dot.clone(), operand, names, &[], None)?,
@@ -140,6 +142,7 @@ impl<'t> TemplateRunner<'t> {
         last: Option<TemplateValue>,
     ) -> Result<TemplateValue, RunStop> {
         let Some((end, names)) = names.split_last() else { return Ok(value) };
+        self.count(names.len())?;
         let mut value = value;
         for name in names {
             value = self.field(dot, value, operand, name, &[], None)?;

@@ -1,9 +1,17 @@
 //! No template panics, and none runs on without end.
 
 use proptest::prelude::*;
-use templates::{EscapeMode, TemplateSet, TemplateValue, ZonedTime, check_alert_template};
+use templates::{
+    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, QueryAnswers, QuerySample, TemplateError,
+    TemplateSet, TemplateValue, ZonedTime, check_alert_template,
+};
 
 use crate::sample;
+
+fn expand(text: &str, answers: &QueryAnswers) -> Result<ExpandOutcome, TemplateError> {
+    let data = AlertData { labels: &[], external_labels: &[], external_url: "", value: 0.0, now_ms: 0 };
+    AlertTemplate::parse("t", text)?.expand(&data, answers)
+}
 
 fn check_refused(text: &str, cause: &str) {
     let error = sample::alert(text).expect_err("it goes past a limit").to_string();
@@ -43,6 +51,28 @@ fn a_call_of_a_template_is_a_step() {
         text.push_str(&format!(r#"{{{{ define "{level}" }}}}{calls}{{{{ end }}}}"#));
     }
     check_refused(&format!(r#"{text}{MOST_STEPS}{{{{ template "25" }}}}"#), "more than 1000000 steps");
+}
+
+#[test]
+fn arguments_and_texts_are_steps() {
+    assert_eq!(sample::alert(MOST_STEPS).expect("it is within the limits"), "");
+    for body in [
+        format!("if and{} }}}}{{{{ end", " 1".repeat(1000)),
+        format!("$x := eq 0{}", " 1".repeat(1000)),
+        format!("$x := \"{}\"", "x".repeat(64_000)),
+        r#"$x := match "y" $long"#.to_owned(),
+    ] {
+        let text = format!("{MOST_STEPS}{{{{ range 200 }}}}{{{{ {body} }}}}{{{{ end }}}}");
+        check_refused(&text, "more than 1000000 steps");
+    }
+}
+
+#[test]
+fn the_labels_in_the_answer_to_a_query_are_steps() {
+    let series = QuerySample { labels: vec![("a".to_owned(), "x".repeat(100_000))], value: 1.0 };
+    let answers = QueryAnswers::from([("q".to_owned(), Ok(vec![series]))]);
+    let error = expand(r#"{{ range 1000 }}{{ $x := query "q" }}{{ end }}"#, &answers).expect_err("100 MB");
+    assert!(error.to_string().contains("more than 1000000 steps"), "{error}");
 }
 
 #[test]
