@@ -1,5 +1,6 @@
 //! Templates in rule files: the labels and annotations of an alert.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -116,6 +117,7 @@ impl AlertTemplate {
         answers: &QueryAnswers,
     ) -> Result<ExpandOutcome, TemplateError> {
         let surroundings = FunctionContext {
+            asked: RefCell::default(),
             now: ZonedTime::from_unix_ms(data.now_ms),
             external_url: data.external_url,
             answers,

@@ -11,6 +11,9 @@ mod json;
 pub(crate) mod notifications;
 mod text;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use crate::alert::QueryAnswers;
 use crate::time::ZonedTime;
 use crate::value::{ElementKind, TemplateValue};
@@ -41,6 +44,8 @@ pub(crate) struct FunctionContext<'a> {
     pub(crate) now: ZonedTime,
     pub(crate) external_url: &'a str,
     pub(crate) answers: &'a QueryAnswers,
+    /// The queries of this run; `answers` also has those of other templates and alerts.
+    pub(crate) asked: RefCell<BTreeSet<String>>,
     /// The labels that `routeLabels` looks up.
     pub(crate) route_labels: TemplateValue,
 }

@@ -1,5 +1,6 @@
 //! Templates of notifications: files that define templates by name, and texts that call them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -87,6 +88,7 @@ impl TemplateSet {
     ) -> Result<String, TemplateError> {
         let (main, templates) = self.parse(name, text, mode)?;
         let surroundings = FunctionContext {
+            asked: RefCell::default(),
             now: now.clone(),
             external_url: "",
             answers: &BTreeMap::new(),

@@ -100,12 +100,14 @@ static FUNCTIONS: &[TemplateFunction] = &[
 /// Returns the answer to a query, or asks for it.
 fn query(surroundings: &FunctionContext<'_>, args: &FunctionArguments<'_>) -> CallResult {
     let query = args.text(0);
+    let mut asked = surroundings.asked.borrow_mut();
+    asked.insert(query.to_owned());
+    if asked.len() > QUERIES_MAX {
+        return Err(format!("more than {QUERIES_MAX} queries").into());
+    }
     match surroundings.answers.get(query) {
         Some(Ok(samples)) => Ok(TemplateValue::list_of(&SAMPLES, samples.iter().map(sample_value).collect())),
         Some(Err(cause)) => Err(cause.as_str().into()),
-        None if surroundings.answers.len() >= QUERIES_MAX => {
-            Err(format!("more than {QUERIES_MAX} queries").into())
-        }
         None => Err(FunctionFault::Asks(query.to_owned())),
     }
 }

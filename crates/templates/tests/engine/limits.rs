@@ -104,6 +104,18 @@ fn a_template_asks_ten_queries() {
 }
 
 #[test]
+fn only_its_own_queries_count_against_a_template() {
+    let answers: QueryAnswers = (0..20).map(|number| (format!("q{number}"), Ok(Vec::new()))).collect();
+    let ask = |count: usize| {
+        let known = format!(r#"{{{{ range {count} }}}}{{{{ $x := query (printf "q%d" .) }}}}{{{{ end }}}}"#);
+        expand(&format!(r#"{known}{known}{{{{ query "new" }}}}"#), &answers)
+    };
+    assert_eq!(ask(9).expect("it is the tenth"), ExpandOutcome::Asks("new".to_owned()));
+    let error = ask(10).expect_err("it is the eleventh");
+    assert!(error.to_string().contains("more than 10 queries"), "{error}");
+}
+
+#[test]
 fn an_error_names_line_and_column() {
     let error =
         check_alert_template("summary", "a\nb {{ $labels.x }} {{ nosuch }}").expect_err("no such function");
