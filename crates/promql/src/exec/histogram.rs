@@ -121,6 +121,7 @@ impl HistogramInput<'_> {
             for (row, series) in part.series.iter().enumerate() {
                 self.meter.check()?;
                 kept.make_room(&mut vector.values, vector.steps)?;
+                kept.grow((series.labels.as_bytes().len() + label.len() + text.len()) as u64)?;
                 let mut labels = series.labels.to_builder();
                 labels.set(label, &text);
                 let series = SeriesMeta { labels: labels.build(), drop_name: series.drop_name };

@@ -346,6 +346,22 @@ async fn label_values_are_reserved_before_they_are_built() {
 }
 
 #[tokio::test]
+async fn labels_of_new_rows_are_reserved_as_they_are_made() {
+    let long = format!(r#"label_replace(vector(time()), "a", "{}", "", "")"#, "x".repeat(300_000));
+    let buckets = format!(r#"label_replace({long}, "le", "+Inf", "", "")"#);
+    for rows in [
+        format!(r#"count_values without () ("v", {long})"#),
+        format!(r#"histogram_quantiles({buckets}, "q", time() / 1e6)"#),
+    ] {
+        let parser = ParserOptions::everything();
+        let config = EngineConfig { memory_bytes_max: 4 << 20, parser, ..EngineConfig::default() };
+        let query = format!("last_over_time({rows}[500s:1s])");
+        let error = instant(config, many(1), &query).await.map(|_| ()).expect_err(&rows[..20]);
+        assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
+    }
+}
+
+#[tokio::test]
 async fn what_info_reads_is_explained() {
     let config = EngineConfig { parser: ParserOptions::everything(), ..EngineConfig::default() };
     let data = memory(&["m{instance=\"a\"} 1", "target_info{instance=\"a\",v=\"1\"} 1"].map(str::to_owned));

@@ -1,8 +1,10 @@
 //! `count_values`: one series for each different value, sorted by labels, so that ties above do not depend on the steps.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use model::LabelSet;
+use storage::MemoryReservation;
 
 use super::{RowGroups, keeps};
 use crate::ast::AggregateExpr;
@@ -39,26 +41,27 @@ pub(super) fn evaluate(
                     continue;
                 }
                 let key = if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() };
-                if !row_of.contains_key(&key) {
-                    kept.make_room(&mut vector.values, vector.steps)?;
-                }
-                let index = *row_of.entry(key).or_insert_with(|| {
-                    let text = if is_kept { model::float::format_plain(*value) } else { String::new() };
-                    row_for(&mut vector, &mut known, &series, label, text)
-                });
+                let index = match row_of.entry(key) {
+                    Entry::Occupied(entry) => *entry.get(),
+                    Entry::Vacant(entry) => {
+                        let text = if is_kept { model::float::format_plain(*value) } else { String::new() };
+                        *entry.insert(row_for(&mut vector, &mut known, &series, label, text, &mut kept)?)
+                    }
+                };
                 count(&mut vector, index, step);
             }
             for (step, cell) in input.cells(*row as usize).unwrap_or_default().iter().enumerate() {
                 let Some(cell) = cell else { continue };
                 let text = if is_kept { cell.to_string() } else { String::new() };
-                if !row_of_text.contains_key(&text) {
-                    // The text is stored three times: here, in the labels, and in the index of labels.
-                    kept.grow(3 * text.len() as u64)?;
-                    kept.make_room(&mut vector.values, vector.steps)?;
-                }
-                let index = *row_of_text.entry(text).or_insert_with_key(|text| {
-                    row_for(&mut vector, &mut known, &series, label, text.clone())
-                });
+                let index = match row_of_text.entry(text) {
+                    Entry::Occupied(entry) => *entry.get(),
+                    Entry::Vacant(entry) => {
+                        // The key, and its copy from which the labels are built.
+                        kept.grow(2 * entry.key().len() as u64)?;
+                        let text = entry.key().clone();
+                        *entry.insert(row_for(&mut vector, &mut known, &series, label, text, &mut kept)?)
+                    }
+                };
                 count(&mut vector, index, step);
             }
         }
@@ -69,21 +72,27 @@ pub(super) fn evaluate(
     Ok(vector.sorted())
 }
 
-/// Returns the row for a value of a group; values that are not kept share one.
+/// Returns the row for a value of a group; values that are not kept share one. A new row is reserved in `kept`.
 fn row_for(
     vector: &mut VectorRows,
     known: &mut HashMap<LabelSet, usize>,
     group: &SeriesMeta,
     label: &str,
     value: String,
-) -> usize {
+    kept: &mut MemoryReservation,
+) -> Result<usize, QueryError> {
     let mut labels = group.labels.to_builder();
     labels.set(label, value);
-    *known.entry(labels.build()).or_insert_with_key(|labels| {
-        vector.series.push(SeriesMeta { labels: labels.clone(), drop_name: group.drop_name });
-        vector.values.resize(vector.values.len() + vector.steps, ABSENT);
-        vector.series.len() - 1
-    })
+    match known.entry(labels.build()) {
+        Entry::Occupied(entry) => Ok(*entry.get()),
+        Entry::Vacant(entry) => {
+            kept.grow(entry.key().as_bytes().len() as u64)?;
+            kept.make_room(&mut vector.values, vector.steps)?;
+            vector.series.push(SeriesMeta { labels: entry.key().clone(), drop_name: group.drop_name });
+            vector.values.resize(vector.values.len() + vector.steps, ABSENT);
+            Ok(*entry.insert(vector.series.len() - 1))
+        }
+    }
 }
 
 fn count(vector: &mut VectorRows, row: usize, step: usize) {

@@ -156,6 +156,7 @@ impl InfoJoin<'_> {
                 continue;
             }
             let labels = self.labels(&series.labels, &winners)?;
+            kept.grow(labels.as_bytes().len() as u64)?;
             let meta = SeriesMeta { labels, ..series.clone() };
             kept.make_room(&mut out.values, self.steps)?;
             out.push_cells(meta, base, row, |step| of_step[step] == Some(index));
