@@ -1,19 +1,22 @@
 //! Sorting: the order of an instant query's result.
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
+
+use model::LabelSet;
 
 use crate::exec::vector::VectorRows;
 use crate::function::FunctionKind as K;
 
 /// Puts the rows of an instant query into order: by their values, or by the labels that are named.
 pub(in super::super) fn evaluate(kind: K, vector: &mut VectorRows, labels: &[Box<[u8]>]) {
-    let labels: Vec<_> = labels.iter().map(|label| String::from_utf8_lossy(label)).collect();
+    let labels = deciding(vector.series.iter().map(|series| &series.labels), labels);
     let mut order: Vec<usize> = (0..vector.series.len()).collect();
     let by_label = |a: &usize, b: &usize| {
         let a = &vector.series[*a].labels;
         let b = &vector.series[*b].labels;
-        let by_chosen = labels.iter().map(|name| natural(a.get(name), b.get(name)));
-        by_chosen.fold(Ordering::Equal, Ordering::then).then_with(|| a.cmp(b))
+        let mut by_chosen = labels.iter().map(|name| natural(a.get(name), b.get(name)));
+        by_chosen.find(|order| order.is_ne()).unwrap_or_else(|| a.cmp(b))
     };
     match kind {
         K::Sort => order.sort_by(|a, b| nan_last(vector.values[*a], vector.values[*b])),
@@ -26,6 +29,15 @@ pub(in super::super) fn evaluate(kind: K, vector: &mut VectorRows, labels: &[Box
         _ => order.sort_by(|a, b| by_label(b, a)),
     }
     vector.choose(&order);
+}
+
+/// Returns the names that can decide a comparison: each once, and only if a series has it.
+fn deciding<'a>(series: impl Iterator<Item = &'a LabelSet>, names: &[Box<[u8]>]) -> Vec<&'a str> {
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let mut present: HashSet<&str> = series.flat_map(|labels| labels.iter().map(|(name, _)| name)).collect();
+    names.iter().filter_map(|name| present.take(&*String::from_utf8_lossy(name))).collect()
 }
 
 /// Orders floats with NaN above everything.
@@ -74,5 +86,12 @@ mod tests {
         let mut names = ["pod-10", "pod-9", "pod", "pod-09b", "node"];
         names.sort_by(|a, b| natural(a, b));
         assert_eq!(names, ["node", "pod", "pod-9", "pod-09b", "pod-10"]);
+    }
+
+    #[test]
+    fn repeated_and_absent_names_are_not_compared() {
+        let series = [LabelSet::from_pairs([("a", "1")]), LabelSet::from_pairs([("b", "1")])];
+        let names = ["b", "none", "b", "a"].map(|name| Box::<[u8]>::from(name.as_bytes()));
+        assert_eq!(deciding(series.iter(), &names), ["b", "a"]);
     }
 }
