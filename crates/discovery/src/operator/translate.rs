@@ -48,6 +48,13 @@ const RESOURCE_KEYS: [&str; 11] = [
 const ENDPOINT_KEYS: [&str; 8] =
     ["filterRunning", "interval", "path", "port", "portNumber", "relabelings", "targetPort", "url"];
 
+/// How large the jobs of a monitor may be together: its endpoints times the [`size`] of what each of them repeats.
+const REPEATED_SIZE_MAX: usize = 50_000;
+/// The size of a job without any setting: about the number of its rules.
+const BARE_JOB_SIZE: usize = 20;
+/// This many bytes of text count as much as one setting.
+const TEXT_BYTES_PER_SETTING: usize = 64;
+
 /// Returns the rule file of a `PrometheusRule`, without what Thanos alone understands, as the operator writes it.
 pub(super) fn rule_file(resource: &ResourceFacts, enforced: &EnforcedLimits) -> String {
     let mut groups = resource.spec["groups"].clone();
@@ -139,7 +146,7 @@ pub(super) fn service_monitor(
         job.name_endpoint(port.as_ref());
         job.finish(endpoint)
     };
-    endpoints(&spec["endpoints"])?.iter().enumerate().map(endpoint).collect()
+    endpoints(spec, "endpoints")?.iter().enumerate().map(endpoint).collect()
 }
 
 /// Translates a `PodMonitor`: one job for each of its endpoints.
@@ -173,7 +180,7 @@ pub(super) fn pod_monitor(resource: &ResourceFacts, secrets: &ReadSecrets) -> Re
         job.name_endpoint(port.as_ref());
         job.finish(endpoint)
     };
-    endpoints(&spec["podMetricsEndpoints"])?.iter().enumerate().map(endpoint).collect()
+    endpoints(spec, "podMetricsEndpoints")?.iter().enumerate().map(endpoint).collect()
 }
 
 /// Translates a `Probe`: one job, whose targets are probed by its prober.
@@ -261,12 +268,35 @@ fn port(endpoint: &Value) -> Option<PortReference> {
         .or_else(|| given("targetPort").map(PortReference::Target))
 }
 
-fn endpoints(value: &Value) -> Result<&[Value], String> {
-    match value {
-        Value::Null => Ok(&[]),
-        Value::Array(items) => Ok(items),
-        _ => Err("endpoints is not a list".to_owned()),
+/// Returns the endpoints of a monitor, unless their jobs would be too large: each repeats all other settings.
+fn endpoints<'a>(spec: &'a Value, key: &str) -> Result<&'a [Value], String> {
+    let items = match &spec[key] {
+        Value::Null => return Ok(&[]),
+        Value::Array(items) => items,
+        _ => return Err("endpoints is not a list".to_owned()),
+    };
+    let shared = spec.as_object().into_iter().flatten().filter(|(name, _)| name.as_str() != key);
+    let each = BARE_JOB_SIZE + shared.map(|(_, value)| size(value)).sum::<usize>();
+    if items.len().saturating_mul(each) > REPEATED_SIZE_MAX {
+        return Err(format!(
+            "{} endpoints with {each} settings each are more than {REPEATED_SIZE_MAX} settings; \
+             use fewer endpoints, target labels or selector terms, or split the monitor",
+            items.len()
+        ));
     }
+    Ok(items.as_slice())
+}
+
+/// Returns the number of settings in a value; a long text counts as several.
+fn size(value: &Value) -> usize {
+    let of_text = |text: &str| text.len() / TEXT_BYTES_PER_SETTING;
+    let within: usize = match value {
+        Value::String(text) => of_text(text),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(keys) => keys.iter().map(|(key, value)| of_text(key) + size(value)).sum(),
+        _ => 0,
+    };
+    1 + within
 }
 
 fn selector(value: &Value) -> Result<LabelSelector, String> {
@@ -420,5 +450,22 @@ impl<'a> JobBuilder<'a> {
         self.rules.extend(own.as_array().into_iter().flatten().cloned());
         self.keys.insert("relabel_configs".to_owned(), Value::Array(self.rules));
         Ok(Value::Object(self.keys))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_monitor_whose_endpoints_repeat_too_much_is_refused() {
+        let check = |count: usize, labels: Vec<String>| {
+            let spec = json!({"endpoints": vec![json!({}); count], "targetLabels": labels});
+            endpoints(&spec, "endpoints").map(<[Value]>::len)
+        };
+        assert_eq!(check(100, vec!["a".to_owned(); 100]), Ok(100));
+        assert!(check(3000, vec!["a".to_owned(); 3000]).is_err_and(|error| error.contains("split")));
+        assert!(check(100, vec!["a".repeat(100_000)]).is_err());
+        assert!(check(3000, Vec::new()).is_err());
     }
 }
