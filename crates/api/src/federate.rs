@@ -19,7 +19,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use http::{HeaderValue, StatusCode, header};
-use model::{Matcher, Samples, SlotAggregate, TimeRange};
+use model::{Matcher, SampleValue, Samples, SlotAggregate, TimeRange};
 use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples};
 
 use crate::ApiError;
@@ -83,7 +83,7 @@ async fn answer(
     let mut reserved = memory.empty();
     let written = tokio::task::spawn_blocking(move || {
         let newest = newest(&sets, range)?;
-        let bytes = newest.iter().map(|series| 3 * series.labels.as_bytes().len()).sum::<usize>();
+        let bytes = newest.iter().map(|series| label_bytes(series, format.wire)).sum::<usize>();
         reserved.grow(bytes as u64).map_err(storage::StorageError::from)?;
         let body = write(newest, format);
         Ok::<_, ApiError>(if takes_gzip { compress(&body) } else { body })
@@ -122,6 +122,19 @@ fn newest(sets: &[SeriesSet], range: TimeRange) -> Result<Vec<Newest>, ApiError>
     Ok(newest)
 }
 
+/// Returns the memory that the labels of a series take while the answer is written: two working copies, and one for each
+/// line.
+fn label_bytes(series: &Newest, wire: Wire) -> usize {
+    let lines = match &series.value {
+        SampleValue::Histogram(histogram) if wire == Wire::Text && histogram.uses_custom_buckets() => {
+            // The bucket `+Inf`, the sum and the count follow those with a bound.
+            histogram.custom_bounds.len() + 3
+        }
+        _ => 1,
+    };
+    (2 + lines) * series.labels.as_bytes().len()
+}
+
 /// Writes samples in the order of their names.
 fn write(newest: Vec<Newest>, format: FederateFormat) -> Vec<u8> {
     let newest = families::in_order(newest);
@@ -131,5 +144,33 @@ fn write(newest: Vec<Newest>, format: FederateFormat) -> Vec<u8> {
         Wire::Protobuf => protobuf::write(&families, format.escaping),
         Wire::ProtobufText => protobuf_text::write(&families, format.escaping, Layout::Lines),
         Wire::ProtobufCompactText => protobuf_text::write(&families, format.escaping, Layout::Compact),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::histogram::CUSTOM_BUCKETS_SCHEMA;
+    use model::{FloatHistogram, LabelSet, TimestampMs};
+
+    use super::*;
+
+    #[test]
+    fn labels_are_charged_for_each_line_of_a_classic_histogram() {
+        let histogram = FloatHistogram {
+            schema: CUSTOM_BUCKETS_SCHEMA,
+            custom_bounds: (0..20_u32).map(f64::from).collect(),
+            ..FloatHistogram::default()
+        };
+        let long = "x".repeat(4000);
+        let series = Newest {
+            labels: LabelSet::from_pairs([("__name__", "h"), ("long", long.as_str())]),
+            time_ms: TimestampMs(7),
+            value: SampleValue::Histogram(Arc::new(histogram)),
+        };
+        assert_eq!(label_bytes(&series, Wire::Protobuf), 3 * series.labels.as_bytes().len());
+        let charged = label_bytes(&series, Wire::Text);
+        let format = FederateFormat { wire: Wire::Text, escaping: config::EscapingScheme::AllowUtf8 };
+        let written = write(vec![series], format).len();
+        assert!((23 * long.len()..=charged).contains(&written), "{written} written, {charged} charged");
     }
 }
