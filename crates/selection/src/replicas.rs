@@ -113,7 +113,8 @@ fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
     samples
 }
 
-/// Merges all samples in time order; on equal timestamps the first replica wins.
+/// Merges all samples in time order; on equal timestamps the first replica wins. Samples keep their hidden counts and
+/// start timestamps.
 pub fn chain(first: Samples, second: Samples) -> Samples {
     let mut merged = Samples::default();
     let mut at = 0;
@@ -124,7 +125,7 @@ pub fn chain(first: Samples, second: Samples) -> Samples {
         let two = time_ms(&second, other);
         let is_first = two.is_none_or(|two| one.is_some_and(|one| one <= two));
         let (samples, position) = if is_first { (&first, at) } else { (&second, other) };
-        merged.push_value(samples.timestamps[position], TimestampMs::ZERO, samples.value(position));
+        merged.extend_from(samples, position..position + 1);
         at += usize::from(is_first);
         other += usize::from(!is_first || one == two);
     }
@@ -426,5 +427,15 @@ mod tests {
             &["0:1 15:1", "0:2 15:2 30:2", "7:3"],
             "0:1 7:3 15:1 30:2",
         );
+    }
+
+    #[test]
+    fn chains_keep_hidden_counts_and_start_timestamps() {
+        let slots = Samples { hidden: vec![2, 3], ..samples("10 20") };
+        let started = Samples { start_timestamps: vec![TimestampMs(1); 3], ..samples("5 20 30") };
+        let merged = chain(slots, started);
+        assert_eq!(merged.floats, [5.0, 10.0, 20.0, 30.0]);
+        assert_eq!(merged.hidden, [0, 2, 3, 0]);
+        assert_eq!(merged.start_timestamps, [1, 0, 0, 1].map(TimestampMs));
     }
 }
