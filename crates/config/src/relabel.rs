@@ -216,9 +216,12 @@ pub(crate) fn build_all(
 }
 
 /// Compiles a rule's expression. Prometheus compiles it with its anchors, so the error is that of the anchored expression.
-fn regexp(text: &str) -> Result<Regexp, String> {
-    Regexp::new(text).map_err(|error| {
-        let error = Regexp::new(&format!("^(?s:{text})$")).err().unwrap_or(error);
+fn regexp(text: &str, action: RelabelAction) -> Result<Regexp, String> {
+    // Long lists of metrics to keep have more groups than a pattern may have whose groups are used.
+    let uses_groups = matches!(action, RelabelAction::Replace | RelabelAction::LabelMap);
+    let compile = if uses_groups { Regexp::new } else { Regexp::for_matching };
+    compile(text).map_err(|error| {
+        let error = compile(&format!("^(?s:{text})$")).err().unwrap_or(error);
         let looks_around = ["(?!", "(?=", "(?<!", "(?<="].iter().any(|part| text.contains(part));
         let error = error.to_string();
         if looks_around {
@@ -244,7 +247,7 @@ fn build(
         None => RelabelAction::Replace,
     };
     let regex = match &raw.regex {
-        Some(_) => faults.convert(&place.key("regex"), raw.regex.as_ref(), regexp)?,
+        Some(_) => faults.convert(&place.key("regex"), raw.regex.as_ref(), |text| regexp(text, action))?,
         None => default.regex,
     };
     let mut source_labels = Vec::new();

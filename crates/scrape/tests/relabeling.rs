@@ -28,6 +28,13 @@ fn check(labels: &str, config: &str, expected: &str) {
 }
 
 #[test]
+fn a_list_to_keep_may_have_any_number_of_groups() {
+    let names: Vec<String> = (0..1000).map(|number| format!("m{number}_(a|b.*)")).collect();
+    let rule = format!("{{source_labels: [a], regex: '{}', action: keep}}", names.join("|"));
+    check("a=m999_bc", &rule, "a=m999_bc");
+}
+
+#[test]
 fn replace() {
     check(
         "a=foo b=bar",
