@@ -109,6 +109,7 @@ fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
     let mut samples = Samples::default();
     while cursor.advance() {
         samples.push_value(cursor.time_ms(), TimestampMs::ZERO, cursor.value());
+        samples.hide_last(cursor.hidden());
     }
     samples
 }
@@ -140,6 +141,8 @@ trait ReplicaCursor {
     fn seek(&mut self, time_ms: TimestampMs) -> bool;
     fn time_ms(&self) -> TimestampMs;
     fn value(&self) -> SampleValue;
+    /// Returns how many more samples a downsampled one stands for.
+    fn hidden(&self) -> u32;
     /// Raises this and all later floats to a last value, if this one is below.
     fn raise(&mut self, last: f64);
 }
@@ -209,6 +212,10 @@ impl ReplicaCursor for SingleReplica {
             // Adding zero would turn a staleness marker into a plain NaN, and -0 into 0.
             (value, _) => value,
         }
+    }
+
+    fn hidden(&self) -> u32 {
+        self.samples.hidden(self.next - 1)
     }
 
     fn raise(&mut self, last: f64) {
@@ -323,6 +330,10 @@ impl ReplicaCursor for ReplicaPair {
         self.taken().cursor.value()
     }
 
+    fn hidden(&self) -> u32 {
+        self.taken().cursor.hidden()
+    }
+
     fn raise(&mut self, last: f64) {
         for side in [&mut self.first, &mut self.second] {
             if side.is_there {
@@ -427,6 +438,13 @@ mod tests {
             &["0:1 15:1", "0:2 15:2 30:2", "7:3"],
             "0:1 7:3 15:1 30:2",
         );
+    }
+
+    #[test]
+    fn the_chosen_replica_keeps_its_hidden_counts() {
+        let slots = |hidden, times| Samples { hidden, ..samples(times) };
+        let replicas = vec![slots(vec![2, 3], "10 20"), slots(vec![7, 8, 9], "10 20 900000")];
+        assert_eq!(merge_replicas(replicas, ReplicaDedup::Penalty, SeriesKind::Any).hidden, [2, 3, 9]);
     }
 
     #[test]
