@@ -1,17 +1,18 @@
 #!/usr/bin/env python3
 """Installs the chart on the cluster that KUBECONFIG names, and lives through events under steady writes and queries.
 
-usage: live.py [--namespace norn-test] [--keep] [--two-clusters] HELM-ARGUMENTS...
+usage: live.py [--namespace norn-test] [--keep] [--only TEXT] [--two-clusters] [--kill-node COMMAND --start-node COMMAND] HELM-ARGUMENTS...
 
     live.py --set image.repository=registry.example.com/norn -f charts/norn/values-minio.yaml
     live.py --set image.repository=registry.example.com/norn --set objectStore.bucket=norn-test
     live.py --two-clusters --set image.repository=registry.example.com/norn --set objectStore.bucket={namespace}
 
 With --two-clusters there is another one in the namespace NAMESPACE-other, and each query is about both.
+With --kill-node, that command takes the power of a node on which each cluster has a pod; {node} in it is the node's name.
 Needs kubectl, helm, and three nodes. Clients go through the API server, so nothing has to be exposed. Without KUBECONFIG it says so
 and ends. The namespace is deleted at the end, unless --keep is given.
 """
-import argparse, json, os, pathlib, re, subprocess, sys, threading, time, urllib.error, urllib.parse, urllib.request
+import argparse, json, os, pathlib, re, shlex, subprocess, sys, threading, time, urllib.error, urllib.parse, urllib.request
 
 CHART = pathlib.Path(__file__).resolve().parent / "norn"
 READY_SECONDS_MAX = 300
@@ -48,11 +49,11 @@ class Cluster:
 class Load:
     """Writes one sample after another, each of which must be found in the end, and asks all the time."""
 
-    def __init__(self, cluster, clusters):
+    def __init__(self, cluster, clusters, target):
         self.clusters = clusters
         self.proxy = subprocess.Popen(["kubectl", "proxy", "--port=0"], stdout=subprocess.PIPE, text=True)
         port = re.search(r":(\d+)", self.proxy.stdout.readline())[1]
-        self.url = f"http://127.0.0.1:{port}/api/v1/namespaces/{cluster.namespace}/services/norn:http/proxy"
+        self.url = f"http://127.0.0.1:{port}/api/v1/namespaces/{cluster.namespace}/{target}/proxy"
         self.stopping, self.written, self.asked, self.faults, self.lost = threading.Event(), {}, 0, [], 0
         self.threads = [threading.Thread(target=target, daemon=True) for target in (self.write, self.ask, self.ask)]
 
@@ -148,12 +149,39 @@ def events(cluster, other, arguments):
     yield "broken image, rollback", broken_image
 
 
+def doomed_node(clusters):
+    """Returns a node on which each cluster has a pod, and a querier of the first cluster on another node."""
+    pods = [json.loads(one.kubectl("get", "pods", "-o", "json"))["items"] for one in clusters]
+    node = min(set.intersection(*({pod["spec"]["nodeName"] for pod in of_cluster} for of_cluster in pods)))
+    slices = json.loads(clusters[0].kubectl("get", "endpointslices", "-l", "kubernetes.io/service-name=norn", "-o", "json"))["items"]
+    port = next(port["port"] for port in slices[0]["ports"] if port["name"] == "http")
+    pod = next(endpoint["targetRef"]["name"] for endpoint in slices[0]["endpoints"] if endpoint["nodeName"] != node)
+    return node, f"pods/{pod}:{port}"
+
+
+def node_dies(clusters, node, options):
+    """Takes a node away until Kubernetes has noticed, and brings it back."""
+    subprocess.run(shlex.split(options.kill_node.format(node=node)), check=True)
+    try:
+        clusters[0].kubectl("wait", f"node/{node}", "--for=condition=Ready=Unknown", f"--timeout={READY_SECONDS_MAX}s")
+    finally:
+        subprocess.run(shlex.split(options.start_node.format(node=node)), check=True)
+    clusters[0].kubectl("wait", f"node/{node}", "--for=condition=Ready", f"--timeout={READY_SECONDS_MAX}s")
+    for one in clusters:
+        one.ready(3)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--namespace", default="norn-test")
     parser.add_argument("--keep", action="store_true")
     parser.add_argument("--two-clusters", action="store_true")
+    parser.add_argument("--kill-node")
+    parser.add_argument("--start-node")
+    parser.add_argument("--only", default="", help="only events whose name contains this")
     options, arguments = parser.parse_known_args()
+    if bool(options.kill_node) != bool(options.start_node):
+        parser.error("--kill-node and --start-node go together")
     if not os.environ.get("KUBECONFIG"):
         print("\n!!!! SKIPPED: KUBECONFIG names no cluster, so the chart is rendered and not installed\n")
         return
@@ -169,8 +197,16 @@ def main():
         one.ready(3)
     print(f"installed and ready after {time.time() - began:.0f} s")
     try:
-        for name, event in events(cluster, other, arguments):
-            with Load(cluster, 2 if other else 1) as load:
+        planned = [(name, event, "services/norn:http") for name, event in events(cluster, other, arguments)]
+        if options.kill_node:
+            # The API server waits for ever for a pod that dies under a request, so the load goes to one that survives.
+            clusters = [one for one in (cluster, other) if one]
+            node, survivor = doomed_node(clusters)
+            planned.insert(0, ("a node dies", lambda: node_dies(clusters, node, options), survivor))
+        for name, event, target in planned:
+            if options.only not in name:
+                continue
+            with Load(cluster, 2 if other else 1, target) as load:
                 began = time.time()
                 event()
                 took = time.time() - began
