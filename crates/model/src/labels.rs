@@ -4,12 +4,14 @@
 //! clone costs an increment, equality and hash run over the bytes. Lengths are those of [`crate::varint`]. An empty
 //! value is the same as an absent label, as in Prometheus, so it is never stored.
 
+mod filter;
 mod stored;
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
+pub use self::filter::NameFilter;
 pub use self::stored::LabelIter;
 use self::stored::{compare, stored_labels};
 use crate::unicode::is_printable;
@@ -115,19 +117,6 @@ impl LabelSet {
         Self(scratch.as_slice().into())
     }
 
-    /// Appends to `out` the stored form of the labels whose name is kept by a predicate; like
-    /// [`LabelSet::filtered`], but without creating a set.
-    pub fn filter_into(&self, keep: impl Fn(&str) -> bool, out: &mut Vec<u8>) {
-        let mut labels = self.iter();
-        loop {
-            let start = labels.offset;
-            let Some((name, _)) = labels.next() else { return };
-            if keep(name) {
-                out.extend_from_slice(&self.0[start..labels.offset]);
-            }
-        }
-    }
-
     /// Returns how many bytes are freed when this clone is dropped: none while another clone shares them.
     pub fn unshared_bytes(&self) -> usize {
         if Arc::strong_count(&self.0) > 1 { 0 } else { self.0.len() + ARC_HEADER_BYTES }
@@ -217,13 +206,17 @@ impl LabelSet {
         self.filtered(|name| names.contains(&name))
     }
 
-    /// Returns the set of the labels whose name is kept by a predicate; a clone if it keeps all.
+    /// Returns the set of the labels whose name is kept by a predicate. For many sets, a [`NameFilter`] is faster.
     pub fn filtered(&self, keep: impl Fn(&str) -> bool) -> Self {
-        if self.iter().all(|(name, _)| keep(name)) {
-            return self.clone();
-        }
         let mut bytes = Vec::with_capacity(self.0.len());
-        self.filter_into(keep, &mut bytes);
+        let mut labels = self.iter();
+        let mut start = 0;
+        while let Some((name, _)) = labels.next() {
+            if keep(name) {
+                bytes.extend_from_slice(&self.0[start..labels.offset]);
+            }
+            start = labels.offset;
+        }
         Self(bytes.into())
     }
 }

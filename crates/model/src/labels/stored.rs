@@ -47,6 +47,7 @@ fn long_text_at(bytes: &[u8], start: usize) -> Range<usize> {
 }
 
 /// Iterates over the labels of a stored form: the name of each, and its own stored form.
+#[inline]
 pub(super) fn stored_labels(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let name = (!bytes.is_empty()).then(|| text_at(bytes, 0))?;

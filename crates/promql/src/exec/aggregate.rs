@@ -13,6 +13,7 @@ mod stream;
 mod wave;
 
 use model::LabelSet;
+use model::labels::NameFilter;
 
 use self::state::AggregateState;
 pub(super) use self::stream::SeriesOperand;
@@ -71,12 +72,12 @@ impl RowGroups {
     }
 
     /// Groups rows by the labels whose names are kept.
-    pub(super) fn new(vector: &VectorRows, keep: impl Fn(&str) -> bool) -> Self {
+    pub(super) fn new(vector: &VectorRows, filter: &NameFilter<'_>) -> Self {
         let mut ids = LabelIds::default();
         let mut rows: Vec<Vec<u32>> = Vec::new();
         let mut drop_name = Vec::new();
         for (row, series) in vector.series.iter().enumerate() {
-            let id = ids.project(&series.labels, &keep) as usize;
+            let id = ids.project(&series.labels, filter) as usize;
             rows.resize_with(ids.len(), Vec::new);
             drop_name.resize(ids.len(), false);
             rows[id].push(row as u32);
@@ -87,10 +88,10 @@ impl RowGroups {
     }
 }
 
-/// Returns whether an aggregation's groups have a label.
-fn keeps(aggregate: &AggregateExpr, name: &str) -> bool {
-    let is_listed = aggregate.grouping.iter().any(|label| label == name);
-    if aggregate.without { !NAME_LABELS.contains(&name) && !is_listed } else { is_listed }
+/// Returns the labels that an aggregation's groups have.
+fn group_labels(aggregate: &AggregateExpr) -> NameFilter<'_> {
+    let listed = aggregate.grouping.iter().map(String::as_str);
+    if aggregate.without { NameFilter::without(listed.chain(NAME_LABELS)) } else { NameFilter::only(listed) }
 }
 
 /// Returns whether there is a histogram at a step at which samples are ranked at all.
@@ -128,7 +129,7 @@ impl Aggregation<'_> {
         let groups = if aggregate.grouping.is_empty() && !aggregate.without {
             RowGroups::all(&input)
         } else {
-            RowGroups::new(&input, |name| keeps(aggregate, name))
+            RowGroups::new(&input, &group_labels(aggregate))
         };
         let ignored = match (aggregate.op, &param) {
             (AggregateOp::Quantile, _) => Some((self.operand_span, true)),

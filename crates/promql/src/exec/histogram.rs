@@ -10,6 +10,7 @@ mod notes;
 use std::collections::HashSet;
 
 use model::FloatHistogram;
+use model::labels::NameFilter;
 use storage::MemoryReservation;
 
 use self::classic::ClassicBucket;
@@ -172,13 +173,14 @@ impl HistogramInput<'_> {
     /// Finds the histograms; floats without a readable bound are left out, with a warning.
     fn histograms(&self) -> Vec<HistogramRows> {
         let mut ids = LabelIds::default();
+        let without_bound = NameFilter::without([BOUND_LABEL]);
         let mut found: Vec<HistogramRows> = Vec::new();
         for (row, series) in self.vector.series.iter().enumerate() {
             if self.vector.row(row).iter().any(|value| !is_absent(*value)) {
                 let bound = series.labels.get(BOUND_LABEL);
                 match model::float::parse(bound).filter(|value| !value.is_nan()) {
                     Some(value) => {
-                        let id = ids.project(&series.labels, |label| label != BOUND_LABEL);
+                        let id = ids.project(&series.labels, &without_bound);
                         entry(&mut found, id, series).classic.push((value, row as u32));
                     }
                     None => self.meter.warn(self.span, notes::bad_bound(bound, self.metric_name(series))),

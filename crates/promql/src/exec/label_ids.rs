@@ -5,6 +5,7 @@
 
 use hashbrown::HashTable;
 use model::LabelSet;
+use model::labels::NameFilter;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Label sets with their ids.
@@ -19,10 +20,10 @@ pub(super) struct LabelIds {
 
 impl LabelIds {
     /// Returns the id of those labels of a set whose names are kept.
-    pub(super) fn project(&mut self, labels: &LabelSet, keep: impl Fn(&str) -> bool) -> u32 {
+    pub(super) fn project(&mut self, labels: &LabelSet, filter: &NameFilter<'_>) -> u32 {
         let mut bytes = std::mem::take(&mut self.scratch);
         bytes.clear();
-        labels.filter_into(keep, &mut bytes);
+        filter.write(labels, &mut bytes);
         let id = self.find(&bytes, |scratch| LabelSet::from_parts([bytes.as_slice()], scratch));
         self.scratch = bytes;
         id
@@ -71,7 +72,7 @@ mod tests {
     fn ids_count_different_sets_in_order() {
         let set = |pairs: &[(&str, &str)]| LabelSet::from_pairs(pairs.iter().copied());
         let mut ids = LabelIds::default();
-        let by_job = |name: &str| name == "job";
+        let by_job = &NameFilter::only(["job"]);
         assert_eq!(ids.project(&set(&[("__name__", "up"), ("job", "a")]), by_job), 0);
         assert_eq!(ids.project(&set(&[("job", "b"), ("pod", "x")]), by_job), 1);
         assert_eq!(ids.project(&set(&[("pod", "x")]), by_job), 2);

@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use model::LabelSet;
 use storage::MemoryReservation;
 
-use super::{RowGroups, keeps};
+use super::{RowGroups, group_labels};
 use crate::ast::AggregateExpr;
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
@@ -25,8 +25,8 @@ pub(super) fn evaluate(
         .filter(|label| !label.is_empty())
         .ok_or_else(|| QueryError::Execution(format!("invalid label name {}", quote_bytes(label))))?;
     // The value is put in before series are grouped: it hides a label of the same name, and `without` may drop it.
-    let groups = RowGroups::new(input, |name| name != label && keeps(aggregate, name));
-    let is_kept = !aggregate.without || keeps(aggregate, label);
+    let groups = RowGroups::new(input, &group_labels(aggregate).and_without([label]));
+    let is_kept = !aggregate.without || group_labels(aggregate).keeps(label);
     let mut vector = VectorRows::new(input.steps);
     let mut known: HashMap<LabelSet, usize> = HashMap::new();
     let mut kept = meter.block_memory();

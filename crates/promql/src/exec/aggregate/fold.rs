@@ -21,6 +21,9 @@ use crate::exec::vector::{ABSENT, VectorRows, is_absent};
 /// How many cells of input a worker takes at a time, at least.
 const CELLS_PER_TASK: usize = 1 << 14;
 
+/// How many steps of a quantile are gathered in one pass over the rows: one cache line of each.
+const COLUMNS_AT_ONCE: usize = 8;
+
 /// A stretch of steps of a few groups.
 struct FoldTask {
     groups: Range<usize>,
@@ -79,13 +82,20 @@ pub(super) fn quantiles(
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
     let mut vector = per_group(input, groups, 1, meter, |rows, steps, out| {
-        let mut values = Vec::with_capacity(rows.len());
-        for (step, cell) in steps.zip(out) {
-            values.clear();
-            let column = rows.iter().map(|row| input.values[*row as usize * input.steps + step]);
-            values.extend(column.filter(|value| !is_absent(*value)));
-            if !values.is_empty() {
-                *cell = quantile::quantile(q[step], &mut values);
+        let mut columns = vec![0.0; rows.len() * steps.len().min(COLUMNS_AT_ONCE)];
+        for (first, out) in steps.step_by(COLUMNS_AT_ONCE).zip(out.chunks_mut(COLUMNS_AT_ONCE)) {
+            let mut lengths = [0; COLUMNS_AT_ONCE];
+            for row in rows {
+                let values = &input.row(*row as usize)[first..first + out.len()];
+                for (column, (value, length)) in values.iter().zip(&mut lengths).enumerate() {
+                    // An absent value is overwritten by the next one.
+                    columns[column * rows.len() + *length] = *value;
+                    *length += usize::from(!is_absent(*value));
+                }
+            }
+            for (column, cell) in out.iter_mut().enumerate().filter(|(column, _)| lengths[*column] > 0) {
+                let values = &mut columns[column * rows.len()..][..lengths[column]];
+                *cell = quantile::quantile(q[first + column], values);
             }
         }
     })?;

@@ -5,6 +5,7 @@
 //! memory is one wave and the states. Where that saves nothing, or rows may have equal labels, the table is built.
 
 use model::LabelSet;
+use model::labels::{METRIC_NAME, NameFilter};
 use rayon::prelude::*;
 use storage::{QuerySeries, Samples};
 
@@ -13,7 +14,7 @@ use super::state::{
     AggregateState, CountState, DeviationState, GroupState, MaxState, MinState, VarianceState,
 };
 use super::wave::{WaveRow, WaveRows};
-use super::{Aggregation, keeps};
+use super::{Aggregation, group_labels};
 use crate::ast::{AggregateExpr, AggregateOp};
 use crate::error::QueryError;
 use crate::exec::EvalWorkers;
@@ -212,9 +213,9 @@ fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_remove
         return groups;
     }
     let mut ids = LabelIds::default();
-    let keep = |name: &str| keeps(aggregate, name) && !(names_removed && NAME_LABELS.contains(&name));
+    let filter = group_labels(aggregate).and_without(NAME_LABELS.into_iter().filter(|_| names_removed));
     for (one, group) in series.iter().zip(&mut groups.of_series) {
-        *group = ids.project(&one.labels, keep);
+        *group = ids.project(&one.labels, &filter);
     }
     groups.metas = ids.into_sets().into_iter().map(SeriesMeta::new).collect();
     groups
@@ -223,7 +224,12 @@ fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_remove
 /// Returns whether series stay different without their names.
 fn share_one_name(series: &[QuerySeries]) -> bool {
     let Some(first) = series.first() else { return true };
-    let [name, others @ ..] = NAME_LABELS.map(|label| first.labels.get(label));
-    others.iter().all(|other| other.is_empty())
-        && series.iter().all(|one| NAME_LABELS.map(|label| one.labels.get(label)) == [name, "", ""])
+    let name = first.labels.only(&[METRIC_NAME]);
+    let filter = NameFilter::only(NAME_LABELS);
+    let mut stored = Vec::new();
+    series.iter().all(|one| {
+        stored.clear();
+        filter.write(&one.labels, &mut stored);
+        stored == name.as_bytes()
+    })
 }

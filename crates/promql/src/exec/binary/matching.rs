@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use model::LabelSet;
+use model::labels::NameFilter;
 use smallvec::SmallVec;
 use storage::MemoryReservation;
 
@@ -38,6 +39,12 @@ pub(super) struct MatchGroup {
     pub(super) right: PerRow<u32>,
 }
 
+/// Returns the labels that `on` lists, or that `ignoring` does not.
+fn match_labels(matching: &VectorMatching) -> NameFilter<'_> {
+    let listed = matching.labels.iter().map(String::as_str);
+    if matching.on { NameFilter::only(listed) } else { NameFilter::without(listed) }
+}
+
 /// Sorts the rows of both sides into match groups, in order of first appearance on the left.
 pub(super) fn match_groups(
     matching: &VectorMatching,
@@ -46,13 +53,10 @@ pub(super) fn match_groups(
 ) -> Vec<MatchGroup> {
     let mut ids = LabelIds::default();
     let mut groups: Vec<MatchGroup> = Vec::new();
-    let is_signature = |name: &str| {
-        let is_listed = matching.labels.iter().any(|label| label == name);
-        if matching.on { is_listed } else { !NAME_LABELS.contains(&name) && !is_listed }
-    };
+    let signature = match_labels(matching).and_without(NAME_LABELS.into_iter().filter(|_| !matching.on));
     for (is_left, side) in [(true, left), (false, right)] {
         for (row, series) in side.series.iter().enumerate() {
-            let id = ids.project(&series.labels, is_signature);
+            let id = ids.project(&series.labels, &signature);
             groups.resize_with(ids.len(), MatchGroup::default);
             let group = &mut groups[id as usize];
             if is_left { group.left.push(row as u32) } else { group.right.push(row as u32) }
@@ -72,6 +76,9 @@ struct GroupMatcher<'a> {
     swapped: bool,
     /// Metric names are removed at the end of the query.
     delays_names: bool,
+    /// The labels that a result has from its row of the many side, and from that of the one side.
+    own_labels: NameFilter<'a>,
+    included_labels: NameFilter<'a>,
     /// At which steps the many side has anything at all; computed when it matters.
     many_present: OnceLock<Vec<bool>>,
     meter: &'a Meter<'a>,
@@ -129,7 +136,15 @@ pub(super) fn evaluate(
     let swapped = binary.matching.cardinality == MatchCardinality::OneToMany;
     let (many, one) = if swapped { (right, left) } else { (left, right) };
     let operator = OperatorEval::new(binary);
+    let drops_names = !delays_names && (binary.op.drops_name() || binary.return_bool);
+    let included = || binary.matching.include.iter().map(String::as_str);
+    let own_labels = match binary.matching.cardinality {
+        MatchCardinality::OneToOne => match_labels(&binary.matching),
+        _ => NameFilter::without([]),
+    };
     let matcher = GroupMatcher {
+        own_labels: own_labels.and_without(included().chain(NAME_LABELS.into_iter().filter(|_| drops_names))),
+        included_labels: NameFilter::only(included()),
         binary,
         operator: &operator,
         many,
@@ -147,7 +162,8 @@ pub(super) fn evaluate(
     in_blocks(suspects.len(), block_groups, meter, |block| {
         suspects[block].iter().try_for_each(|group| matcher.check_one_side(group))
     })?;
-    let groups_stay_apart = matcher.keeps_match_labels();
+    // Results that have all labels of their match group differ from those of other groups.
+    let groups_stay_apart = !(drops_names && matches_names(&binary.matching));
     let parts = in_blocks(groups.len(), block_groups, meter, |block| {
         let mut part = VectorRows::new(left.steps);
         let mut kept = meter.block_memory();
@@ -196,7 +212,8 @@ impl GroupMatcher<'_> {
         let one_rows = rows_of(self.one, one, group, stand_ins.one.as_deref());
         let steps = self.many.steps;
         let mut taken_by_labels: HashMap<LabelSet, Vec<bool>> = HashMap::new();
-        let own_labels: PerRow<LabelSet> = many_rows.iter().map(|row| self.own_labels(row.labels)).collect();
+        let own_labels: PerRow<LabelSet> =
+            many_rows.iter().map(|row| self.own_labels.apply(row.labels)).collect();
         // Real rows that lose no label still differ from one another, and so do their results.
         let keeps_all = |(row, own): (&SideRow<'_>, &LabelSet)| {
             row.is_real && own.as_bytes().len() == row.labels.as_bytes().len()
@@ -369,39 +386,16 @@ impl GroupMatcher<'_> {
         Ok(())
     }
 
-    fn drops_names(&self) -> bool {
-        !self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool)
-    }
-
-    /// Returns whether results have all labels of their match group, so that those of two groups always differ.
-    fn keeps_match_labels(&self) -> bool {
-        let matching = &self.binary.matching;
-        let matches_names =
-            matching.on && matching.labels.iter().any(|label| NAME_LABELS.contains(&label.as_str()));
-        !(matches_names && self.drops_names())
-    }
-
-    /// Returns the labels that a result has from its row of the many side.
-    fn own_labels(&self, many: &LabelSet) -> LabelSet {
-        let matching = &self.binary.matching;
-        let drops = self.drops_names();
-        let one_to_one = matching.cardinality == MatchCardinality::OneToOne;
-        many.filtered(|name| {
-            let is_listed = || matching.labels.iter().any(|label| label == name);
-            let is_dropped = drops && NAME_LABELS.contains(&name);
-            !is_dropped && !self.includes(name) && (!one_to_one || matching.on == is_listed())
-        })
-    }
-
     /// Adds the labels that `group_left` or `group_right` takes from the one side.
     fn with_included(&self, own: &LabelSet, one: &LabelSet) -> LabelSet {
         if self.binary.matching.include.is_empty() {
             return own.clone();
         }
-        own.with_defaults(&one.filtered(|name| self.includes(name)))
+        own.with_defaults(&self.included_labels.apply(one))
     }
+}
 
-    fn includes(&self, name: &str) -> bool {
-        self.binary.matching.include.iter().any(|label| label == name)
-    }
+/// Returns whether series are matched on their metric names.
+fn matches_names(matching: &VectorMatching) -> bool {
+    matching.on && matching.labels.iter().any(|label| NAME_LABELS.contains(&label.as_str()))
 }

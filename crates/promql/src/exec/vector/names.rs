@@ -1,7 +1,7 @@
 //! The labels of a vector's rows: removes metric names and joins rows with equal labels.
 
 use model::LabelSet;
-use model::labels::METRIC_NAME;
+use model::labels::{METRIC_NAME, NameFilter};
 
 use super::row::no_cells;
 use super::{ABSENT, SeriesMeta, VectorRows};
@@ -23,8 +23,7 @@ impl VectorRows {
             self.series.iter_mut().for_each(|series| series.drop_name = true);
             return Ok(());
         }
-        let extra = |label: (&str, &str)| NAME_LABELS[1..].contains(&label.0);
-        if self.series.iter().any(|series| series.labels.iter().any(extra)) {
+        if self.series.iter().any(|series| has_type_or_unit(&series.labels)) {
             meter.note_unmergeable();
         }
         self.remove_names(|_| true)
@@ -37,6 +36,7 @@ impl VectorRows {
     ) -> Result<(), QueryError> {
         // Rows that differ in more than their names cannot collide; those are all of one name, as a rule.
         let mut names_differ = false;
+        let without_names = NameFilter::without(NAME_LABELS);
         let mut first: Option<String> = None;
         for series in &mut self.series {
             if !choose(series) {
@@ -48,10 +48,10 @@ impl VectorRows {
                 Some(first) => names_differ |= first != name,
                 None => first = Some(name.to_owned()),
             }
-            let extra = NAME_LABELS[1..].iter().any(|label| !series.labels.get(label).is_empty());
+            let extra = has_type_or_unit(&series.labels);
             names_differ |= extra;
             if !name.is_empty() || extra {
-                series.labels = series.labels.without(&NAME_LABELS);
+                series.labels = without_names.apply(&series.labels);
             }
             series.drop_name = false;
         }
@@ -100,6 +100,10 @@ impl VectorRows {
             }
         }
     }
+}
+
+fn has_type_or_unit(labels: &LabelSet) -> bool {
+    NAME_LABELS[1..].iter().any(|name| !labels.get(name).is_empty())
 }
 
 /// Prints labels in braces, the name among them, as some error texts do.
