@@ -22,7 +22,7 @@ use storage::{
     Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError, WantedSamples,
 };
 
-use crate::fleet::{DataFleet, PartAnswers, ViewTerms};
+use crate::fleet::{CallError, DataFleet, PartAnswers, ServedAnswer, ViewTerms};
 use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
 use crate::plan::{ReadPlan, plan};
@@ -139,6 +139,29 @@ impl ClusterView {
         Ok(plan)
     }
 
+    /// Asks the heads and blocks of a plan; the head alone for shards whose heads kept all of the range.
+    async fn ask<T, F, Fut>(
+        &self,
+        plan: &ReadPlan,
+        range: TimeRange,
+        call: F,
+    ) -> Result<PartAnswers<T>, StorageError>
+    where
+        T: Send,
+        F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
+        Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
+    {
+        // A partial response should lose no more than the head's own time when the head is away.
+        let of_heads = if self.partial { None } else { kept::without_blocks(self, plan, range) };
+        let mut answer = self.fleet.ask(self.terms(), of_heads.as_ref().unwrap_or(plan), &call).await;
+        if of_heads.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
+            // The heads kept less than expected; the view is not necessarily too old.
+            plan.heads.iter().for_each(|head| self.fleet.replicas.forget_held(head.shard));
+            answer = self.fleet.ask(self.terms(), plan, &call).await;
+        }
+        self.settle(answer).await
+    }
+
     /// Keeps only the blocks that a select reads; returns their downsampled span. Gateways choose in the same way.
     fn choose(&self, plan: &mut ReadPlan, request: &SelectRequest) -> Option<DownsampledSpan> {
         // Blocks next to the range matter too: where they have samples, no slots are needed.
@@ -200,9 +223,7 @@ impl ClusterView {
                 Ok((answer.values, answer.served))
             }
         };
-        let plan = self.plan(request.range)?;
-        let answer = self.fleet.ask(self.terms(), &plan, call).await;
-        self.settle(answer).await
+        self.ask(&self.plan(request.range)?, request.range, call).await
     }
 
     async fn label_sets(&self, request: &LabelRequest) -> Result<PartAnswers<Vec<LabelSet>>, StorageError> {
@@ -214,9 +235,8 @@ impl ClusterView {
                 Ok((answer.labels, answer.served))
             }
         };
-        let plan = self.plan(request.range)?;
-        let answer = self.fleet.ask(self.terms(), &plan, call).await;
-        let PartAnswers { mut parts, warnings } = self.settle(answer).await?;
+        let PartAnswers { mut parts, warnings } =
+            self.ask(&self.plan(request.range)?, request.range, call).await?;
         // A head and the blocks before it often list the same series.
         parts.dedup();
         let read = |part: &Vec<Bytes>| part.iter().map(|bytes| labels_from_wire(bytes)).collect();
@@ -253,9 +273,7 @@ impl ClusterView {
                 Ok((!answer.labels.is_empty(), answer.served))
             }
         };
-        let plan = self.plan(request.range)?;
-        let answer = self.fleet.ask(self.terms(), &plan, call).await;
-        Ok(self.settle(answer).await?.parts.contains(&true))
+        Ok(self.ask(&self.plan(request.range)?, request.range, call).await?.parts.contains(&true))
     }
 
     /// Builds the response to a label request, with its warnings.
@@ -295,16 +313,10 @@ impl ClusterView {
         };
         let mut plan = self.plan(request.range)?;
         let coarse = self.choose(&mut plan, request);
-        // A partial response should lose no more than the head's own time when the head is away.
-        let may_skip_blocks = coarse.is_none() && !self.partial;
-        let of_heads = may_skip_blocks.then(|| kept::without_blocks(self, &plan, request.range)).flatten();
-        let mut answer = self.fleet.ask(self.terms(), of_heads.as_ref().unwrap_or(&plan), call).await;
-        if of_heads.is_some() && answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
-            // The heads kept less than expected; the view is not necessarily too old.
-            plan.heads.iter().for_each(|head| self.fleet.replicas.forget_held(head.shard));
-            answer = self.fleet.ask(self.terms(), &plan, call).await;
-        }
-        let PartAnswers { parts, warnings } = self.settle(answer).await?;
+        let PartAnswers { parts, warnings } = match coarse {
+            None => self.ask(&plan, request.range, call).await?,
+            Some(_) => self.settle(self.fleet.ask(self.terms(), &plan, call).await).await?,
+        };
         let mut held = memory.empty();
         let mut lists = Vec::with_capacity(parts.len());
         for SelectedSeries { series, memory } in parts {
