@@ -17,6 +17,7 @@ import asyncio
 import fcntl
 import json
 import os
+import selectors
 import socket
 import statistics
 import subprocess
@@ -34,6 +35,8 @@ QUERIES = ["sum_rate_by_job_instant", "sum_rate_by_job_1h", "histogram_quantile_
            "topk_gauge", "error_ratio_1h", "join_group_left", "quantile_by_job_1h", "avg_over_time_1h", "long_range_rate_2h",
            "api_label_values_pod"]
 PATIENCE_SECONDS = 2
+# The differences are a tenth of the noise of one query.
+ONE_MORE_ROUNDS_PER_REPEAT = 8
 # How HTTP/2 begins, and what a frame of it is.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD_BYTES = 9
@@ -335,16 +338,23 @@ def measure_queries(args, clusters, relays, over, thanos, at):
     print(f"\nFrom one cluster for all of them: {sums[0] / 1000:.0f} kB; to Thanos {sums[1] / 1000:.0f} kB")
 
 
-def measure_losses(args, relays, over, over_two, doubled, at):
-    """Prints what one more cluster costs, and what a query takes while a cluster is dead or silent."""
+def measure_one_more(args, over, over_two, at):
+    """Prints what a third cluster adds to a query: the median of the differences within each round."""
+    # A query that is no work, so that three clusters need not wait for two cores.
+    of_two = 'sum(absent_metric{region=~"eu|us"})'
+    of_all = 'sum(absent_metric{region=~"eu|us|asia"})'
+    print("\n| a query without series, with a third cluster | ms more |\n|---|---|")
+    for case, query in {"left out by its label": of_two, "asked": of_all}.items():
+        # The two queriers take turns, so that both have been idle equally long.
+        more = lambda: time_one(over.url, query, time=at)[0] - time_one(over_two.url, of_two, time=at)[0]
+        differences = [more() for _ in range(ONE_MORE_ROUNDS_PER_REPEAT * args.repeat)]
+        print(f"| {case} | {statistics.median(differences):.2f} |", flush=True)
+
+
+def measure_losses(args, relays, over, doubled, at):
+    """Prints what a query takes while a cluster is dead or silent."""
     query, part = "sum(up)", {"time": at, "partial_response": "true"}
     print("\n| one cluster of three | ms |\n|---|---|")
-    # A query that is no work, so that three clusters need not wait for two cores.
-    of_two, of_all = 'sum(absent_metric{region=~"eu|us"})', "sum(absent_metric)"
-    cases = {"only two are configured": (over_two, of_two), "the third is left out by its label": (over, of_two), "all three are asked": (over, of_all)}
-    rounds = [[time_one(querier.url, text, time=at)[0] for querier, text in cases.values()] for _ in range(5 * args.repeat)]
-    for case, times in zip(cases, zip(*rounds)):
-        print(f"| a query without series: {case} | {statistics.median(times):.2f} |")
     print(f"| `{query}` of all three | {median_of(args, over.url, query, time=at):.1f} |", flush=True)
     relays[-1].say("cut")
     began = time.monotonic()
@@ -400,7 +410,8 @@ def main():
         thanos = start_thanos(args, relays) if args.thanos else None
         programs += [thanos] if thanos else []
         measure_queries(args, programs[:3], relays, over, thanos, at)
-        measure_losses(args, relays, over, over_two, doubled, at)
+        measure_one_more(args, over, over_two, at)
+        measure_losses(args, relays, over, doubled, at)
     finally:
         for program in reversed(programs):
             program.stop()
@@ -411,6 +422,7 @@ def main():
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["--relay"]:
-        asyncio.run(relay(int(sys.argv[2]), *sys.argv[3:]))
+        # With epoll, a delay would be rounded up to a millisecond.
+        asyncio.SelectorEventLoop(selectors.SelectSelector()).run_until_complete(relay(int(sys.argv[2]), *sys.argv[3:]))
     else:
         main()

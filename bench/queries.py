@@ -4,9 +4,10 @@
     bench/queries.py --promload PATH --data DIR [--norn PATH] [--prometheus PATH] [--victoria-metrics PATH]
                      [--series 100000] [--minutes 120] [--repeat 5] [--rounds 3] [--only NAME]... [--set NAME]... [--match TEXT]
 
-Sets: `standard` is promload's own, `heavy` is heavy_queries.tsv. Each is asked at two times: 65 minutes behind the border of a
-two-hour window, when Norn has the last hour in memory, and 37 minutes behind it, when half of that hour is in a block. All systems run at
-once and get each query by turns, at both times and in several rounds, since the speed of a shared machine changes from second to second.
+Sets: `standard` is promload's own, `heavy` is heavy_queries.tsv. The samples end 65 minutes behind the border of a two-hour window, so Norn
+has the last hour in memory. A second Norn, `norn-seam`, has the same samples earlier: they end 37 minutes behind the border, when half of that
+hour is in a block. All systems run at once and get each query by turns, in several rounds, since the speed of a shared machine changes from
+second to second.
 
 What was ingested into DIR stays there and is used again by the next run. A system is restarted between the load and the queries, so that no
 garbage of the load counts. CPU is that of the server, as /proc has it, per execution; peak memory is the most that was resident while the
@@ -27,8 +28,10 @@ import time
 from beside import STOP_SECONDS_MAX, commands, cpu_seconds, free_port, memory_mb, promload, settle, wait_ready
 
 WINDOW_SECONDS = 7200
-# Minutes behind a window's border at which queries are asked; the samples end at the first.
-POSITIONS = (65, 37)
+# Minutes behind a window's border at which the samples end.
+END_MINUTES = 65
+SEAM = "norn-seam"
+SEAM_END_MINUTES = 37
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
@@ -38,6 +41,7 @@ def options(args, name, data):
     config = os.path.join(args.data, "empty.yml")
     with open(config, "w") as out:
         out.write("global:\n  scrape_interval: 1h\n")
+    name = "norn" if name == SEAM else name
     command, ready, _ = commands(args, port, data, config)[name]
     more = {
         "norn": [],
@@ -76,30 +80,31 @@ class Server:
 
 
 def load(args, name, data):
-    """Ingests the samples, unless the directory has them."""
+    """Ingests the samples, unless the directory has them; returns their end."""
     meta_path = os.path.join(args.data, "load.json")
     if os.path.exists(meta_path):
         meta = json.load(open(meta_path))
     else:
         # Half an hour behind a border, the window before it becomes a block.
-        border = (int(time.time()) - POSITIONS[0] * 60) // WINDOW_SECONDS * WINDOW_SECONDS
-        start = border + (POSITIONS[0] - args.minutes) * 60
+        border = (int(time.time()) - END_MINUTES * 60) // WINDOW_SECONDS * WINDOW_SECONDS
+        start = border + (END_MINUTES - args.minutes) * 60
         meta = {"start": start, "series": args.series, "minutes": args.minutes}
         json.dump(meta, open(meta_path, "w"))
     if (meta["series"], meta["minutes"]) != (args.series, args.minutes):
         sys.exit(f"{args.data} holds {meta}; take another directory for another load")
+    start = meta["start"] - (END_MINUTES - SEAM_END_MINUTES) * 60 * (name == SEAM)
     done = os.path.join(args.data, f"{name}.loaded")
     if not os.path.exists(done):
         shutil.rmtree(data, ignore_errors=True)
         os.makedirs(data)
         with Server(args, name, data) as server:
             code, result = promload(args, "ingest", "--url", server.url + "/api/v1/write", "--series", args.series,
-                                    "--duration", f"{args.minutes}m", "--start", meta["start"], "--rate", 0)
+                                    "--duration", f"{args.minutes}m", "--start", start, "--rate", 0)
             if code != 0:
                 sys.exit(f"{name} did not take all samples: {result}")
             settle(server.pid)
         open(done, "w").close()
-    return meta["start"] + args.minutes * 60
+    return start + args.minutes * 60
 
 
 def sets(args):
@@ -136,14 +141,13 @@ def combined(rounds):
     return rounds[0] | {key: combine(row[key] for row in rounds) for key, combine in figures.items()}
 
 
-def measure(args, servers, at, lines):
-    """Returns the rows of a set by position, system and query."""
-    rows = {position: {name: {} for name in servers} for position in POSITIONS}
-    turns = [(position, name) for position in POSITIONS for name in servers]
+def measure(args, servers, ends, lines):
+    """Returns the rows of a set by system and query."""
+    rows = {name: {} for name in servers}
     for line in lines:
-        rounds = [[ask(args, servers[name], at - (POSITIONS[0] - position) * 60, line) for position, name in turns] for _ in range(args.rounds)]
-        for (position, name), of_turn in zip(turns, zip(*rounds)):
-            rows[position][name][line.split("\t")[0]] = combined(of_turn)
+        rounds = [[ask(args, servers[name], ends[name], line) for name in servers] for _ in range(args.rounds)]
+        for name, of_system in zip(servers, zip(*rounds)):
+            rows[name][line.split("\t")[0]] = combined(of_system)
     return rows
 
 
@@ -164,19 +168,19 @@ def verdict(row, reference):
 def table(set_name, rows, reference):
     """Prints one set: a row for each query, then the sums."""
     names = list(rows)
-    print(f"\n| {set_name}: p50 ms (server CPU ms) | " + " | ".join(names) + " | norn / best peer | answers beside Prometheus |")
-    print("|" + "---|" * (len(names) + 3))
+    print(f"\n| {set_name}: p50 ms (server CPU ms) | " + " | ".join(names) + " | norn / best peer | at the seam | answers beside Prometheus |")
+    print("|" + "---|" * (len(names) + 4))
     for query, mine in rows["norn"].items():
         of = {name: rows[name][query] for name in names}
         peers = [row["p50_ms"] for name, row in of.items() if not name.startswith("norn") and "p50_ms" in row]
-        ratio = f"{mine['p50_ms'] / max(min(peers), 0.05):.2f}" if peers and "p50_ms" in mine else ""
+        ratio = lambda row: f"{row['p50_ms'] / max(min(peers), 0.05):.2f}" if peers and "p50_ms" in row else ""
         same = verdict(mine, of[reference]) if reference in of else ""
-        print(f"| {query} | " + " | ".join(cell(of[name]) for name in names) + f" | {ratio} | {same} |")
+        print(f"| {query} | " + " | ".join(cell(of[name]) for name in names) + f" | {ratio(mine)} | {ratio(of[SEAM])} | {same} |")
     for title, total in [("sum of p50, s", "p50_ms"), ("CPU of a pass, s", "cpu_ms")]:
         sums = [sum(row.get(total, 0) for row in rows[name].values()) for name in names]
-        print(f"| **{title}** | " + " | ".join(f"{value / 1000:.3f}" for value in sums) + " | | |")
+        print(f"| **{title}** | " + " | ".join(f"{value / 1000:.3f}" for value in sums) + " | | | |")
     peaks = [max(row.get("peak_mb", 0) for row in rows[name].values()) for name in names]
-    print("| **resident peak, MB** | " + " | ".join(f"{peak:.0f}" for peak in peaks) + " | | |", flush=True)
+    print("| **resident peak, MB** | " + " | ".join(f"{peak:.0f}" for peak in peaks) + " | | | |", flush=True)
     for query, mine in rows["norn"].items():
         if "error" in mine:
             print(f"{query}: {mine['error']}", file=sys.stderr)
@@ -200,14 +204,14 @@ def main():
     args = parser.parse_args()
     os.makedirs(args.data, exist_ok=True)
     names = [name for name in commands(args, 0, "", "") if not args.only or name in ["norn", *args.only]]
-    at = min(load(args, name, os.path.join(args.data, name)) for name in names)
+    names.insert(names.index("norn") + 1, SEAM)
+    ends = {name: load(args, name, os.path.join(args.data, name)) for name in names}
     with contextlib.ExitStack() as running:
         servers = {name: running.enter_context(Server(args, name, os.path.join(args.data, name))) for name in names}
         for server in servers.values():
             settle(server.pid)
         for set_name, lines in sets(args):
-            for position, rows in measure(args, servers, at, lines).items():
-                table(f"{set_name}, {position} min behind a border", rows, "prometheus")
+            table(set_name, measure(args, servers, ends, lines), "prometheus")
 
 
 if __name__ == "__main__":
