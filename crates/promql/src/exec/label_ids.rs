@@ -19,6 +19,11 @@ pub(super) struct LabelIds {
 }
 
 impl LabelIds {
+    /// Creates a table with room for this many sets.
+    pub(super) fn with_capacity(sets: usize) -> Self {
+        Self { ids: HashTable::with_capacity(sets), sets: Vec::with_capacity(sets), ..Self::default() }
+    }
+
     /// Returns the id of those labels of a set whose names are kept.
     pub(super) fn project(&mut self, labels: &LabelSet, filter: &NameFilter<'_>) -> u32 {
         let mut bytes = std::mem::take(&mut self.scratch);

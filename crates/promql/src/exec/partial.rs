@@ -13,6 +13,7 @@ mod frame;
 pub(super) mod histogram;
 mod merge;
 mod sums;
+mod union;
 mod whole;
 
 use storage::{MemoryReservation, SeriesSet};
@@ -74,11 +75,17 @@ pub(crate) struct PartialTable {
     pub(super) rows: VectorRows,
     /// The states of `sum` and `avg` of histograms.
     pub(super) sums: Vec<SumRow>,
+    /// Whether the labels of the rows are known to be strictly ascending.
+    pub(super) is_ascending: bool,
 }
 
 impl PartialTable {
+    pub(super) fn new(rows: VectorRows, sums: Vec<SumRow>) -> Self {
+        Self { rows, sums, is_ascending: false }
+    }
+
     pub(super) fn of_rows(rows: VectorRows) -> Self {
-        Self { rows, sums: Vec::new() }
+        Self::new(rows, Vec::new())
     }
 
     /// Returns the table repeated over this many steps, when it has one; a step has this many cells.

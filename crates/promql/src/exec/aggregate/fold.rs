@@ -56,7 +56,7 @@ pub(super) fn evaluate(
     }?;
     let sums = histograms.finish(span, output, &mut rows, meter);
     rows.remove_empty_rows();
-    Ok(PartialTable { rows, sums })
+    Ok(PartialTable::new(rows, sums))
 }
 
 fn fold<S: AggregateState>(

@@ -165,7 +165,7 @@ impl Aggregation<'_> {
         output.put(states, &mut rows.values);
         let sums = histograms.finish(operand_span, output, &mut rows, meter);
         rows.remove_empty_rows();
-        Ok(PartialTable { rows, sums })
+        Ok(PartialTable::new(rows, sums))
     }
 }
 

@@ -51,8 +51,10 @@ pub(super) fn match_groups(
     left: &VectorRows,
     right: &VectorRows,
 ) -> Vec<MatchGroup> {
-    let mut ids = LabelIds::default();
-    let mut groups: Vec<MatchGroup> = Vec::new();
+    // As a rule, each series of the smaller side has a group of its own.
+    let expected = left.series.len().min(right.series.len());
+    let mut ids = LabelIds::with_capacity(expected);
+    let mut groups: Vec<MatchGroup> = Vec::with_capacity(expected);
     let signature = match_labels(matching).and_without(NAME_LABELS.into_iter().filter(|_| !matching.on));
     for (is_left, side) in [(true, left), (false, right)] {
         for (row, series) in side.series.iter().enumerate() {
@@ -211,7 +213,7 @@ impl GroupMatcher<'_> {
         let many_rows = rows_of(self.many, many, group, stand_ins.many.as_deref());
         let one_rows = rows_of(self.one, one, group, stand_ins.one.as_deref());
         let steps = self.many.steps;
-        let mut taken_by_labels: HashMap<LabelSet, Vec<bool>> = HashMap::new();
+        let mut taken_by_labels: Option<HashMap<LabelSet, Vec<bool>>> = None;
         let own_labels: PerRow<LabelSet> =
             many_rows.iter().map(|row| self.own_labels.apply(row.labels)).collect();
         // Real rows that lose no label still differ from one another, and so do their results.
@@ -231,7 +233,7 @@ impl GroupMatcher<'_> {
                 if may_collide {
                     let taken = match self.binary.matching.cardinality {
                         MatchCardinality::OneToOne => &mut taken,
-                        _ => match taken_by_labels.entry(labels.clone()) {
+                        _ => match taken_by_labels.get_or_insert_default().entry(labels.clone()) {
                             Entry::Occupied(known) => known.into_mut(),
                             Entry::Vacant(new) => {
                                 kept.grow(steps as u64)?;

@@ -60,7 +60,7 @@ pub(crate) enum FrameError {
 /// Returns the frames of an evaluation.
 pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     let mut frames = Vec::new();
-    for (task, PartialTable { rows: table, sums }) in part.tables.iter().enumerate() {
+    for (task, PartialTable { rows: table, sums, .. }) in part.tables.iter().enumerate() {
         let mut first = 0;
         while first < table.series.len() {
             let rows = rows_of_frame(table, first);
@@ -164,7 +164,8 @@ pub(crate) fn decode(
     memory: &QueryMemory,
 ) -> Result<Vec<PartialResult>, FrameError> {
     let widths: Vec<usize> = tasks.iter().map(|task| task.steps * cells_of_task(expr, task)).collect();
-    let table = |width: &usize| PartialTable { rows: VectorRows::new(*width), ..PartialTable::default() };
+    let table =
+        |width: &usize| PartialTable { rows: VectorRows::new(*width), sums: Vec::new(), is_ascending: true };
     let empty = || -> Vec<PartialTable> { widths.iter().map(table).collect() };
     let has_sums = |task: &NodeTask| task.form != ResultForm::Apart && sums_histograms(expr, task.node);
     let sums_steps: Vec<usize> =
@@ -206,7 +207,7 @@ fn read_rows(
     held: &mut MemoryReservation,
 ) -> Result<(), FrameError> {
     let task = cursor.unsigned()? as usize;
-    let Some(PartialTable { rows: table, .. }) = tables.get_mut(task) else {
+    let Some(PartialTable { rows: table, is_ascending, .. }) = tables.get_mut(task) else {
         return Err(cursor.malformed("no such task").into());
     };
     if cursor.unsigned()? != table.steps as u64 {
@@ -220,6 +221,8 @@ fn read_rows(
         let drop_name = cursor.byte()? & DROP_NAME != 0;
         let labels = LabelSet::from_bytes(cursor.bytes()?);
         let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
+        // Checked here, while both are in the processor's cache.
+        *is_ascending &= table.series.last().is_none_or(|last| last.labels < labels);
         table.series.push(SeriesMeta { labels, drop_name });
     }
     table.values.reserve(rows * table.steps);
@@ -333,7 +336,7 @@ mod tests {
         let stats = QueryStats { series: 2, samples_read: 99, ..QueryStats::default() };
         let warnings = vec!["partial".to_owned()];
         PartialResult {
-            tables: vec![PartialTable { rows, sums: vec![sums] }],
+            tables: vec![PartialTable::new(rows, vec![sums])],
             annotations,
             selected: vec![2, 300],
             warnings,

@@ -3,10 +3,8 @@
 //! Pieces are merged in the order they come in, groups and rows end up in the order of their labels: so the result does
 //! not depend on which evaluator answered first.
 
-use std::sync::Arc;
-
 use hashbrown::HashMap;
-use model::{FloatHistogram, LabelSet};
+use model::LabelSet;
 
 use super::{PartialTable, PushedNode, SCALAR_CELLS, SumRow, TablePiece, rows_of};
 use crate::ast::{AggregateOp, NodeKind, PositionRange};
@@ -22,7 +20,7 @@ use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::meter::Meter;
 use crate::exec::note::EvalNotes;
 use crate::exec::operands::{NodeResult, Operands};
-use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRows, is_absent, no_cells};
+use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRows, is_absent};
 use crate::function::FunctionKind;
 use crate::plan::ResultForm;
 
@@ -106,10 +104,10 @@ impl Evaluator<'_> {
 }
 
 /// Merges the pieces of a node.
-struct PieceMerger<'a> {
+pub(super) struct PieceMerger<'a> {
     /// How many steps the node has.
-    steps: usize,
-    meter: &'a Meter<'a>,
+    pub(super) steps: usize,
+    pub(super) meter: &'a Meter<'a>,
 }
 
 /// The merged groups of an aggregation.
@@ -184,7 +182,7 @@ impl PieceMerger<'_> {
         let steps = self.steps * S::CELLS;
         let mut rows = VectorRows { series, steps, values: vec![ABSENT; cells], histograms: Vec::new() };
         AggregateOutput::States.put(states, &mut rows.values);
-        Ok(PartialTable { rows, sums })
+        Ok(PartialTable::new(rows, sums))
     }
 
     fn merged_groups<S: AggregateState>(
@@ -262,97 +260,6 @@ impl PieceMerger<'_> {
             }
         }
         Ok(merged)
-    }
-
-    /// Puts rows of the same series together. Two samples of one series at one step come from two series whose labels
-    /// became equal.
-    fn union(&self, mut pieces: Vec<TablePiece>) -> Result<VectorRows, QueryError> {
-        let steps = self.steps;
-        pieces.retain(|piece| !piece.table.rows.series.is_empty());
-        if let [TablePiece { table: PartialTable { rows, .. }, .. }] = pieces.as_mut_slice()
-            && rows.steps == steps
-            && rows.series.is_sorted_by(|a, b| a.labels < b.labels)
-        {
-            self.meter.check_cells(rows.series.len(), steps)?;
-            return Ok(std::mem::take(rows));
-        }
-        let mut rows: Vec<(SeriesMeta, u32, u32)> = Vec::new();
-        for (number, piece) in (0..).zip(&mut pieces) {
-            let series = std::mem::take(&mut piece.table.rows.series);
-            rows.extend((0..).zip(series).map(|(row, series)| (series, number, row)));
-        }
-        // Most pieces are sorted, and the stable sort merges such runs.
-        rows.sort_by(|a, b| a.0.labels.cmp(&b.0.labels));
-        let counts: Vec<usize> = rows.chunk_by(|a, b| a.0.labels == b.0.labels).map(<[_]>::len).collect();
-        self.meter.check_cells(counts.len(), steps)?;
-        self.meter.charge(counts.len() * steps * size_of::<f64>())?;
-        let mut vector = VectorRows::new(steps);
-        vector.values.reserve_exact(counts.len() * steps);
-        vector.series.reserve_exact(counts.len());
-        let mut rows =
-            rows.into_iter().map(|(series, piece, from)| (series, &pieces[piece as usize], from as usize));
-        for (row, count) in counts.into_iter().enumerate() {
-            let (series, piece, from) = rows.next().expect("the rows were counted");
-            vector.series.push(series);
-            if piece.table.rows.cells(from).is_none() {
-                vector.values.resize(row * steps + piece.first, ABSENT);
-                vector.values.extend_from_slice(piece.table.rows.row(from));
-                vector.values.resize((row + 1) * steps, ABSENT);
-            } else {
-                vector.values.resize((row + 1) * steps, ABSENT);
-                self.put_row(&mut vector, row, piece, from)?;
-            }
-            for (series, piece, from) in rows.by_ref().take(count - 1) {
-                vector.series[row].drop_name |= series.drop_name;
-                self.put_row(&mut vector, row, piece, from)?;
-            }
-        }
-        if vector.has_histograms() {
-            vector.histograms.resize(vector.series.len(), None);
-        }
-        Ok(vector)
-    }
-
-    /// Copies the samples of a piece's row into a row that may have samples of other pieces.
-    fn put_row(
-        &self,
-        vector: &mut VectorRows,
-        row: usize,
-        TablePiece { first, table }: &TablePiece,
-        from: usize,
-    ) -> Result<(), QueryError> {
-        for (step, value) in table.rows.row(from).iter().enumerate() {
-            let histogram = table.rows.histogram(from, step);
-            if is_absent(*value) && histogram.is_none() {
-                continue;
-            }
-            if vector.has(row, first + step) {
-                return Err(QueryError::same_labelset());
-            }
-            vector.row_mut(row)[first + step] = *value;
-            if let Some(histogram) = histogram {
-                self.put_histogram(vector, row, first + step, Arc::clone(histogram))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Puts a histogram into a table that is being built.
-    fn put_histogram(
-        &self,
-        vector: &mut VectorRows,
-        row: usize,
-        step: usize,
-        histogram: Arc<FloatHistogram>,
-    ) -> Result<(), QueryError> {
-        if vector.histograms.len() <= row {
-            vector.histograms.resize(row + 1, None);
-        }
-        if vector.histograms[row].is_none() {
-            self.meter.charge(vector.steps * size_of::<Cell>())?;
-        }
-        vector.histograms[row].get_or_insert_with(|| no_cells(vector.steps))[step] = Some(histogram);
-        Ok(())
     }
 }
 
