@@ -8,8 +8,8 @@ Each cluster is a `norn standalone` with its own samples; between them and the q
 and cuts. With --thanos, a Thanos Querier in distributed mode asks the same clusters by the same way; with --peer, one cluster runs that
 release. What was ingested into DIR stays there and is used again by the next run. Only processes started here are stopped.
 
-All clusters share this machine, so queries over all of them are also timed with relays that let one cluster work at a time. What the
-others took meanwhile is subtracted: that is what a machine for each would give.
+All clusters share this machine, so queries over all of them are also timed with relays that let one cluster work at a time. The time
+that each waited for its turn is subtracted: that is what a machine for each would give.
 """
 
 import argparse
@@ -56,23 +56,25 @@ class Relay:
         self.say(f"open {args.round_trip_ms}")
 
     def say(self, command):
-        """Gives a command; returns the bytes that came back from the target since the last one, and the ms that it worked by turns."""
+        """Gives a command; returns the bytes that came back from the target since the last one, and its turns since then."""
         self.process.stdin.write(command + "\n")
         self.process.stdin.flush()
-        size, busy_ms = self.process.stdout.readline().split()
-        return int(size), float(busy_ms)
+        return json.loads(self.process.stdout.readline())
 
 
 class Turns:
     """Lets the targets of all relays that share a file work one after the other."""
 
     def __init__(self, path):
-        self.file, self.calls, self.began, self.busy_ms, self.is_on = open(path, "w"), set(), 0.0, 0.0, False
+        self.file, self.calls, self.is_on = open(path, "w"), set(), False
+        # Of each turn: when it was asked for, began and ended, in seconds of a clock that all processes share.
+        self.taken = []
 
     async def begin(self, call):
         if self.is_on and not self.calls:
+            asked = time.monotonic()
             await asyncio.to_thread(fcntl.flock, self.file, fcntl.LOCK_EX)
-            self.began = time.monotonic()
+            self.taken.append([asked, time.monotonic()])
         if self.is_on:
             self.calls.add(call)
 
@@ -80,7 +82,7 @@ class Turns:
         if call in self.calls:
             self.calls.remove(call)
             if not self.calls:
-                self.busy_ms += (time.monotonic() - self.began) * 1000
+                self.taken[-1].append(time.monotonic())
                 fcntl.flock(self.file, fcntl.LOCK_UN)
 
 
@@ -150,8 +152,8 @@ async def relay(port, target, turn_file, megabits):
                 writer.transport.abort()
         elif line[0] == "turns":
             turns.is_on = line[1] == "on"
-        print(way["bytes"], turns.busy_ms, flush=True)
-        way["bytes"], turns.busy_ms = 0, 0.0
+        print(json.dumps([way["bytes"], turns.taken]), flush=True)
+        way["bytes"], turns.taken = 0, []
     server.close()
 
 
@@ -265,8 +267,10 @@ def ask_by_turns(args, clusters, relays, url, row, at):
     for _ in range(args.repeat):
         alone = max(fetch(cluster.url, row, at) for cluster in clusters)
         took = fetch(url, row, at)
-        busy = [relay.say("count")[1] for relay in relays]
-        apart = took - sum(busy) + max(busy)
+        turns = [relay.say("count")[1] for relay in relays]
+        ended = max(taken[-1][2] for taken in turns)
+        without_waiting = max(taken[-1][2] - sum(began - asked for asked, began, _ in taken) for taken in turns)
+        apart = took - (ended - without_waiting) * 1000
         rounds.append((alone, apart, apart - alone))
     for relay in relays:
         relay.say("turns off")

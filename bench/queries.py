@@ -208,7 +208,9 @@ def main():
     ends = {name: load(args, name, os.path.join(args.data, name)) for name in names}
     with contextlib.ExitStack() as running:
         servers = {name: running.enter_context(Server(args, name, os.path.join(args.data, name))) for name in names}
-        for server in servers.values():
+        for name, server in servers.items():
+            # A querier learns from the first answer how much its heads hold.
+            ask(args, server, ends[name], "first\tup\t0\t0")
             settle(server.pid)
         for set_name, lines in sets(args):
             table(set_name, measure(args, servers, ends, lines), "prometheus")
