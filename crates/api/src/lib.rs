@@ -10,6 +10,8 @@
 //!
 //! Source: Prometheus `web/api/v1/api.go`, and its error texts.
 
+#![allow(unexpected_cfgs, reason = "fuzz/run builds with the cfg `fuzzing`")]
+
 mod active;
 mod admin;
 mod body;
@@ -71,6 +73,8 @@ pub use sources::{
     SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
     ViewSource,
 };
+#[cfg(fuzzing)]
+pub use write::decoded_for_fuzzing;
 
 /// Returns the routes by which samples are pushed: remote write, OpenTelemetry's, Pushgateway's.
 pub fn push_routes(intake: &Arc<Intake>, otlp: &OtlpReceiver, groups: Arc<dyn PushedGroups>) -> axum::Router {

@@ -82,6 +82,14 @@ async fn read(message: Message, body: Body) -> Result<DecodedWrite, WriteError> 
     decoded.unwrap_or_else(|error| Err(WriteError::Body { reason: error.to_string() }))
 }
 
+/// Decodes an uncompressed message of either version.
+#[cfg(fuzzing)]
+pub fn decoded_for_fuzzing(is_v2: bool, message: &[u8]) -> Option<storage::WriteRequest> {
+    let body = snap::raw::Encoder::new().compress_vec(message).ok()?;
+    let decoded = decode(if is_v2 { Message::V2 } else { Message::V1 }, &body);
+    decoded.ok().map(|decoded| decoded.request)
+}
+
 /// Reads media type and encoding, which old senders leave out.
 fn negotiate(headers: &HeaderMap) -> Result<Message, String> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("unreadable"));

@@ -1,0 +1,49 @@
+//! What several fuzz targets share.
+
+use std::sync::LazyLock;
+
+use async_trait::async_trait;
+use model::{LabelSet, MetricMetadata};
+use storage::{
+    LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesPartition, SeriesSet,
+    StorageError,
+};
+use tokio::runtime::Runtime;
+
+/// Runs the queries of a target.
+pub static RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime"));
+
+/// Data without any series.
+#[derive(Default)]
+pub struct EmptyData {
+    /// Makes the divisions to which parts of queries are sent.
+    pub divisions: Option<Box<dyn Fn() -> Vec<SeriesPartition> + Send + Sync>>,
+}
+
+#[async_trait]
+impl Queryable for EmptyData {
+    fn divisions(&self) -> Vec<SeriesPartition> {
+        self.divisions.as_ref().map_or_else(Vec::new, |divisions| divisions())
+    }
+
+    async fn select(&self, _: &SelectRequest, _: &QueryMemory) -> Result<SeriesSet, StorageError> {
+        Ok(SeriesSet::default())
+    }
+
+    async fn label_names(&self, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    async fn label_values(&self, _: &str, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
+        Ok(LabelResponse::default())
+    }
+
+    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+        Ok(Vec::new())
+    }
+}
