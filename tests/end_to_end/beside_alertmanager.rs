@@ -135,7 +135,10 @@ async fn mail(dir: &Path, side: &str) -> Vec<String> {
             let is_header = ["Subject: ", "From: "].iter().any(|name| line.starts_with(name));
             is_header || line.starts_with("Mail =")
         };
-        Ok(mail.lines().filter(is_same).map(str::to_owned).collect())
+        // Alertmanager writes its headers in any order.
+        let mut lines: Vec<String> = mail.lines().filter(is_same).map(str::to_owned).collect();
+        lines.sort();
+        Ok(lines)
     })
     .await
 }

@@ -87,13 +87,15 @@ async fn searches_and_estimates_of_everything() {
     let dir = tempfile::tempdir().expect("a directory");
     let (norn, now) = server(dir.path()).await;
     let api = norn.api();
-    let long = "x.(".repeat(100_000);
+    let long = "x.(".repeat(341);
+    let too_long = "x.(".repeat(100_000);
     for (path, parameters, status) in [
         ("query_cost", vec![("query", "max_over_time({__name__=~\".+\"}[292y])")], 200),
         ("query_cost", vec![("query", "max_over_time(load[1000d:1ms])")], 422),
         ("query_range_cost", vec![("query", "load"), ("start", "0"), ("end", &now), ("step", "1e6")], 200),
         ("query_range_cost", vec![("query", "load"), ("start", "0"), ("end", &now), ("step", "1")], 400),
         ("search/metric_names", vec![("search[]", &long)], 200),
+        ("search/metric_names", vec![("search[]", &too_long)], 400),
         ("search/label_values", vec![("label", "id"), ("search[]", &long), ("fuzz_threshold", "90")], 200),
         ("search/label_names", vec![("search[]", ""), ("batch_size", "9223372036854775807")], 200),
     ] {
