@@ -48,8 +48,7 @@ fn written(head: Head) -> Vec<u8> {
     let memory = Memory::default();
     let mut frozen = Arc::new(head).freeze(Box::new(memory.clone()));
     while frozen.step().expect("memory takes all bytes") {}
-    let bytes = memory.0.lock().expect("nobody panics with it").clone();
-    bytes
+    memory.0.lock().expect("nobody panics with it").clone()
 }
 
 fn read(bytes: &[u8]) -> Result<Head, HeadError> {
