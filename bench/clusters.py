@@ -35,7 +35,7 @@ QUERIES = ["sum_rate_by_job_instant", "sum_rate_by_job_1h", "histogram_quantile_
            "topk_gauge", "error_ratio_1h", "join_group_left", "quantile_by_job_1h", "avg_over_time_1h", "long_range_rate_2h",
            "api_label_values_pod"]
 PATIENCE_SECONDS = 2
-# The differences are a tenth of the noise of one query.
+# The differences are smaller than the noise of one query.
 ONE_MORE_ROUNDS_PER_REPEAT = 8
 # How HTTP/2 begins, and what a frame of it is.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"

@@ -13,7 +13,7 @@ const LEVEL: i32 = 1;
 pub const SIZE_BYTES_MAX: u64 = 256 << 20;
 
 thread_local! {
-    // Setting up a context takes as long as compressing a small message. Each has at most 1 MiB.
+    // Otherwise each frame would allocate and clear the tables of a new context.
     static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::new(Compressor::new(LEVEL).expect("the level exists"));
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }

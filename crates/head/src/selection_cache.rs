@@ -1,5 +1,5 @@
 //! Keeps the sorted label sets of selectors that are used again. Dashboards and rules repeat the same selectors, and
-//! building and sorting labels is a third of an instant query.
+//! would otherwise build and sort the same labels for each query.
 //!
 //! The matchers run for each query, so the cache never decides which series match. It only has the labels of those that
 //! matched before; new series are sorted in. When a head removes series, once per window, its entries are built again.

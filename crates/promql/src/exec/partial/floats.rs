@@ -1,7 +1,7 @@
 //! The floats of one row in a frame: eight bytes each, or whole numbers as small differences.
 //!
-//! Counts, sizes and states are whole numbers that change little from step to step. As differences they take an eighth
-//! of the bytes, and so of the time that compression takes between clusters.
+//! Counts, sizes and states are whole numbers that change little from step to step. As differences they take one to four
+//! bytes, which leaves less to compress between clusters.
 
 use model::varint::{ByteCursor, ReadError, push_signed};
 
