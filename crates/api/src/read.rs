@@ -16,6 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
 use http::{StatusCode, header};
 use model::{LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
+use promql::PATTERN_BYTES_MAX;
 use prost::Message as _;
 use proto::convert::histogram_to_prometheus;
 use proto::prometheus::read_request::ResponseType;
@@ -25,7 +26,7 @@ use proto::prometheus::{
 use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
 
 use crate::ApiError;
-use crate::params::parsing::{PATTERNS_BYTES_MAX, off_thread};
+use crate::params::parsing::off_thread;
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
@@ -125,8 +126,8 @@ fn decode(body: &[u8]) -> Result<(Vec<SelectRequest>, ResponseType), String> {
     for query in &request.queries {
         let select = select_request(query)?;
         patterns_bytes += select.matchers.iter().map(Matcher::pattern_size_bytes).sum::<usize>();
-        if patterns_bytes > PATTERNS_BYTES_MAX {
-            return Err(format!("the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed"));
+        if patterns_bytes > PATTERN_BYTES_MAX {
+            return Err(format!("the patterns take more than the {PATTERN_BYTES_MAX} bytes allowed"));
         }
         selects.push(select);
     }

@@ -45,8 +45,8 @@ pub use error::{ParseError, QueryError};
 pub use exec::NodeStats;
 pub use explain::{EvaluatedBy, ExplainedNode, ExplainedSelect, QueryExplanation};
 pub use parser::{
-    FeatureGate, NESTING_MAX, ParserOptions, QUERY_BYTES_MAX, parse, parse_matchers, parse_selector,
-    parse_selector_with, parse_with,
+    FeatureGate, NESTING_MAX, PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX, parse, parse_matchers,
+    parse_selector, parse_selector_with, parse_with,
 };
 pub use push::{PushReport, PushedRun};
 pub use series_parts::SeriesPart;

@@ -33,7 +33,7 @@ pub const NESTING_MAX: usize = 200;
 
 /// How much memory the compiled regular expressions of one query may take. A single one is bounded by the dialect; a long
 /// query may hold thousands.
-const PATTERN_BYTES_MAX: usize = 64 << 20;
+pub const PATTERN_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of label names in one list, and matchers in one selector: as many labels as a series may
 /// have. Each is checked for each series.

@@ -4,14 +4,12 @@
 //! one are parsed where the caller runs: a listing takes less than a millisecond, so a change of threads would show.
 
 use model::Matcher;
-use promql::{ParserOptions, QUERY_BYTES_MAX};
+use promql::{PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX};
 
 use crate::ApiError;
 
 /// The longest text that is parsed on an async thread.
 const INLINE_BYTES_MAX: usize = 4096;
-/// How much memory the patterns of one request may take once they are compiled.
-pub(crate) const PATTERNS_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the matchers of one selector, or a message if it is invalid.
 pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, String>;
@@ -44,9 +42,9 @@ pub(crate) async fn selectors(
     parse: ParseSelector,
 ) -> Result<Result<Vec<Vec<Matcher>>, String>, ApiError> {
     if is_quick(&texts) {
-        return Ok(selectors_within(PATTERNS_BYTES_MAX, &texts, options, parse));
+        return Ok(selectors_within(PATTERN_BYTES_MAX, &texts, options, parse));
     }
-    off_thread(move || selectors_within(PATTERNS_BYTES_MAX, &texts, options, parse)).await
+    off_thread(move || selectors_within(PATTERN_BYTES_MAX, &texts, options, parse)).await
 }
 
 /// Returns whether texts are short and have no regular expression, which follows `=~` or `!~`.
