@@ -24,7 +24,7 @@ const IDENTIFYING: [&str; 3] = [SERVICE_NAMESPACE, SERVICE_NAME, SERVICE_INSTANC
 const LABEL_OVERHEAD_BYTES: usize = 16;
 
 /// Labels that are being built.
-pub(crate) type LabelPairs = BTreeMap<String, String>;
+type LabelPairs = BTreeMap<String, String>;
 
 /// Labels that all points of a scope share.
 #[derive(Default)]
@@ -33,6 +33,12 @@ pub(crate) struct ScopeLabels {
     scope: LabelPairs,
     /// `job` and `instance`, if the resource defines them.
     identity: LabelPairs,
+}
+
+/// The labels of a point, without its name. Those of its scope and resource are borrowed, not copied.
+pub(crate) struct PointLabels<'a> {
+    own: LabelPairs,
+    shared: Option<&'a ScopeLabels>,
 }
 
 impl ScopeLabels {
@@ -80,24 +86,16 @@ impl ScopeLabels {
         Ok(())
     }
 
-    /// Returns the cost of copying these labels for one point.
-    pub(crate) fn cost_bytes(&self) -> u64 {
-        cost_bytes(&self.promoted) + cost_bytes(&self.scope) + cost_bytes(&self.identity)
-    }
-
     /// Returns the labels of a point, without its name.
     ///
     /// # Errors
     /// The reason why one of its attributes cannot become a label.
-    pub(crate) fn labels(&self, attributes: &[KeyValue], rules: &OtlpConfig) -> Result<LabelPairs, String> {
-        let mut pairs = own_labels(attributes.iter(), rules)?;
-        for (name, value) in &self.promoted {
-            pairs.entry(name.clone()).or_insert_with(|| value.clone());
-        }
-        for (name, value) in self.scope.iter().chain(&self.identity) {
-            pairs.insert(name.clone(), value.clone());
-        }
-        Ok(pairs)
+    pub(crate) fn labels(
+        &self,
+        attributes: &[KeyValue],
+        rules: &OtlpConfig,
+    ) -> Result<PointLabels<'_>, String> {
+        Ok(PointLabels { own: own_labels(attributes.iter(), rules)?, shared: Some(self) })
     }
 
     /// Returns the labels of the series that carries the other attributes of a resource; `None` when there are
@@ -109,7 +107,7 @@ impl ScopeLabels {
         &self,
         attributes: &[KeyValue],
         rules: &OtlpConfig,
-    ) -> Result<Option<LabelPairs>, String> {
+    ) -> Result<Option<PointLabels<'_>>, String> {
         let is_other = |attribute: &&KeyValue| !IDENTIFYING.contains(&attribute.key.as_str());
         if self.identity.is_empty() || !attributes.iter().any(|attribute| is_other(&attribute)) {
             return Ok(None);
@@ -118,7 +116,36 @@ impl ScopeLabels {
             attributes.iter().filter(|attribute| rules.keeps_identifying_attributes || is_other(attribute));
         let mut pairs = own_labels(kept, rules)?;
         pairs.extend(self.identity.clone());
-        Ok(Some(pairs))
+        Ok(Some(PointLabels { own: pairs, shared: None }))
+    }
+}
+
+impl PointLabels<'_> {
+    /// Iterates over all labels; of those with one name, the first wins.
+    fn by_precedence(&self) -> impl Iterator<Item = (&str, &str)> {
+        let shared: Option<&ScopeLabels> = self.shared;
+        let above = shared.into_iter().flat_map(|shared| shared.identity.iter().chain(&shared.scope));
+        let below = shared.into_iter().flat_map(|shared| shared.promoted.iter());
+        above.chain(&self.own).chain(below).map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Returns the cost of [`Self::label_set`]. Empty and hidden labels count too: they are in no set, but are read for each.
+    pub(crate) fn cost_bytes(&self) -> u64 {
+        self.by_precedence()
+            .map(|(name, value)| (name.len() + value.len() + LABEL_OVERHEAD_BYTES) as u64)
+            .sum()
+    }
+
+    /// Builds a label set with a name and one more label, which win over others of the same name.
+    pub(crate) fn label_set(&self, name: &str, more: Option<(&str, &str)>) -> LabelSet {
+        let mut all: Vec<(&str, &str)> = vec![(METRIC_NAME, name)];
+        all.extend(more);
+        all.extend(self.by_precedence());
+        // The sort is stable, so the label that wins stays first.
+        all.sort_by_key(|(label, _)| *label);
+        all.dedup_by_key(|(label, _)| *label);
+        all.retain(|(_, value)| !value.is_empty());
+        LabelSet::from_sorted(all).expect("sorted, unique, and without empty texts")
     }
 }
 
@@ -144,22 +171,6 @@ fn own_labels<'a>(
         }
     }
     Ok(pairs)
-}
-
-/// Returns the cost of copying labels. Empty ones count too: they are in no label set, but are read for each.
-pub(crate) fn cost_bytes(pairs: &LabelPairs) -> u64 {
-    pairs.iter().map(|(name, value)| (name.len() + value.len() + LABEL_OVERHEAD_BYTES) as u64).sum()
-}
-
-/// Builds a label set with a name and one more label, which win over others of the same name.
-pub(crate) fn label_set(pairs: &LabelPairs, name: &str, more: Option<(&str, &str)>) -> LabelSet {
-    let own = [(METRIC_NAME, name)].into_iter().chain(more);
-    let is_own = |label: &str| label == METRIC_NAME || more.is_some_and(|(name, _)| name == label);
-    let others =
-        pairs.iter().filter(|(label, _)| !is_own(label)).map(|(name, value)| (name.as_str(), value.as_str()));
-    let mut all: Vec<(&str, &str)> = own.chain(others).filter(|(_, value)| !value.is_empty()).collect();
-    all.sort_unstable();
-    LabelSet::from_sorted(all).expect("sorted, unique, and without empty texts")
 }
 
 /// Returns the name of the label that an attribute becomes.
@@ -242,5 +253,21 @@ mod tests {
         ] {
             assert_eq!(label_name(name, rules), Err(reason.to_owned()));
         }
+    }
+
+    #[test]
+    fn which_label_of_a_name_wins() {
+        let pairs = |names: &[&str], value: &str| -> LabelPairs {
+            names.iter().map(|name| ((*name).to_owned(), value.to_owned())).collect()
+        };
+        let shared = ScopeLabels {
+            promoted: pairs(&["a", "b", "c", "empty", "job", "le"], "resource"),
+            scope: pairs(&["c"], "scope"),
+            identity: pairs(&["job"], "identity"),
+        };
+        let mut own = pairs(&["__name__", "b", "c", "job", "le"], "point");
+        own.insert("empty".to_owned(), String::new());
+        let labels = PointLabels { own, shared: Some(&shared) }.label_set("m", Some(("le", "1")));
+        assert_eq!(labels.to_string(), r#"m{a="resource", b="point", c="scope", job="identity", le="1"}"#);
     }
 }

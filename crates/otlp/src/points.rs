@@ -7,7 +7,7 @@ use model::{Exemplar, LabelSet, TimestampMs};
 use storage::SeriesWrite;
 
 use crate::histograms;
-use crate::labels::LabelPairs;
+use crate::labels::PointLabels;
 use crate::translate::SeriesCollector;
 use crate::wire::{
     Exemplar as SentExemplar, ExponentialHistogramDataPoint, HistogramDataPoint, NumberDataPoint,
@@ -44,7 +44,12 @@ pub(crate) trait DataPoint {
     ///
     /// # Errors
     /// The reason why it cannot be stored.
-    fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String>;
+    fn add(
+        &self,
+        family: &str,
+        labels: &PointLabels<'_>,
+        out: &mut SeriesCollector<'_>,
+    ) -> Result<(), String>;
 
     /// Returns its time in ms.
     fn time_ms(&self) -> TimestampMs {
@@ -75,7 +80,12 @@ fn add_float(series: &mut SeriesWrite, when: PointTimes, value: f64) {
 impl DataPoint for NumberDataPoint {
     common!();
 
-    fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
+    fn add(
+        &self,
+        family: &str,
+        labels: &PointLabels<'_>,
+        out: &mut SeriesCollector<'_>,
+    ) -> Result<(), String> {
         let value = match self.value {
             Some(number_data_point::Value::AsDouble(value)) => value,
             Some(number_data_point::Value::AsInt(value)) => value as f64,
@@ -91,7 +101,12 @@ impl DataPoint for NumberDataPoint {
 impl DataPoint for HistogramDataPoint {
     common!();
 
-    fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
+    fn add(
+        &self,
+        family: &str,
+        labels: &PointLabels<'_>,
+        out: &mut SeriesCollector<'_>,
+    ) -> Result<(), String> {
         let when = self.when();
         if out.rules.converts_histograms {
             let histogram = if when.is_end { histograms::stale() } else { histograms::explicit(self)? };
@@ -135,7 +150,12 @@ impl DataPoint for HistogramDataPoint {
 impl DataPoint for ExponentialHistogramDataPoint {
     common!();
 
-    fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
+    fn add(
+        &self,
+        family: &str,
+        labels: &PointLabels<'_>,
+        out: &mut SeriesCollector<'_>,
+    ) -> Result<(), String> {
         let when = self.when();
         let histogram = if when.is_end { histograms::stale() } else { histograms::exponential(self)? };
         let series = out.histogram(labels, family, when.time_ms, when.start_ms, histogram);
@@ -147,7 +167,12 @@ impl DataPoint for ExponentialHistogramDataPoint {
 impl DataPoint for SummaryDataPoint {
     common!();
 
-    fn add(&self, family: &str, labels: &LabelPairs, out: &mut SeriesCollector<'_>) -> Result<(), String> {
+    fn add(
+        &self,
+        family: &str,
+        labels: &PointLabels<'_>,
+        out: &mut SeriesCollector<'_>,
+    ) -> Result<(), String> {
         let when = self.when();
         add_float(out.series(labels, &format!("{family}_sum"), None), when, self.sum);
         add_float(out.series(labels, &format!("{family}_count"), None), when, self.count as f64);

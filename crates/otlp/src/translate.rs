@@ -1,5 +1,8 @@
 //! Translates a request to a write.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -7,7 +10,7 @@ use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
-use crate::labels::{LabelPairs, ScopeLabels, cost_bytes, label_set};
+use crate::labels::{PointLabels, ScopeLabels};
 use crate::names::{NameKind, metric_name, unit_name};
 use crate::points::DataPoint;
 use crate::wire::metric::Data;
@@ -21,9 +24,10 @@ const TARGET_INFO_MAX: i64 = 100;
 /// How many bytes the labels of all series of a request take at most: one long attribute of a resource would otherwise be
 /// multiplied by its points.
 const LABEL_BYTES_MAX: usize = 64 << 20;
-/// How many bytes of labels are built for a request at most, which bounds its time: they are built again for each point
-/// and bucket, also when the series is known or the point is left out. The largest body has room for two million
-/// buckets; this allows 2 KiB for each.
+/// How many bytes of labels may be built for each byte of a request's protobuf form, beyond [`LABEL_BYTES_MAX`]. This bounds
+/// its time: a label set is built for each point and bucket, also when the series is known. It allows 2 KiB for a bucket.
+const BUILT_BYTES_PER_BYTE: u64 = 128;
+/// How many bytes of labels are built for the largest request.
 const BUILT_BYTES_MAX: u64 = 4 << 30;
 
 /// A translated request.
@@ -39,7 +43,7 @@ pub struct TranslatedRequest {
 
 /// Translates a request.
 pub fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> TranslatedRequest {
-    let mut out = SeriesCollector::new(rules);
+    let mut out = SeriesCollector::new(rules, prost::Message::encoded_len(request));
     for resource in &request.resource_metrics {
         out.resource(resource);
     }
@@ -71,8 +75,9 @@ pub(crate) struct SeriesCollector<'a> {
     pub(crate) rules: &'a OtlpConfig,
     places: HashMap<LabelSet, usize>,
     label_bytes: usize,
-    /// Counts towards [`BUILT_BYTES_MAX`].
     built_bytes: u64,
+    /// See [`BUILT_BYTES_PER_BYTE`].
+    built_bytes_max: u64,
     translation: TranslatedRequest,
     /// The first and the last time of the current resource.
     times: Option<(TimestampMs, TimestampMs)>,
@@ -81,12 +86,14 @@ pub(crate) struct SeriesCollector<'a> {
 }
 
 impl<'a> SeriesCollector<'a> {
-    fn new(rules: &'a OtlpConfig) -> Self {
+    fn new(rules: &'a OtlpConfig, request_bytes: usize) -> Self {
+        let in_proportion = LABEL_BYTES_MAX as u64 + request_bytes as u64 * BUILT_BYTES_PER_BYTE;
         Self {
             rules,
             places: HashMap::new(),
             label_bytes: 0,
             built_bytes: 0,
+            built_bytes_max: in_proportion.min(BUILT_BYTES_MAX),
             translation: TranslatedRequest::default(),
             times: None,
             target_info_times: HashMap::new(),
@@ -103,20 +110,26 @@ impl<'a> SeriesCollector<'a> {
                 "the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches"
             ));
         }
-        if self.built_bytes > BUILT_BYTES_MAX {
+        if self.built_bytes > self.built_bytes_max {
             return Err(format!(
-                "the labels of all points and buckets take more than {BUILT_BYTES_MAX} bytes: send smaller batches"
+                "the labels of all points and buckets take more than {} bytes: send smaller batches",
+                self.built_bytes_max
             ));
         }
         Ok(())
     }
 
-    /// Returns the index of the series with the labels that [`label_set`] builds; adds the series if it is new.
-    pub(crate) fn place(&mut self, pairs: &LabelPairs, name: &str, more: Option<(&str, &str)>) -> usize {
-        self.built_bytes += cost_bytes(pairs) + name.len() as u64;
+    /// Returns the index of the series with the labels that [`PointLabels::label_set`] builds; adds the series if it is new.
+    pub(crate) fn place(
+        &mut self,
+        labels: &PointLabels<'_>,
+        name: &str,
+        more: Option<(&str, &str)>,
+    ) -> usize {
+        self.built_bytes += labels.cost_bytes() + name.len() as u64;
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
-        *self.places.entry(label_set(pairs, name, more)).or_insert_with_key(|labels| {
+        *self.places.entry(labels.label_set(name, more)).or_insert_with_key(|labels| {
             *label_bytes += labels.as_bytes().len();
             series.push(SeriesWrite::new(labels.clone()));
             series.len() - 1
@@ -131,24 +144,24 @@ impl<'a> SeriesCollector<'a> {
     /// Returns the series that [`Self::place`] finds or adds.
     pub(crate) fn series(
         &mut self,
-        pairs: &LabelPairs,
+        labels: &PointLabels<'_>,
         name: &str,
         more: Option<(&str, &str)>,
     ) -> &mut SeriesWrite {
-        let place = self.place(pairs, name, more);
+        let place = self.place(labels, name, more);
         self.series_at(place)
     }
 
     /// Adds a histogram, and returns its series.
     pub(crate) fn histogram(
         &mut self,
-        pairs: &LabelPairs,
+        labels: &PointLabels<'_>,
         name: &str,
         time_ms: TimestampMs,
         start_ms: TimestampMs,
         histogram: FloatHistogram,
     ) -> &mut SeriesWrite {
-        let series = self.series(pairs, name, None);
+        let series = self.series(labels, name, None);
         series.histograms.push((time_ms, Arc::new(histogram)));
         if start_ms != TimestampMs::ZERO {
             series.starts.push((time_ms, start_ms));
@@ -215,10 +228,7 @@ impl<'a> SeriesCollector<'a> {
 
     fn points<P: DataPoint>(&mut self, points: &[P], family: &str, origin: &ScopeLabels) {
         for point in points {
-            let labels = self.room().and_then(|()| {
-                self.built_bytes += origin.cost_bytes();
-                origin.labels(point.attributes(), self.rules)
-            });
+            let labels = self.room().and_then(|()| origin.labels(point.attributes(), self.rules));
             if let Err(reason) = labels.and_then(|labels| point.add(family, &labels, self)) {
                 self.reject(1, reason);
                 continue;
@@ -268,180 +278,5 @@ fn check_temporality(metric: &Metric, data: &Data) -> Result<(), String> {
     match temporality {
         AggregationTemporality::Cumulative => Ok(()),
         _ => Err(format!("invalid temporality and type combination for metric {:?}", metric.name)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::wire::any_value::Value;
-    use crate::wire::{
-        AnyValue, Gauge, HistogramDataPoint, NumberDataPoint, Resource, ScopeMetrics, metric,
-        number_data_point,
-    };
-
-    fn attribute(key: &str, value: &str) -> KeyValue {
-        let value = AnyValue { value: Some(Value::StringValue(value.to_owned())) };
-        KeyValue { key: key.to_owned(), value: Some(value) }
-    }
-
-    fn request(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> ExportMetricsServiceRequest {
-        let scope = ScopeMetrics { metrics, ..ScopeMetrics::default() };
-        let resource =
-            ResourceMetrics { resource: Some(Resource { attributes }), scope_metrics: vec![scope] };
-        ExportMetricsServiceRequest { resource_metrics: vec![resource] }
-    }
-
-    fn gauge(name: &str, points: &[(u64, &str)]) -> Metric {
-        let point = |(time_ms, state): &(u64, &str)| NumberDataPoint {
-            time_unix_nano: time_ms * 1_000_000,
-            value: Some(number_data_point::Value::AsDouble(1.5)),
-            attributes: vec![attribute("state", state)],
-            ..NumberDataPoint::default()
-        };
-        let data_points = points.iter().map(point).collect();
-        Metric {
-            name: name.into(),
-            data: Some(metric::Data::Gauge(Gauge { data_points })),
-            ..Metric::default()
-        }
-    }
-
-    fn classic_histogram(bounds: &[f64], exemplars: &[f64]) -> Metric {
-        let exemplar = |value: &f64| crate::wire::Exemplar {
-            value: Some(crate::wire::exemplar::Value::AsDouble(*value)),
-            ..crate::wire::Exemplar::default()
-        };
-        let point = HistogramDataPoint {
-            bucket_counts: vec![0; bounds.len() + 1],
-            explicit_bounds: bounds.to_vec(),
-            exemplars: exemplars.iter().map(exemplar).collect(),
-            ..HistogramDataPoint::default()
-        };
-        let histogram = crate::wire::Histogram { data_points: vec![point], aggregation_temporality: 2 };
-        Metric { name: "h".into(), data: Some(metric::Data::Histogram(histogram)), ..Metric::default() }
-    }
-
-    /// Returns the values of the exemplars of each bucket's series.
-    fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
-        let sent = request(Vec::new(), vec![classic_histogram(bounds, exemplars)]);
-        let translation = translate(&sent, &OtlpConfig::default());
-        // The first series is the count.
-        let buckets = translation.request.series.iter().skip(1);
-        buckets.map(|series| series.exemplars.iter().map(|exemplar| exemplar.value).collect()).collect()
-    }
-
-    fn shown(translation: &TranslatedRequest) -> Vec<String> {
-        let series = translation.request.series.iter();
-        series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
-    }
-
-    #[test]
-    fn a_resource_tells_what_else_is_known_of_it() {
-        let attributes = [attribute("service.name", "shop"), attribute("host.name", "h")];
-        let metrics = vec![gauge("level", &[(400_000, "a"), (7, "a"), (9, "b")])];
-        let translation = translate(&request(attributes.to_vec(), metrics), &OtlpConfig::default());
-        let expected = [
-            "level{job=\"shop\", state=\"a\"} [(7, 1.5), (400000, 1.5)]",
-            "level{job=\"shop\", state=\"b\"} [(9, 1.5)]",
-            "target_info{host_name=\"h\", job=\"shop\"} [(7, 1.0), (150007, 1.0), (300007, 1.0), (400000, 1.0)]",
-        ];
-        assert_eq!(shown(&translation), expected);
-        assert_eq!((translation.rejected, translation.reason), (0, None));
-        // The service's name alone is in `job` already.
-        let translation = translate(
-            &request(attributes[..1].to_vec(), vec![gauge("x", &[(7, "")])]),
-            &OtlpConfig::default(),
-        );
-        assert_eq!(shown(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
-    }
-
-    #[test]
-    fn a_long_attribute_is_not_multiplied_without_end() {
-        let rules = OtlpConfig {
-            promoted: config::otlp::PromotedAttributes::AllBut(Default::default()),
-            ..OtlpConfig::default()
-        };
-        let long = vec![attribute("long", &"x".repeat(1 << 20))];
-        let bounds: Vec<f64> = (0..999).map(f64::from).collect();
-        let metrics = vec![classic_histogram(&bounds, &[]), gauge("x", &[(7, "a"), (8, "b")])];
-        let translation = translate(&request(long, metrics), &rules);
-        assert_eq!(translation.rejected, 3);
-        assert!(translation.request.series.len() < 70);
-    }
-
-    #[test]
-    fn equal_bounds_share_a_series() {
-        assert_eq!(exemplars_by_bucket(&[1.0; 1000], &[0.5, 2.0]), [[0.5], [2.0]]);
-    }
-
-    #[test]
-    fn an_exemplar_goes_to_the_first_bound_that_is_not_below_it() {
-        let bounds = [f64::NAN, f64::NEG_INFINITY, 5.0, 1.0, f64::NAN, 7.0];
-        let exemplars = [f64::NAN, f64::NEG_INFINITY, 0.5, 5.0, 6.0, 8.0, f64::INFINITY];
-        let expected =
-            [vec![], vec![f64::NEG_INFINITY], vec![0.5, 5.0], vec![], vec![6.0], vec![8.0, f64::INFINITY]];
-        assert_eq!(exemplars_by_bucket(&bounds, &exemplars), expected);
-    }
-
-    #[test]
-    fn many_exemplars_find_their_bucket_among_many_bounds() {
-        let bounds: Vec<f64> = (0..20_000).map(f64::from).collect();
-        let found = exemplars_by_bucket(&bounds, &vec![1e9; 20_000]);
-        assert_eq!(found[20_000].len(), 20_000);
-    }
-
-    #[test]
-    fn labels_count_each_time_they_are_built() {
-        let rules = OtlpConfig::default();
-        let too_coarse = crate::wire::ExponentialHistogramDataPoint { scale: -5, ..Default::default() };
-        let too_coarse = crate::wire::ExponentialHistogram {
-            data_points: vec![too_coarse; 20],
-            aggregation_temporality: 2,
-        };
-        let data = Some(metric::Data::ExponentialHistogram(too_coarse));
-        for (metric, rejected) in [
-            (gauge("x", &[(7, ""); 20]), 16),
-            (classic_histogram(&[1.0; 20], &[]), 2),
-            (Metric { name: "h".into(), data, ..Metric::default() }, 21),
-        ] {
-            let long = vec![attribute("service.name", &"x".repeat(1000))];
-            let sent = request(long, vec![metric, gauge("late", &[(7, "")])]);
-            let mut out = SeriesCollector::new(&rules);
-            out.built_bytes = BUILT_BYTES_MAX - 10_000;
-            out.resource(&sent.resource_metrics[0]);
-            assert_eq!(out.translation.rejected, rejected);
-            assert!(out.room().is_err_and(|reason| reason.contains("all points and buckets")));
-        }
-    }
-
-    #[test]
-    fn resources_with_the_same_labels_share_their_target_info() {
-        let resource = |at: u64| {
-            let attributes = vec![attribute("service.name", "shop"), attribute("host.name", "h")];
-            let first_ms = at % 600;
-            let metric = gauge("x", &[(first_ms, ""), (first_ms + 15_000_000, "")]);
-            request(attributes, vec![metric]).resource_metrics
-        };
-        let sent = ExportMetricsServiceRequest { resource_metrics: (0..700).flat_map(resource).collect() };
-        let translation = translate(&sent, &OtlpConfig::default());
-        let times = translation.request.series[1].samples.iter().map(|(time_ms, _)| time_ms.0);
-        let expected = (0..=100_i64).flat_map(|step| (0..600).map(move |at| step * TARGET_INFO_STEP_MS + at));
-        assert!(times.eq(expected));
-    }
-
-    proptest! {
-        #[test]
-        fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-            // Field by field, so that more than noise comes through.
-            for bytes in [bytes.clone(), [&[0x0a, bytes.len() as u8 & 0x7f][..], &bytes].concat()] {
-                if let Ok(request) = crate::from_protobuf(&bytes) {
-                    translate(&request, &OtlpConfig::default());
-                }
-            }
-            drop(crate::from_json(&bytes));
-        }
     }
 }

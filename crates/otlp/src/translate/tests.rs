@@ -1,0 +1,169 @@
+//! Requests, and the series that they become.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::wire::any_value::Value;
+use crate::wire::{
+    AnyValue, Gauge, HistogramDataPoint, NumberDataPoint, Resource, ScopeMetrics, metric, number_data_point,
+};
+
+fn attribute(key: &str, value: &str) -> KeyValue {
+    let value = AnyValue { value: Some(Value::StringValue(value.to_owned())) };
+    KeyValue { key: key.to_owned(), value: Some(value) }
+}
+
+fn request(attributes: Vec<KeyValue>, metrics: Vec<Metric>) -> ExportMetricsServiceRequest {
+    let scope = ScopeMetrics { metrics, ..ScopeMetrics::default() };
+    let resource = ResourceMetrics { resource: Some(Resource { attributes }), scope_metrics: vec![scope] };
+    ExportMetricsServiceRequest { resource_metrics: vec![resource] }
+}
+
+fn gauge(name: &str, points: &[(u64, &str)]) -> Metric {
+    let point = |(time_ms, state): &(u64, &str)| NumberDataPoint {
+        time_unix_nano: time_ms * 1_000_000,
+        value: Some(number_data_point::Value::AsDouble(1.5)),
+        attributes: vec![attribute("state", state)],
+        ..NumberDataPoint::default()
+    };
+    let data_points = points.iter().map(point).collect();
+    Metric { name: name.into(), data: Some(metric::Data::Gauge(Gauge { data_points })), ..Metric::default() }
+}
+
+fn classic_histogram(bounds: &[f64], exemplars: &[f64]) -> Metric {
+    let exemplar = |value: &f64| crate::wire::Exemplar {
+        value: Some(crate::wire::exemplar::Value::AsDouble(*value)),
+        ..crate::wire::Exemplar::default()
+    };
+    let point = HistogramDataPoint {
+        bucket_counts: vec![0; bounds.len() + 1],
+        explicit_bounds: bounds.to_vec(),
+        exemplars: exemplars.iter().map(exemplar).collect(),
+        ..HistogramDataPoint::default()
+    };
+    let histogram = crate::wire::Histogram { data_points: vec![point], aggregation_temporality: 2 };
+    Metric { name: "h".into(), data: Some(metric::Data::Histogram(histogram)), ..Metric::default() }
+}
+
+/// Returns the values of the exemplars of each bucket's series.
+fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
+    let sent = request(Vec::new(), vec![classic_histogram(bounds, exemplars)]);
+    let translation = translate(&sent, &OtlpConfig::default());
+    // The first series is the count.
+    let buckets = translation.request.series.iter().skip(1);
+    buckets.map(|series| series.exemplars.iter().map(|exemplar| exemplar.value).collect()).collect()
+}
+
+fn shown(translation: &TranslatedRequest) -> Vec<String> {
+    let series = translation.request.series.iter();
+    series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
+}
+
+#[test]
+fn a_resource_tells_what_else_is_known_of_it() {
+    let attributes = [attribute("service.name", "shop"), attribute("host.name", "h")];
+    let metrics = vec![gauge("level", &[(400_000, "a"), (7, "a"), (9, "b")])];
+    let translation = translate(&request(attributes.to_vec(), metrics), &OtlpConfig::default());
+    let expected = [
+        "level{job=\"shop\", state=\"a\"} [(7, 1.5), (400000, 1.5)]",
+        "level{job=\"shop\", state=\"b\"} [(9, 1.5)]",
+        "target_info{host_name=\"h\", job=\"shop\"} [(7, 1.0), (150007, 1.0), (300007, 1.0), (400000, 1.0)]",
+    ];
+    assert_eq!(shown(&translation), expected);
+    assert_eq!((translation.rejected, translation.reason), (0, None));
+    // The service's name alone is in `job` already.
+    let translation =
+        translate(&request(attributes[..1].to_vec(), vec![gauge("x", &[(7, "")])]), &OtlpConfig::default());
+    assert_eq!(shown(&translation), ["x{job=\"shop\"} [(7, 1.5)]"]);
+}
+
+#[test]
+fn a_long_attribute_is_not_multiplied_without_end() {
+    let rules = OtlpConfig {
+        promoted: config::otlp::PromotedAttributes::AllBut(Default::default()),
+        ..OtlpConfig::default()
+    };
+    let long = vec![attribute("long", &"x".repeat(1 << 20))];
+    let bounds: Vec<f64> = (0..999).map(f64::from).collect();
+    let metrics = vec![classic_histogram(&bounds, &[]), gauge("x", &[(7, "a"), (8, "b")])];
+    let translation = translate(&request(long, metrics), &rules);
+    assert_eq!(translation.rejected, 3);
+    assert!(translation.request.series.len() < 70);
+}
+
+#[test]
+fn equal_bounds_share_a_series() {
+    assert_eq!(exemplars_by_bucket(&[1.0; 1000], &[0.5, 2.0]), [[0.5], [2.0]]);
+}
+
+#[test]
+fn an_exemplar_goes_to_the_first_bound_that_is_not_below_it() {
+    let bounds = [f64::NAN, f64::NEG_INFINITY, 5.0, 1.0, f64::NAN, 7.0];
+    let exemplars = [f64::NAN, f64::NEG_INFINITY, 0.5, 5.0, 6.0, 8.0, f64::INFINITY];
+    let expected =
+        [vec![], vec![f64::NEG_INFINITY], vec![0.5, 5.0], vec![], vec![6.0], vec![8.0, f64::INFINITY]];
+    assert_eq!(exemplars_by_bucket(&bounds, &exemplars), expected);
+}
+
+#[test]
+fn many_exemplars_find_their_bucket_among_many_bounds() {
+    let bounds: Vec<f64> = (0..20_000).map(f64::from).collect();
+    let found = exemplars_by_bucket(&bounds, &vec![1e9; 20_000]);
+    assert_eq!(found[20_000].len(), 20_000);
+}
+
+#[test]
+fn labels_count_each_time_they_are_built() {
+    let rules = OtlpConfig::default();
+    for (metric, rejected) in [(gauge("x", &[(7, ""); 20]), 11), (classic_histogram(&[1.0; 20], &[]), 2)] {
+        let long = vec![attribute("service.name", &"x".repeat(1000))];
+        let sent = request(long, vec![metric, gauge("late", &[(7, "")])]);
+        let mut out = SeriesCollector::new(&rules, 0);
+        out.built_bytes = out.built_bytes_max - 10_000;
+        out.resource(&sent.resource_metrics[0]);
+        assert_eq!(out.translation.rejected, rejected);
+        assert!(out.room().is_err_and(|reason| reason.contains("all points and buckets")));
+    }
+}
+
+#[test]
+fn the_labels_that_are_built_are_in_proportion_to_the_request() {
+    let rules = OtlpConfig { promotes_scope: true, ..OtlpConfig::default() };
+    // An empty label is read for each point, but is in no set to hash.
+    let attributes = vec![attribute(&"x".repeat(100_000), "")];
+    let mut sent = request(Vec::new(), vec![gauge("x", &[(7, ""); 2000])]);
+    let scope = sent.resource_metrics[0].scope_metrics[0].scope.get_or_insert_default();
+    scope.name = "scope".to_owned();
+    scope.attributes = attributes;
+    let translation = translate(&sent, &rules);
+    assert!((1000..1300).contains(&translation.rejected), "{}", translation.rejected);
+    assert!(translation.reason.is_some_and(|reason| reason.contains("all points and buckets")));
+}
+
+#[test]
+fn resources_with_the_same_labels_share_their_target_info() {
+    let resource = |at: u64| {
+        let attributes = vec![attribute("service.name", "shop"), attribute("host.name", "h")];
+        let first_ms = at % 600;
+        let metric = gauge("x", &[(first_ms, ""), (first_ms + 15_000_000, "")]);
+        request(attributes, vec![metric]).resource_metrics
+    };
+    let sent = ExportMetricsServiceRequest { resource_metrics: (0..700).flat_map(resource).collect() };
+    let translation = translate(&sent, &OtlpConfig::default());
+    let times = translation.request.series[1].samples.iter().map(|(time_ms, _)| time_ms.0);
+    let expected = (0..=100_i64).flat_map(|step| (0..600).map(move |at| step * TARGET_INFO_STEP_MS + at));
+    assert!(times.eq(expected));
+}
+
+proptest! {
+    #[test]
+    fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        // Field by field, so that more than noise comes through.
+        for bytes in [bytes.clone(), [&[0x0a, bytes.len() as u8 & 0x7f][..], &bytes].concat()] {
+            if let Ok(request) = crate::from_protobuf(&bytes) {
+                translate(&request, &OtlpConfig::default());
+            }
+        }
+        drop(crate::from_json(&bytes));
+    }
+}
