@@ -20,6 +20,9 @@ use crate::wire::{AggregationTemporality, ExportMetricsServiceRequest, KeyValue,
 const TARGET_INFO_STEP_MS: i64 = 150_000;
 /// How many samples of `target_info` one resource gets at most; a request covers a few seconds or minutes.
 const TARGET_INFO_MAX: i64 = 100;
+/// How many samples of `target_info` all resources of a request get at most: two points far apart make a hundred. The largest
+/// request has room for one or two for each of its resources.
+const TARGET_INFO_SAMPLES_MAX: usize = 1_000_000;
 
 /// How many bytes the labels of all series of a request take at most: one long attribute of a resource would otherwise be
 /// multiplied by its points.
@@ -83,6 +86,7 @@ pub(crate) struct SeriesCollector<'a> {
     times: Option<(TimestampMs, TimestampMs)>,
     /// By the index of a series of `target_info`: several resources may have the same labels.
     target_info_times: HashMap<usize, KnownTimes>,
+    target_info_samples: usize,
 }
 
 impl<'a> SeriesCollector<'a> {
@@ -97,6 +101,7 @@ impl<'a> SeriesCollector<'a> {
             translation: TranslatedRequest::default(),
             times: None,
             target_info_times: HashMap::new(),
+            target_info_samples: 0,
         }
     }
 
@@ -243,6 +248,12 @@ impl<'a> SeriesCollector<'a> {
     fn target_info(&mut self, attributes: &[KeyValue], origin: &ScopeLabels) -> Result<(), String> {
         let Some((first, last)) = self.times else { return Ok(()) };
         let Some(labels) = origin.target_info(attributes, self.rules)? else { return Ok(()) };
+        self.room()?;
+        if self.target_info_samples >= TARGET_INFO_SAMPLES_MAX {
+            return Err(format!(
+                "the resources make more than {TARGET_INFO_SAMPLES_MAX} samples of target_info: send smaller batches"
+            ));
+        }
         let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
         let place = self.place(&labels, "target_info", None);
@@ -251,6 +262,7 @@ impl<'a> SeriesCollector<'a> {
         known.times.extend(samples[known.samples_read..].iter().map(|(time_ms, _)| *time_ms));
         known.samples_read = samples.len();
         samples.extend(times.filter(|time_ms| !known.times.contains(time_ms)).map(|time_ms| (time_ms, 1.0)));
+        self.target_info_samples += samples.len() - known.samples_read;
         Ok(())
     }
 }

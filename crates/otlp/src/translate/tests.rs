@@ -155,6 +155,30 @@ fn resources_with_the_same_labels_share_their_target_info() {
     assert!(times.eq(expected));
 }
 
+#[test]
+fn target_info_counts_towards_the_limits() {
+    let rules = OtlpConfig::default();
+    let resource = |host: &str| {
+        let attributes = vec![attribute("service.name", "shop"), attribute("host.name", host)];
+        request(attributes, vec![gauge("x", &[(0, ""), (15_000_000, "")])]).resource_metrics.remove(0)
+    };
+    let mut many_samples = SeriesCollector::new(&rules, 0);
+    many_samples.target_info_samples = TARGET_INFO_SAMPLES_MAX - 100;
+    many_samples.resource(&resource("a"));
+    many_samples.resource(&resource("b"));
+    let mut long_labels = SeriesCollector::new(&rules, 0);
+    long_labels.label_bytes = LABEL_BYTES_MAX;
+    let mut one_point = resource("a");
+    one_point.scope_metrics[0].metrics = vec![gauge("x", &[(0, "")])];
+    long_labels.resource(&one_point);
+    for (out, series, expected) in
+        [(many_samples, 2, "samples of target_info"), (long_labels, 1, "labels of all series")]
+    {
+        assert_eq!((out.translation.request.series.len(), out.translation.rejected), (series, 0));
+        assert!(out.translation.reason.is_some_and(|reason| reason.contains(expected)), "{expected}");
+    }
+}
+
 proptest! {
     #[test]
     fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
