@@ -12,6 +12,18 @@ use serde_json::Value;
 
 use crate::wire::AggregationTemporality;
 
+/// A number in a list, parsed as it is read so that the list is not held as JSON values.
+struct ListedNumber<T>(T);
+
+impl<'de, T: FromStr> Deserialize<'de> for ListedNumber<T>
+where
+    T::Err: Display,
+{
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        number::<T, D>(from).map(Self)
+    }
+}
+
 fn parse<T: FromStr, E: Error>(value: &Value) -> Result<T, E>
 where
     T::Err: Display,
@@ -48,7 +60,7 @@ pub(crate) fn numbers<'de, T: FromStr, D: Deserializer<'de>>(from: D) -> Result<
 where
     T::Err: Display,
 {
-    Vec::<Value>::deserialize(from)?.iter().map(parse).collect()
+    Ok(Vec::<ListedNumber<T>>::deserialize(from)?.into_iter().map(|listed| listed.0).collect())
 }
 
 /// Reads bytes in hexadecimal.

@@ -11,6 +11,9 @@ use crate::wire;
 const DECODED_BYTES_MAX: usize = 256 << 20;
 /// Maximum decoded size of one object of the JSON form.
 const OBJECT_BYTES: usize = 128;
+/// Decoded size of a number in a list of the JSON form: serde buffers a whole metric, at 32 bytes for each value, before the
+/// number gets its own eight.
+const LIST_VALUE_BYTES: usize = 40;
 /// The field of [`BUCKETS`] that holds the counts.
 const COUNTS_FIELD: u32 = 2;
 /// How much a count of an exponential bucket grows at most when it is decoded: its bytes in the body, at least one, are
@@ -78,7 +81,7 @@ pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
 /// # Errors
 /// A message for the sender when the request is too large.
 pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
-    check(json_messages(text) * OBJECT_BYTES)
+    check(json_messages(text) * OBJECT_BYTES + json_list_values(text) * LIST_VALUE_BYTES)
 }
 
 /// Counts what may become a message: objects, and lists within lists, since serde reads a struct from a list too.
@@ -95,6 +98,38 @@ fn json_messages(text: &[u8]) -> usize {
         previous = byte;
     }
     messages
+}
+
+/// Counts the items of lists that are neither objects nor lists. Numbers may be written as strings.
+fn json_list_values(text: &[u8]) -> usize {
+    let mut values = 0;
+    // Whether a value is there since the last punctuation, and whether that was the colon of a field.
+    let mut has_value = false;
+    let mut is_field = false;
+    let mut bytes = text.iter();
+    while let Some(&byte) = bytes.next() {
+        match byte {
+            b' ' | b'\t' | b'\n' | b'\r' => {}
+            b',' | b']' | b'[' | b'{' | b'}' | b':' => {
+                values += usize::from(has_value && !is_field && byte != b':');
+                has_value = false;
+                is_field = byte == b':';
+            }
+            b'"' => {
+                skip_string(&mut bytes);
+                has_value = true;
+            }
+            _ => has_value = true,
+        }
+    }
+    values
+}
+
+/// Skips the rest of a JSON string, with its closing quote.
+fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
+    while bytes.find(|byte| matches!(**byte, b'"' | b'\\')) == Some(&b'\\') {
+        bytes.next();
+    }
 }
 
 fn check(bytes: usize) -> Result<(), String> {
@@ -189,5 +224,18 @@ mod tests {
         };
         let bytes = prost::Message::encode_to_vec(&point);
         assert_eq!(weigh(&EXPONENTIAL, &bytes, DEPTH_MAX, 0), Ok(110 * COUNT_GROWTH_BYTES));
+    }
+
+    #[test]
+    fn numbers_in_json_lists_are_weighed() {
+        assert_eq!(
+            json_list_values(br#"{"a": 1, "b": [1, "2" ,3.5], "c": [{"d": "1,2]"}, []], "e": "x"}"#),
+            3
+        );
+        assert_eq!(json_list_values(br#"{"a\"": "\\", "b": [0,0]}"#), 2);
+        // Objects take all of the limit but for the room of 32 numbers.
+        let objects = "{".repeat(DECODED_BYTES_MAX / OBJECT_BYTES - 10);
+        assert!(check_json(format!("{objects}[{}0]", "0,".repeat(31)).as_bytes()).is_ok());
+        assert!(check_json(format!("{objects}[{}0]", "0,".repeat(32)).as_bytes()).is_err());
     }
 }
