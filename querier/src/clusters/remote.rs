@@ -1,5 +1,7 @@
 //! One entry as a query sees it: the requests sent to it, and what happens when it does not answer.
 
+mod list;
+
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +31,7 @@ use storage::{
 use tokio::sync::Notify;
 use tonic::{Response, Status, Streaming};
 
+use self::list::unpack_list;
 use super::hedge::{HedgePolicy, hedged};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
@@ -408,7 +411,10 @@ impl RemoteQuerier {
             let listing = call(client);
             async move {
                 let ListResponse { list, warnings } = in_time(listing).await?.into_inner();
-                let list = unpack(&list.unwrap_or_default()).map_err(|error| self.malformed(error))?;
+                let packed = list.unwrap_or_default();
+                self.usage.received(packed.zstd.len());
+                let list = unpack_list::<M>(packed).await;
+                let list = list.map_err(|(kind, text)| CallError::Local(self.error(kind, &text)))?;
                 Ok((list, warnings.iter().map(|warning| self.named(warning)).collect()))
             }
         };

@@ -1,0 +1,63 @@
+//! Unpacks the lists that another cluster sends: labels, series, metadata, exemplars, rules and targets.
+
+use bytes::Bytes;
+use model::ErrorKind;
+use proto::clusters::Packed;
+use proto::pack::{PackableMessage, UnpackError, unpack_bytes};
+use service::WorkSize;
+
+/// Maximum size of a list once it is decompressed. Requests for lists have no memory budget, so this is what a store of
+/// this cluster may send too.
+const LIST_BYTES_MAX: u64 = proto::connect::MESSAGE_BYTES_MAX as u64;
+
+/// Lists up to this size are decompressed in place: that is quicker than waking another thread.
+const INLINE_UNPACK_BYTES_MAX: u64 = 128 << 10;
+
+/// Decompresses and decodes a list.
+///
+/// # Errors
+/// The kind and the text of an error, if the list is too large or malformed.
+pub(super) async fn unpack_list<M: PackableMessage>(packed: Packed) -> Result<M, (ErrorKind, String)> {
+    if packed.size > LIST_BYTES_MAX {
+        let text = format!(
+            "a list of more than {} MiB: select less, set a limit, or ask that cluster itself",
+            LIST_BYTES_MAX >> 20
+        );
+        return Err((ErrorKind::LimitExceeded, text));
+    }
+    let size = WorkSize::small_if(packed.size.max(packed.zstd.len() as u64) <= INLINE_UNPACK_BYTES_MAX);
+    let unpacked = size.run(move || unpack_bytes(&packed)).await;
+    let unpacked =
+        unpacked.map_err(|error| (ErrorKind::Internal, format!("decompression failed: {error}")))?;
+    let list = unpacked.and_then(|bytes| M::decode(Bytes::from(bytes)).map_err(UnpackError::Message));
+    list.map_err(|error| (ErrorKind::Corrupt, format!("malformed response: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use proto::pack::pack;
+    use proto::store::StringsResponse;
+
+    use super::*;
+
+    fn list(count: usize) -> StringsResponse {
+        StringsResponse { values: vec!["x".repeat(1000); count], served: Vec::new() }
+    }
+
+    #[test]
+    fn a_small_list_needs_no_other_thread() {
+        // There is no runtime here that could lend one.
+        assert_eq!(unpack_list::<StringsResponse>(pack(&list(10))).now_or_never(), Some(Ok(list(10))));
+    }
+
+    #[tokio::test]
+    async fn a_list_is_unpacked_up_to_the_limit() {
+        let packed = pack(&list(200));
+        assert_eq!(unpack_list::<StringsResponse>(packed.clone()).await, Ok(list(200)));
+        for (size, expected) in [(LIST_BYTES_MAX + 1, ErrorKind::LimitExceeded), (10, ErrorKind::Corrupt)] {
+            let refused = unpack_list::<StringsResponse>(Packed { size, ..packed.clone() }).await;
+            assert_eq!(refused.map_err(|(kind, _)| kind), Err(expected));
+        }
+    }
+}
