@@ -227,9 +227,9 @@ fn hostile_patterns_are_refused_or_linear() {
 #[test]
 fn replacements_are_measured_before_they_are_built() {
     let search = SearchPattern::new("x+").expect("valid");
-    assert_eq!(search.replace_all("axxb", "$0$0", 6).as_deref(), Some("axxxxb"));
-    assert_eq!(search.replace_all("axxb", "$0$0", 5), None);
-    assert_eq!(search.replace_all(&"x".repeat(50_000), &"$0".repeat(50_000), 1 << 20), None);
+    assert_eq!(search.replace_all("axxb", "$0$0", 6, |_| true).as_deref(), Some("axxxxb"));
+    assert_eq!(search.replace_all("axxb", "$0$0", 5, |_| true), None);
+    assert_eq!(search.replace_all(&"x".repeat(50_000), &"$0".repeat(50_000), 1 << 20, |_| true), None);
 }
 
 #[test]

@@ -9,11 +9,13 @@ mod hosts;
 mod humanize;
 mod json;
 pub(crate) mod notifications;
+pub(crate) mod patterns;
 mod text;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use self::patterns::PatternWork;
 use crate::alert::QueryAnswers;
 use crate::time::ZonedTime;
 use crate::value::{ElementKind, TemplateValue};
@@ -114,6 +116,8 @@ pub(crate) enum FunctionBody {
     /// Computes a value from the arguments alone.
     Pure(fn(&FunctionArguments<'_>) -> CallResult),
     Within(fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> CallResult),
+    /// Uses a regular expression, and counts the steps for it.
+    Search(fn(&mut PatternWork<'_>, &FunctionArguments<'_>) -> CallResult),
     /// `and`: looks at its arguments one by one, and stops at the first that is false.
     And,
     /// `or`: stops at the first that is true.
@@ -147,6 +151,14 @@ impl TemplateFunction {
         run: fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> CallResult,
     ) -> Self {
         Self { name, takes, rest: None, run: FunctionBody::Within(run) }
+    }
+
+    const fn search(
+        name: &'static str,
+        takes: &'static [ArgumentKind],
+        run: fn(&mut PatternWork<'_>, &FunctionArguments<'_>) -> CallResult,
+    ) -> Self {
+        Self { name, takes, rest: None, run: FunctionBody::Search(run) }
     }
 
     /// Returns the kind of the argument with this number.

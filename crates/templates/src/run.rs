@@ -12,6 +12,7 @@ use std::sync::Arc;
 use self::place::MessagePlace;
 use crate::error::TemplateError;
 use crate::format::{self, LimitedText};
+use crate::functions::patterns::CompiledPatterns;
 use crate::functions::{FunctionContext, FunctionLibrary};
 use crate::html;
 use crate::syntax::{IfBranches, OperandTerm, Pipeline, Template, TemplateCall, TemplateNode};
@@ -21,7 +22,7 @@ use crate::value::{SafeKind, TemplateValue};
 pub(crate) type Templates = BTreeMap<String, Arc<Template>>;
 
 /// Maximum steps per run: a step is a command, an argument, a call of a template, a round of a loop, or
-/// [`TEXT_BYTES_PER_STEP`] bytes of text that are read or made.
+/// [`TEXT_BYTES_PER_STEP`] bytes of text that are read or made. Regular expressions count their own.
 const STEPS_MAX: usize = 1_000_000;
 /// This many bytes of text in a value count as a step, so that steps bound the memory too.
 const TEXT_BYTES_PER_STEP: usize = 64;
@@ -68,6 +69,7 @@ pub(crate) fn run(
         variables: [("$", data.clone())].into_iter().chain(variables).collect(),
         at: MessagePlace::Start,
         steps: 0,
+        patterns: CompiledPatterns::new(),
         open: 0,
         out: LimitedText::default(),
         html: (mode == EscapeMode::Html).then(html::HtmlContext::default),
@@ -91,6 +93,7 @@ struct TemplateRunner<'t> {
     /// The part that is being computed, for messages.
     at: MessagePlace<'t>,
     steps: usize,
+    patterns: CompiledPatterns,
     open: usize,
     out: LimitedText,
     /// Where in the HTML text the run is, if it makes one.

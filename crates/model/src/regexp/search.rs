@@ -4,13 +4,23 @@ use regex_automata::meta::Regex;
 
 use super::parse::{PatternFlags, parse};
 use super::template::RegexpMatch;
-use super::{PatternFault, RegexpError, compile};
+use super::{PatternFault, RegexpError, compile, count_states};
+
+/// What a search keeps for each pair of a group and a state.
+const GROUP_STATE_BYTES: usize = 32;
+/// Copying the positions of this many groups is about as much work as a visit to a state.
+const GROUPS_PER_VISIT: usize = 8;
+/// The work of starting a search and of building its match, in visits to a state.
+const MATCH_VISITS: usize = 64;
 
 /// A compiled pattern that may match any part of a text.
 pub struct SearchPattern {
     program: Regex,
     /// Names of the groups, by number.
     names: Vec<Option<String>>,
+    states: usize,
+    /// The length of the longest match, if there is a longest.
+    match_bytes_max: Option<usize>,
 }
 
 impl SearchPattern {
@@ -22,7 +32,23 @@ impl SearchPattern {
         let parsed = parse(pattern, PatternFlags::WITHIN)?;
         let too_large = || RegexpError { fault: PatternFault::TooLarge, part: pattern.to_owned() };
         let program = compile(&parsed.hir, parsed.names.len()).ok_or_else(too_large)?;
-        Ok(Self { program, names: parsed.names })
+        let states = count_states(&parsed.hir).ok_or_else(too_large)?;
+        let match_bytes_max = parsed.hir.properties().maximum_len();
+        Ok(Self { program, names: parsed.names, states, match_bytes_max })
+    }
+
+    /// Returns about how many bytes the compiled pattern and the groups of a search take.
+    pub fn size_bytes(&self) -> usize {
+        self.program.memory_usage() + self.states * self.names.len() * GROUP_STATE_BYTES
+    }
+
+    /// Returns the most work that a search through this many bytes takes, in visits to a state.
+    pub fn search_visits(&self, text_bytes: usize) -> usize {
+        text_bytes.saturating_mul(self.states).saturating_mul(self.group_factor())
+    }
+
+    fn group_factor(&self) -> usize {
+        1 + self.names.len() / GROUPS_PER_VISIT
     }
 
     /// Returns whether a part of the text matches.
@@ -30,12 +56,31 @@ impl SearchPattern {
         self.program.is_match(text)
     }
 
-    /// Replaces each match by a template ([`RegexpMatch::expand`]); returns `None` when the result would be longer than this.
-    pub fn replace_all(&self, text: &str, template: &str, bytes_max: usize) -> Option<String> {
+    /// Replaces each match by a template ([`RegexpMatch::expand`]); returns `None` when the result would be longer than
+    /// `bytes_max`, or when `may_visit` refuses.
+    ///
+    /// The work can be quadratic in the text. `may_visit` is asked for each part of it, in the unit of
+    /// [`SearchPattern::search_visits`].
+    pub fn replace_all(
+        &self,
+        text: &str,
+        template: &str,
+        bytes_max: usize,
+        mut may_visit: impl FnMut(usize) -> bool,
+    ) -> Option<String> {
+        if !may_visit(self.search_visits(text.len())) {
+            return None;
+        }
+        let match_visits = MATCH_VISITS + template.len() * self.group_factor();
         let mut replaced = String::new();
         let mut copied = 0;
         for captures in self.program.captures_iter(text) {
             let span = captures.get_match().expect("an iterator gives matches only").range();
+            // The search may have read on for a better match, and the next one reads those bytes again.
+            let again_bytes = (text.len() - span.end).min(self.match_bytes_max.unwrap_or(usize::MAX));
+            if !may_visit(self.search_visits(again_bytes).saturating_add(match_visits)) {
+                return None;
+            }
             replaced.push_str(&text[copied..span.start]);
             let found = RegexpMatch::new(text, captures, &self.names);
             if replaced.len().saturating_add(found.expanded_bytes(template)) > bytes_max {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
     ArgumentKind, CallResult, FunctionArguments, FunctionContext, FunctionFault, FunctionLibrary,
@@ -49,13 +50,12 @@ static FUNCTIONS: &[TemplateFunction] = &[
         let named = args.0.iter().enumerate().map(|(number, value)| (format!("arg{number}"), value.clone()));
         super::not_too_deep(TemplateValue::map(named.collect::<BTreeMap<_, _>>()))
     }),
-    TemplateFunction::pure(
+    TemplateFunction::search(
         "reReplaceAll",
         &[ArgumentKind::String, ArgumentKind::String, ArgumentKind::String],
-        None,
-        text::replace_all,
+        patterns::replace_all,
     ),
-    TemplateFunction::pure("match", &[ArgumentKind::String, ArgumentKind::String], None, text::matches),
+    TemplateFunction::search("match", &[ArgumentKind::String, ArgumentKind::String], patterns::matches),
     TemplateFunction::pure("safeHtml", TEXT, None, |args| {
         Ok(TemplateValue::Safe(SafeKind::Html, args.text(0).into()))
     }),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
     ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, escape, humanize, json,
@@ -26,12 +27,11 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("join", &[ArgumentKind::String, ArgumentKind::Strings], None, |args| {
         join(args.text(0), args.items(1))
     }),
-    TemplateFunction::pure("match", TWO_TEXTS, None, text::matches),
-    TemplateFunction::pure(
+    TemplateFunction::search("match", TWO_TEXTS, patterns::matches),
+    TemplateFunction::search(
         "reReplaceAll",
         &[ArgumentKind::String, ArgumentKind::String, ArgumentKind::String],
-        None,
-        text::replace_all,
+        patterns::replace_all,
     ),
     TemplateFunction::pure("safeHtml", TEXT, None, |args| {
         Ok(TemplateValue::Safe(SafeKind::Html, args.text(0).into()))

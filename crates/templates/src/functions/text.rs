@@ -1,9 +1,6 @@
 //! Functions on strings that alerts and notifications share.
 
-use model::regexp::SearchPattern;
-
 use super::{CallResult, FunctionArguments};
-use crate::format::TEXT_BYTES_MAX;
 
 /// Characters that join two letters into one word, unless two of them are adjacent.
 const JOINERS: [char; 12] = [
@@ -55,19 +52,4 @@ pub(super) fn upper(args: &FunctionArguments<'_>) -> CallResult {
 pub(super) fn lower(args: &FunctionArguments<'_>) -> CallResult {
     let lower = |c: char| Some(c.to_lowercase()).filter(|lower| lower.len() == 1).and_then(|mut c| c.next());
     Ok(args.text(0).chars().map(|c| lower(c).unwrap_or(c)).collect::<String>().into())
-}
-
-/// Implements the function `match PATTERN TEXT`.
-pub(super) fn matches(args: &FunctionArguments<'_>) -> CallResult {
-    let search = SearchPattern::new(args.text(0)).map_err(|error| error.to_string())?;
-    Ok(search.is_match(args.text(1)).into())
-}
-
-/// Implements the function `reReplaceAll PATTERN REPLACEMENT TEXT`.
-pub(super) fn replace_all(args: &FunctionArguments<'_>) -> CallResult {
-    let quoted = || crate::format::backquote(args.text(0));
-    let search = SearchPattern::new(args.text(0))
-        .map_err(|error| format!("regexp: Compile({}): {error}", quoted()))?;
-    let replaced = search.replace_all(args.text(2), args.text(1), TEXT_BYTES_MAX);
-    Ok(replaced.ok_or_else(|| format!("more than {TEXT_BYTES_MAX} bytes of text"))?.into())
 }

@@ -1,7 +1,8 @@
 //! Calls of functions and methods.
 
 use super::place::MessagePlace;
-use super::{RunStop, TEXT_BYTES_PER_STEP, TemplateRunner, text_steps};
+use super::{RunStop, STEPS_MAX, TEXT_BYTES_PER_STEP, TemplateRunner, text_steps};
+use crate::functions::patterns::PatternWork;
 use crate::functions::{FunctionArguments, FunctionBody, FunctionFault, TemplateFunction};
 use crate::syntax::CommandOperand;
 use crate::value::TemplateValue;
@@ -55,6 +56,14 @@ impl<'t> TemplateRunner<'t> {
         let answer = match &function.run {
             FunctionBody::Pure(run) => run(&FunctionArguments(&values)),
             FunctionBody::Within(run) => run(self.setting.surroundings, &FunctionArguments(&values)),
+            FunctionBody::Search(run) => {
+                let steps_max = STEPS_MAX - self.steps;
+                let mut work = PatternWork { compiled: &mut self.patterns, steps: 0, steps_max };
+                let answer = run(&mut work, &FunctionArguments(&values));
+                let steps = work.steps;
+                self.count(steps)?;
+                answer
+            }
             FunctionBody::And | FunctionBody::Or => unreachable!("they were handled above"),
         };
         match answer {

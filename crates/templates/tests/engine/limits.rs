@@ -68,6 +68,29 @@ fn arguments_and_texts_are_steps() {
 }
 
 #[test]
+fn compiling_and_searching_are_steps() {
+    for costly in [
+        r#"{{ range 2000 }}{{ $x := match (printf "a%d" .) "" }}{{ end }}"#,
+        r#"{{ match (printf "%20000d" 1) "" }}"#,
+        r#"{{ match "a{1000}b" $long }}"#,
+        // Each search reads to the end of the text, and then matches one blank.
+        r#"{{ reReplaceAll " *x{100}| " "" $long }}"#,
+    ] {
+        check_refused(&format!("{MOST_STEPS}{costly}"), "more than 1000000 steps");
+    }
+}
+
+#[test]
+fn ordinary_patterns_take_few_steps() {
+    for cheap in [
+        r#"{{ range 2000 }}{{ $x := reReplaceAll "(.*):.*" "$1" "host:9100" }}{{ end }}"#,
+        r#"{{ $x := reReplaceAll " " "_" (printf "%10000d" 1) }}"#,
+    ] {
+        assert_eq!(sample::alert(&format!("{MOST_STEPS}{cheap}")).expect(cheap), "");
+    }
+}
+
+#[test]
 fn the_labels_in_the_answer_to_a_query_are_steps() {
     let series = QuerySample { labels: vec![("a".to_owned(), "x".repeat(100_000))], value: 1.0 };
     let answers = QueryAnswers::from([("q".to_owned(), Ok(vec![series]))]);
