@@ -49,6 +49,29 @@ impl TargetTotals {
         self.check()
     }
 
+    /// Counts one more target and builds it from maps, of which later ones win. For lists that multiply the parts of an
+    /// answer, and so must stop before they are complete. Empty labels count too, since they are copied.
+    ///
+    /// # Errors
+    /// A message when the list would exceed the scraper's limits.
+    pub(crate) fn build(&mut self, parts: &[&LabelMap]) -> Result<LabelSet, String> {
+        let labels = parts.iter().flat_map(|part| &part.0);
+        self.targets += 1;
+        self.label_bytes += labels.map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        self.check()?;
+        let mut all = LabelMap::default();
+        for part in parts {
+            all.merge(part);
+        }
+        Ok(all.build())
+    }
+
+    /// Returns totals that have room for this many more targets.
+    #[cfg(test)]
+    pub(crate) fn with_room_for(targets: usize) -> Self {
+        Self { targets: TARGETS_MAX - targets, label_bytes: 0 }
+    }
+
     fn check(&self) -> Result<(), String> {
         let Self { targets, label_bytes } = *self;
         if targets > TARGETS_MAX {
@@ -261,5 +284,14 @@ mod tests {
         assert!(check_groups(vec![group(2000)]).is_ok());
         let refusal = check_groups(vec![group(2000), group(2000)]).err().unwrap_or_default();
         assert!(refusal.contains("268435456 bytes allowed"), "{refusal}");
+    }
+
+    #[test]
+    fn a_target_is_counted_before_it_is_built() {
+        let first = LabelMap::from_iter([("a", "1"), ("b", "1"), ("empty", "")]);
+        let second = LabelMap::from_iter([("b", "2")]);
+        let mut totals = TargetTotals { targets: 0, label_bytes: LABEL_BYTES_MAX - 20 };
+        assert_eq!(totals.build(&[&first, &second]), Ok(LabelSet::from_pairs([("a", "1"), ("b", "2")])));
+        assert!(totals.build(&[&first, &second]).is_err_and(|refusal| refusal.contains("bytes allowed")));
     }
 }

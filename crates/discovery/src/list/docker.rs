@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use config::discovery::ListFilter;
 
 use super::{ListClient, ListedTarget, docker_filters};
-use crate::group::{ADDRESS, LabelMap, join_host_port, sanitized};
+use crate::group::{ADDRESS, LabelMap, TargetTotals, join_host_port, sanitized};
 use crate::lenient::lenient;
 
 /// How many references `container:<id>` are followed: real chains have one or two, and containers may refer to one another.
@@ -114,12 +114,11 @@ pub(super) async fn look(
         asker.get(&format!("/containers/json?{}", docker_filters(filters))).await?;
     let networks = networks(asker, "__meta_docker_").await?;
     let by_id = by_id(&containers);
+    let mut totals = TargetTotals::default();
     let mut targets = Vec::new();
     for container in containers.iter().filter(|container| !container.names.is_empty()) {
         let own = endpoints(container, &by_id, rules.only_first_network);
-        for endpoint in own {
-            add_targets(&mut targets, container, endpoint, networks.get(&endpoint.network_id), rules);
-        }
+        targets.extend(container_targets(container, &own, &networks, rules, &mut totals)?);
     }
     Ok(targets)
 }
@@ -146,46 +145,55 @@ fn endpoints<'a>(
     if only_first { networks.take(1).collect() } else { networks.collect() }
 }
 
-fn add_targets(
-    targets: &mut Vec<ListedTarget>,
-    container: &Container,
-    endpoint: &Endpoint,
-    network: Option<&LabelMap>,
-    rules: &ContainerRules<'_>,
-) {
-    let ip = if endpoint.ipv4.is_empty() { &endpoint.ipv6 } else { &endpoint.ipv4 };
-    let mut common = LabelMap::from_iter([
+fn container_labels(container: &Container) -> LabelMap {
+    let mut labels = LabelMap::from_iter([
         ("__meta_docker_container_id", container.id.as_str()),
         ("__meta_docker_container_name", &container.names[0]),
         ("__meta_docker_container_network_mode", &container.host.network_mode),
         ("__meta_docker_container_image", &container.image),
         ("__meta_docker_container_image_id", &container.image_id),
-        ("__meta_docker_network_ip", ip),
     ]);
     for (name, value) in &container.labels {
-        common.set(format!("__meta_docker_container_label_{}", sanitized(name)), value);
+        labels.set(format!("__meta_docker_container_label_{}", sanitized(name)), value);
     }
-    if let Some(network) = network {
-        common.merge(network);
-    }
-    let before = targets.len();
-    for port in container.ports.iter().filter(|port| port.protocol == "tcp") {
-        let mut labels = common.clone();
-        labels.set(ADDRESS, join_host_port(ip, port.private));
-        labels.set("__meta_docker_port_private", port.private.to_string());
-        if port.public > 0 {
-            labels.set("__meta_docker_port_public", port.public.to_string());
-            labels.set("__meta_docker_port_public_ip", &port.public_ip);
+    labels
+}
+
+/// Returns a target for each endpoint and TCP port, or for each endpoint if there is no such port.
+fn container_targets(
+    container: &Container,
+    endpoints: &[&Endpoint],
+    networks: &BTreeMap<String, LabelMap>,
+    rules: &ContainerRules<'_>,
+    totals: &mut TargetTotals,
+) -> Result<Vec<ListedTarget>, String> {
+    let common = container_labels(container);
+    let ports: Vec<&Port> = container.ports.iter().filter(|port| port.protocol == "tcp").collect();
+    let unknown = LabelMap::default();
+    let mut targets = Vec::new();
+    for endpoint in endpoints {
+        let network = networks.get(&endpoint.network_id).unwrap_or(&unknown);
+        let ip = if endpoint.ipv4.is_empty() { &endpoint.ipv6 } else { &endpoint.ipv4 };
+        let at = |address: String| {
+            LabelMap::from_iter([(ADDRESS, address), ("__meta_docker_network_ip", ip.clone())])
+        };
+        for port in &ports {
+            let mut own = at(join_host_port(ip, port.private));
+            own.set("__meta_docker_port_private", port.private.to_string());
+            if port.public > 0 {
+                own.set("__meta_docker_port_public", port.public.to_string());
+                own.set("__meta_docker_port_public_ip", &port.public_ip);
+            }
+            targets.push(totals.build(&[&common, network, &own])?);
         }
-        targets.push(labels.build());
+        if ports.is_empty() {
+            let is_host = container.host.network_mode == "host";
+            let address =
+                if is_host { rules.host_networking_host.to_owned() } else { join_host_port(ip, rules.port) };
+            targets.push(totals.build(&[&common, network, &at(address)])?);
+        }
     }
-    if targets.len() == before {
-        let is_host = container.host.network_mode == "host";
-        let address =
-            if is_host { rules.host_networking_host.to_owned() } else { join_host_port(ip, rules.port) };
-        common.set(ADDRESS, address);
-        targets.push(common.build());
-    }
+    Ok(targets)
 }
 
 #[cfg(test)]
@@ -202,5 +210,18 @@ mod tests {
         let containers: Vec<Container> = (0..3000).map(container).collect();
         let by_id = by_id(&containers);
         assert!(containers.iter().all(|container| endpoints(container, &by_id, true).is_empty()));
+    }
+
+    #[test]
+    fn ports_times_networks_stop_at_the_limit() {
+        let port = |private: u16| Port { private, protocol: "tcp".to_owned(), ..Port::default() };
+        let ports = (0..10_000).map(port).collect();
+        let container = Container { names: vec!["a".to_owned()], ports, ..Container::default() };
+        let endpoint = Endpoint::default();
+        let endpoints = vec![&endpoint; 10_000];
+        let rules = ContainerRules { port: 80, host_networking_host: "", only_first_network: false };
+        let mut totals = TargetTotals::with_room_for(10);
+        let found = container_targets(&container, &endpoints, &BTreeMap::new(), &rules, &mut totals);
+        assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
     }
 }

@@ -6,7 +6,7 @@ use config::discovery::{ListFilter, SwarmRole};
 use serde_json::Value;
 
 use super::{ListClient, ListedTarget, add_map, docker, docker_filters, found, items, text};
-use crate::group::{ADDRESS, LabelMap, join_host_port};
+use crate::group::{ADDRESS, LabelMap, TargetTotals, join_host_port};
 
 pub(super) async fn look(
     asker: &mut ListClient,
@@ -15,39 +15,55 @@ pub(super) async fn look(
     port: u16,
 ) -> Result<Vec<ListedTarget>, String> {
     let filters = docker_filters(filters);
+    let mut totals = TargetTotals::default();
+    let mut targets = Vec::new();
     match role {
         SwarmRole::Nodes => {
             let nodes: Vec<Value> = asker.get(&format!("/nodes?{filters}")).await?;
-            Ok(nodes.iter().map(|node| node_target(node, port)).collect())
+            targets.extend(nodes.iter().map(|node| node_target(node, port)));
         }
         SwarmRole::Services => {
             let services: Vec<Value> = asker.get(&format!("/services?{filters}")).await?;
             let networks = docker::networks(asker, "__meta_dockerswarm_").await?;
-            Ok(services.iter().flat_map(|service| service_targets(service, &networks, port)).collect())
+            for service in &services {
+                targets.extend(service_targets(service, &networks, port, &mut totals)?);
+            }
         }
         SwarmRole::Tasks => {
             let tasks: Vec<Value> = asker.get(&format!("/tasks?{filters}")).await?;
             let services: Vec<Value> = asker.get("/services").await?;
             let nodes: Vec<Value> = asker.get("/nodes").await?;
-            let around = SwarmObjects {
-                services: by_id(&services),
-                nodes: by_id(&nodes),
-                networks: docker::networks(asker, "__meta_dockerswarm_").await?,
-            };
-            Ok(tasks.iter().flat_map(|task| task_targets(task, &around, port)).collect())
+            let networks = docker::networks(asker, "__meta_dockerswarm_").await?;
+            let around = SwarmObjects::new(&services, &nodes, networks);
+            for task in &tasks {
+                targets.extend(task_targets(task, &around, port, &mut totals)?);
+            }
         }
     }
+    Ok(targets)
 }
 
-/// Objects to which tasks refer.
+/// Objects to which tasks refer, by their ids. Each is read once, however many tasks it has.
 struct SwarmObjects<'a> {
-    services: BTreeMap<&'a str, &'a Value>,
-    nodes: BTreeMap<&'a str, &'a Value>,
+    /// Labels and TCP ports.
+    services: BTreeMap<&'a str, (LabelMap, Vec<&'a Value>)>,
+    /// Labels and address.
+    nodes: BTreeMap<&'a str, (LabelMap, &'a str)>,
     networks: BTreeMap<String, LabelMap>,
 }
 
-fn by_id(objects: &[Value]) -> BTreeMap<&str, &Value> {
-    objects.iter().map(|object| (text(&object["ID"]), object)).collect()
+impl<'a> SwarmObjects<'a> {
+    fn new(services: &'a [Value], nodes: &'a [Value], networks: BTreeMap<String, LabelMap>) -> Self {
+        let mut objects = Self { services: BTreeMap::new(), nodes: BTreeMap::new(), networks };
+        for service in services {
+            let ports = tcp_ports(&service["Endpoint"]["Ports"]).collect();
+            objects.services.insert(text(&service["ID"]), (service_labels(service), ports));
+        }
+        for node in nodes {
+            objects.nodes.insert(text(&node["ID"]), (node_labels(node), text(&node["Status"]["Addr"])));
+        }
+        objects
+    }
 }
 
 /// Returns an address without its prefix length.
@@ -111,7 +127,12 @@ fn published(port: &Value) -> u64 {
     port["PublishedPort"].as_u64().unwrap_or(0)
 }
 
-fn service_targets(service: &Value, networks: &BTreeMap<String, LabelMap>, port: u16) -> Vec<ListedTarget> {
+fn service_targets(
+    service: &Value,
+    networks: &BTreeMap<String, LabelMap>,
+    port: u16,
+    totals: &mut TargetTotals,
+) -> Result<Vec<ListedTarget>, String> {
     let mut common = service_labels(service);
     common.merge(&found(
         "__meta_dockerswarm_service_",
@@ -122,33 +143,41 @@ fn service_targets(service: &Value, networks: &BTreeMap<String, LabelMap>, port:
             ("updating_status", "/UpdateStatus/State"),
         ],
     ));
+    let ports: Vec<&Value> = tcp_ports(&service["Endpoint"]["Ports"]).collect();
+    let unknown = LabelMap::default();
     let mut targets = Vec::new();
     for address in items(&service["Endpoint"]["VirtualIPs"]) {
-        let mut common = common.clone();
-        if let Some(network) = networks.get(text(&address["NetworkID"])) {
-            common.merge(network);
-        }
+        let network = networks.get(text(&address["NetworkID"])).unwrap_or(&unknown);
         let ip = ip(&address["Addr"]);
-        let before = targets.len();
-        for port in tcp_ports(&service["Endpoint"]["Ports"]) {
-            let mut labels = common.clone();
-            labels.merge(&found(
+        for port in &ports {
+            let mut own = found(
                 "__meta_dockerswarm_service_endpoint_port_",
                 port,
                 &[("name", "/Name"), ("publish_mode", "/PublishMode")],
-            ));
-            labels.set(ADDRESS, join_host_port(ip, published(port)));
-            targets.push(labels.build());
+            );
+            own.set(ADDRESS, join_host_port(ip, published(port)));
+            targets.push(totals.build(&[&common, network, &own])?);
         }
-        if targets.len() == before {
-            common.set(ADDRESS, join_host_port(ip, port));
-            targets.push(common.build());
+        if ports.is_empty() {
+            let own = LabelMap::from_iter([(ADDRESS, join_host_port(ip, port))]);
+            targets.push(totals.build(&[&common, network, &own])?);
         }
     }
-    targets
+    Ok(targets)
 }
 
-fn task_targets(task: &Value, around: &SwarmObjects<'_>, port: u16) -> Vec<ListedTarget> {
+fn task_port_labels(ip: &str, port: &Value) -> LabelMap {
+    let mut labels = LabelMap::from_iter([(ADDRESS, join_host_port(ip, published(port)))]);
+    labels.set("__meta_dockerswarm_task_port_publish_mode", text(&port["PublishMode"]));
+    labels
+}
+
+fn task_targets(
+    task: &Value,
+    around: &SwarmObjects<'_>,
+    port: u16,
+    totals: &mut TargetTotals,
+) -> Result<Vec<ListedTarget>, String> {
     let mut common = found(
         "__meta_dockerswarm_task_",
         task,
@@ -162,39 +191,54 @@ fn task_targets(task: &Value, around: &SwarmObjects<'_>, port: u16) -> Vec<Liste
     common.set("__meta_dockerswarm_task_slot", task["Slot"].as_u64().unwrap_or(0).to_string());
     let container_labels = &task["Spec"]["ContainerSpec"]["Labels"];
     add_map(&mut common, "__meta_dockerswarm_container_label_", container_labels);
-    let service = around.services.get(text(&task["ServiceID"]));
-    let node = around.nodes.get(text(&task["NodeID"]));
-    service.into_iter().for_each(|service| common.merge(&service_labels(service)));
-    node.into_iter().for_each(|node| common.merge(&node_labels(node)));
-    let mut targets = Vec::new();
-    let mut add = |mut labels: LabelMap, ip: &str, port: &Value| {
-        labels.set("__meta_dockerswarm_task_port_publish_mode", text(&port["PublishMode"]));
-        labels.set(ADDRESS, join_host_port(ip, published(port)));
-        targets.push(labels.build());
+    let unknown = LabelMap::default();
+    let (service, ports): (&LabelMap, &[&Value]) = match around.services.get(text(&task["ServiceID"])) {
+        Some((labels, ports)) => (labels, ports.as_slice()),
+        None => (&unknown, &[][..]),
     };
-    let node_address = node.map_or("", |node| text(&node["Status"]["Addr"]));
+    let (node, node_address) = match around.nodes.get(text(&task["NodeID"])) {
+        Some((labels, address)) => (labels, *address),
+        None => (&unknown, ""),
+    };
+    let mut targets = Vec::new();
     for port in tcp_ports(&task["Status"]["PortStatus"]["Ports"]) {
-        add(common.clone(), node_address, port);
+        targets.push(totals.build(&[&common, service, node, &task_port_labels(node_address, port)])?);
     }
-    let mut without_port = Vec::new();
     for attachment in items(&task["NetworksAttachments"]) {
-        let mut common = common.clone();
-        if let Some(network) = around.networks.get(text(&attachment["Network"]["ID"])) {
-            common.merge(network);
-        }
+        let network = around.networks.get(text(&attachment["Network"]["ID"])).unwrap_or(&unknown);
         for address in items(&attachment["Addresses"]) {
-            let mut ports = service.into_iter().flat_map(|service| tcp_ports(&service["Endpoint"]["Ports"]));
-            let first = ports.next();
-            for port in first.into_iter().chain(ports) {
-                add(common.clone(), ip(address), port);
+            for port in ports {
+                let own = task_port_labels(ip(address), port);
+                targets.push(totals.build(&[&common, service, node, network, &own])?);
             }
-            if first.is_none() {
-                let mut labels = common.clone();
-                labels.set(ADDRESS, join_host_port(ip(address), port));
-                without_port.push(labels.build());
+            if ports.is_empty() {
+                let own = LabelMap::from_iter([(ADDRESS, join_host_port(ip(address), port))]);
+                targets.push(totals.build(&[&common, service, node, network, &own])?);
             }
         }
     }
-    targets.extend(without_port);
-    targets
+    Ok(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn ports_times_addresses_stop_at_the_limit() {
+        let ports = vec![json!({"Protocol": "tcp"}); 3000];
+        let virtual_ips = vec![json!({}); 3000];
+        let addresses = vec!["10.0.0.1/8"; 3000];
+        let services = [json!({"ID": "s", "Endpoint": {"Ports": ports, "VirtualIPs": virtual_ips}})];
+        let task = json!({"ServiceID": "s", "NetworksAttachments": [{"Addresses": addresses}]});
+        let around = SwarmObjects::new(&services, &[], BTreeMap::new());
+        for found in [
+            service_targets(&services[0], &around.networks, 80, &mut TargetTotals::with_room_for(10)),
+            task_targets(&task, &around, 80, &mut TargetTotals::with_room_for(10)),
+        ] {
+            assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
+        }
+    }
 }

@@ -6,7 +6,7 @@ use config::HttpUrl;
 use serde_json::Value;
 
 use super::{ListClient, add_map, items, text};
-use crate::group::{ADDRESS, LabelMap, TargetGroup, join_host_port};
+use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, join_host_port};
 
 pub(super) async fn look(
     asker: &mut ListClient,
@@ -21,15 +21,17 @@ pub(super) async fn look(
         let path_and_query = format!("{}{PATH}", other.path_and_query);
         answer = asker.get_url(&HttpUrl { path_and_query, ..other.clone() }).await;
     }
-    Ok(items(&answer?["apps"]).map(|app| Arc::new(group(app))).collect())
+    let answer = answer?;
+    let mut totals = TargetTotals::default();
+    items(&answer["apps"]).map(|app| group(app, &mut totals).map(Arc::new)).collect()
 }
 
-fn group(app: &Value) -> TargetGroup {
+fn group(app: &Value, totals: &mut TargetTotals) -> Result<TargetGroup, String> {
     let image = text(&app["container"]["docker"]["image"]);
     let mut labels =
         LabelMap::from_iter([("__meta_marathon_app", text(&app["id"])), ("__meta_marathon_image", image)]);
     add_map(&mut labels, "__meta_marathon_app_label_", &app["labels"]);
-    TargetGroup { targets: targets(app), labels: labels.build() }
+    Ok(TargetGroup { targets: targets(app, totals)?, labels: labels.build() })
 }
 
 /// The ports of an application: number, 0 where each task has its own, and labels.
@@ -47,29 +49,50 @@ fn ports(app: &Value, is_container_net: bool) -> (Vec<(u64, &Value)>, &'static s
     (items(&app["portDefinitions"]).map(port).collect(), "__meta_marathon_port_definition_label_")
 }
 
-fn targets(app: &Value) -> Vec<model::LabelSet> {
+fn targets(app: &Value, totals: &mut TargetTotals) -> Result<Vec<model::LabelSet>, String> {
     let is_container_net = app["networks"][0]["mode"] == "container";
     let (ports, prefix) = ports(app, is_container_net);
+    let labelled = |(number, given): (u64, &Value)| {
+        let mut labels = LabelMap::default();
+        add_map(&mut labels, prefix, given);
+        (number, labels)
+    };
+    let ports: Vec<(u64, LabelMap)> = ports.into_iter().map(labelled).collect();
+    let unlabelled = LabelMap::default();
     let mut targets = Vec::new();
     for task in items(&app["tasks"]) {
         let own: Vec<u64> = items(&task["ports"]).filter_map(Value::as_u64).collect();
-        let used: Vec<(u64, &Value)> = if ports.is_empty() {
-            own.iter().map(|port| (*port, &Value::Null)).collect()
+        let used: Vec<(u64, &LabelMap)> = if ports.is_empty() {
+            own.iter().map(|port| (*port, &unlabelled)).collect()
         } else {
-            ports.clone()
+            ports.iter().map(|(port, labels)| (*port, labels)).collect()
         };
         let in_container = task["ipAddresses"][0]["ipAddress"].as_str().filter(|_| is_container_net);
         let host = in_container.unwrap_or_else(|| text(&task["host"]));
         for (index, (port, port_labels)) in used.iter().enumerate() {
             let port = if *port == 0 && own.len() == used.len() { own[index] } else { *port };
-            let mut labels = LabelMap::from_iter([
+            let labels = LabelMap::from_iter([
                 (ADDRESS, join_host_port(host, port)),
                 ("__meta_marathon_task", text(&task["id"]).to_owned()),
                 ("__meta_marathon_port_index", index.to_string()),
             ]);
-            add_map(&mut labels, prefix, port_labels);
-            targets.push(labels.build());
+            targets.push(totals.build(&[&labels, *port_labels])?);
         }
     }
-    targets
+    Ok(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn ports_times_tasks_stop_at_the_limit() {
+        let many = vec![json!({}); 3000];
+        let app = json!({"portDefinitions": many, "tasks": many});
+        let found = group(&app, &mut TargetTotals::with_room_for(10));
+        assert!(found.is_err_and(|refusal| refusal.contains("250001 targets")));
+    }
 }
