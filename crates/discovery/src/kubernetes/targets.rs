@@ -1,13 +1,14 @@
 //! From objects to groups of targets. Pure: an object and what it refers to decide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::discovery::AttachMetadata;
 use model::LabelSet;
+use tracing::warn;
 
-use super::facts::{ContainerFacts, LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
+use super::facts::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::related::RelatedObjects;
-use crate::group::{ADDRESS, LabelMap, TargetGroup, is_ipv6, join_host_port};
+use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, is_ipv6, join_host_port};
 
 /// The only container label that endpoint targets do not get.
 const CONTAINER_ID: &str = "__meta_kubernetes_pod_container_id";
@@ -80,14 +81,43 @@ fn add_container_port(target: &mut LabelMap, container: &ContainerFacts, port: u
 
 /// Makes the group of a service's endpoints: a target for each address and port, and one for each further port of the pods
 /// behind them. The slice of a service's second address family has none: it would repeat those of the first.
+///
+/// An object that exceeds the limits of a list has no targets, so that it cannot keep the others from being followed.
 pub(crate) fn of_endpoints(
     endpoints: &ServiceEndpoints,
     related: &RelatedObjects,
     attach: AttachMetadata,
 ) -> TargetGroup {
+    let service = related.service.as_ref().map(|service| &service.labels);
+    let labels = with(&endpoints.labels, service);
+    let labels = with(&labels, related.namespace.as_ref().map(|namespace| &namespace.labels));
+    match endpoint_targets(endpoints, related, attach, labels.as_bytes().len()) {
+        Ok(targets) => TargetGroup { targets, labels },
+        Err(reason) => {
+            let namespace = endpoints.labels.get(NAMESPACE);
+            let service = endpoints.service.as_str();
+            warn!(namespace, service, reason, "ignoring endpoints that make too many targets");
+            TargetGroup::default()
+        }
+    }
+}
+
+/// Makes the targets of [`of_endpoints`]; `shared_bytes` is the size of their group's labels.
+fn endpoint_targets(
+    endpoints: &ServiceEndpoints,
+    related: &RelatedObjects,
+    attach: AttachMetadata,
+    shared_bytes: usize,
+) -> Result<Vec<LabelSet>, String> {
+    let mut totals = TargetTotals::default();
     let mut targets = Vec::new();
+    let mut add = |target: &LabelMap| {
+        let target = target.build();
+        let counted = totals.add(std::slice::from_ref(&target), shared_bytes);
+        counted.map(|()| targets.push(target))
+    };
     // Each pod with its labels, and the ports that the service has of it.
-    let mut pods: BTreeMap<&(String, String), (&PodFacts, LabelSet, Vec<u16>)> = BTreeMap::new();
+    let mut pods: BTreeMap<&(String, String), (&PodFacts, LabelSet, BTreeSet<u16>)> = BTreeMap::new();
     let first_family = related.service.as_ref().map_or("", |service| &service.first_family);
     let is_second = !first_family.is_empty()
         && endpoints.is_ipv6.is_some_and(|is_ipv6| is_ipv6 != (first_family == "IPv6"));
@@ -114,9 +144,12 @@ pub(crate) fn of_endpoints(
                 if let (Some((pod, labels)), Some(key)) = (&pod, &endpoint.pod) {
                     target.add(labels);
                     add_container(&mut target, pod, *number);
-                    pods.entry(key).or_insert_with(|| (pod, labels.clone(), Vec::new())).2.extend(number);
+                    pods.entry(key)
+                        .or_insert_with(|| (pod, labels.clone(), BTreeSet::new()))
+                        .2
+                        .extend(number);
                 }
-                targets.push(target.build());
+                add(&target)?;
             }
         }
     }
@@ -132,16 +165,11 @@ pub(crate) fn of_endpoints(
                 let mut target = container_port(pod, container, port);
                 target.add(&labels);
                 target.set(CONTAINER_ID, "");
-                targets.push(target.build());
+                add(&target)?;
             }
         }
     }
-    let service = related.service.as_ref().map(|service| &service.labels);
-    let labels = with(&endpoints.labels, service);
-    TargetGroup {
-        targets,
-        labels: with(&labels, related.namespace.as_ref().map(|namespace| &namespace.labels)),
-    }
+    Ok(targets)
 }
 
 /// Adds the labels of the container that has a port of a pod.
@@ -161,4 +189,27 @@ fn with(labels: &LabelSet, more: Option<&LabelSet>) -> LabelSet {
     all.add(labels);
     all.add(more);
     all.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_times_addresses_stop_at_the_limit() {
+        let targets = |count: usize| {
+            let mut endpoints = ServiceEndpoints {
+                labels: LabelSet::from_pairs([("long", "x".repeat(1 << 20))]),
+                service: "web".to_owned(),
+                is_ipv6: None,
+                endpoints: vec![Default::default()],
+                ports: vec![(Some(80), LabelSet::empty()); count],
+            };
+            endpoints.endpoints[0].addresses = vec!["10.0.0.1".to_owned(); count];
+            endpoints.endpoints[0].ports = 0..count;
+            of_endpoints(&endpoints, &RelatedObjects::default(), AttachMetadata::default()).targets.len()
+        };
+        assert_eq!(targets(15), 225);
+        assert_eq!(targets(1000), 0);
+    }
 }
