@@ -349,15 +349,18 @@ async fn label_values_are_reserved_before_they_are_built() {
 async fn labels_of_new_rows_are_reserved_as_they_are_made() {
     let long = format!(r#"label_replace(vector(time()), "a", "{}", "", "")"#, "x".repeat(300_000));
     let buckets = format!(r#"label_replace({long}, "le", "+Inf", "", "")"#);
+    // Before its end, where all of its result is charged, each node would meet another error: too many cells for the limit on
+    // samples, or the same labels twice. So the error for memory shows that the labels were reserved earlier.
     for rows in [
         format!(r#"count_values without () ("v", {long})"#),
-        format!(r#"histogram_quantiles({buckets}, "q", time() / 1e6)"#),
+        format!(r#"histogram_quantiles({buckets}, "q", time() / 1e6, time() / 1e6)"#),
     ] {
         let parser = ParserOptions::everything();
-        let config = EngineConfig { memory_bytes_max: 4 << 20, parser, ..EngineConfig::default() };
-        let query = format!("last_over_time({rows}[500s:1s])");
+        let config =
+            EngineConfig { memory_bytes_max: 4 << 20, samples_max: 4000, parser, ..EngineConfig::default() };
+        let query = format!("last_over_time({rows}[200s:1s])");
         let error = instant(config, many(1), &query).await.map(|_| ()).expect_err(&rows[..20]);
-        assert_eq!(error.kind(), ErrorKind::LimitExceeded, "{error}");
+        assert!(error.to_string().contains("--query.max-memory-bytes"), "{error}");
     }
 }
 
