@@ -12,9 +12,12 @@
 mod tests;
 mod value;
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_unsigned};
 use model::{SeriesRef, TimestampMs};
+use zstd::bulk::{Compressor, Decompressor};
 
 use self::value::ValueCodec;
 use crate::reader::VALUE_BYTES;
@@ -27,6 +30,12 @@ const ZSTD_LEVEL: i32 = 1;
 /// A ref that no shard gives out. A sample whose base is gone gets it, so that the outcome asks its writer to send it
 /// again.
 const UNKNOWN_SERIES: SeriesRef = SeriesRef(u64::MAX);
+
+thread_local! {
+    // A new context asks the processor for its features, which in a virtual machine goes through the hypervisor.
+    static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::new(Compressor::new(ZSTD_LEVEL).expect("the level is valid"));
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
 
 /// The float samples that a shard holds. An accepted sample never changes, though it may be dropped.
 pub trait BaseSamples {
@@ -146,21 +155,21 @@ impl BatchStreams {
     }
 
     fn compress(self) -> Bytes {
-        let mut zstd = zstd::bulk::Compressor::new(ZSTD_LEVEL).expect("the level is valid");
         let mut out = Vec::new();
         for stream in [self.structure, self.numbers] {
             push_unsigned(&mut out, stream.len() as u64);
-            push_bytes(&mut out, &zstd.compress(&stream).expect("memory takes whatever zstd writes"));
+            let compressed = COMPRESSOR.with_borrow_mut(|zstd| zstd.compress(&stream));
+            push_bytes(&mut out, &compressed.expect("memory takes whatever zstd writes"));
         }
         out.into()
     }
 
     fn decompress(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = ByteCursor::new(bytes);
-        let mut zstd = zstd::bulk::Decompressor::default();
         let mut stream = || {
             let size_bytes = within_limit(cursor.u32()? as usize)?;
-            let stream = zstd.decompress(cursor.bytes()?, size_bytes).ok();
+            let compressed = cursor.bytes()?;
+            let stream = DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(compressed, size_bytes)).ok();
             let stream = stream.filter(|stream| stream.len() == size_bytes);
             stream.ok_or_else(|| BatchError::from(cursor.malformed("a compressed stream is damaged")))
         };
