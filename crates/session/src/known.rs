@@ -1,13 +1,14 @@
 //! Remembers where pushed series are stored, by a fingerprint of their encoded labels.
 //!
 //! The cache does not keep the labels, which would need most of the memory. So two series with equal fingerprints would be
-//! confused. Fingerprints are 128 bits of XXH3 with a random seed per process: among ten million series, two are equal with a
-//! probability of about 10^-25.
+//! confused. Fingerprints are 96 bits of XXH3 with a random seed per process: among ten million series, two are equal with a
+//! probability below 10^-15.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::ops::RangeInclusive;
 
+use model::{SeriesRef, ShardId};
 use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -21,11 +22,17 @@ const GENERATION_LOOKUPS_PER_SERIES: usize = 64;
 
 /// Fingerprint of encoded labels, valid only in this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LabelsFingerprint(u128);
+pub(crate) struct LabelsFingerprint([u32; 3]);
+
+impl LabelsFingerprint {
+    fn of_hash(hash: u128) -> Self {
+        Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
+    }
+}
 
 impl std::hash::Hash for LabelsFingerprint {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.0 as u64);
+        state.write_u64(u64::from(self.0[0]) | u64::from(self.0[1]) << 32);
     }
 }
 
@@ -49,13 +56,21 @@ impl Hasher for IdentityHasher {
 
 /// What the cache knows of one series.
 #[derive(Clone, Copy, PartialEq, Debug)]
+#[repr(C, packed(4))]
 pub(crate) struct KnownPlace {
     /// Stable hash of the labels.
     hash: u64,
-    pub(crate) place: SeriesPlace,
+    reference: SeriesRef,
+    shard: ShardId,
 }
 
+const _: () = assert!(size_of::<(LabelsFingerprint, KnownPlace)>() == 32, "an entry is half a cache line");
+
 impl KnownPlace {
+    pub(crate) fn place(self) -> SeriesPlace {
+        (self.shard, self.reference)
+    }
+
     /// Creates the handle of a series, with its location if known.
     ///
     /// # Errors
@@ -63,7 +78,7 @@ impl KnownPlace {
     pub(crate) fn handle(known: Option<Self>, labels: SeriesLabels) -> Result<SeriesHandle, String> {
         let hash =
             known.map_or_else(|| Ok(labels.decode()?.stable_hash()), |known| Ok::<_, String>(known.hash))?;
-        Ok(SeriesHandle::placed(labels, hash, known.map(|known| known.place)))
+        Ok(SeriesHandle::placed(labels, hash, known.map(Self::place)))
     }
 }
 
@@ -99,12 +114,12 @@ impl KnownSeries {
 
     /// Stores or removes the location of a series.
     pub(crate) fn learn(&mut self, fingerprint: LabelsFingerprint, handle: &SeriesHandle) {
-        let Some(place) = handle.place() else {
+        let Some((shard, reference)) = handle.place() else {
             self.young.remove(&fingerprint);
             self.old.remove(&fingerprint);
             return;
         };
-        self.insert(fingerprint, KnownPlace { hash: handle.hash(), place });
+        self.insert(fingerprint, KnownPlace { hash: handle.hash(), reference, shard });
     }
 
     /// Returns what is known of a series. Most of the cost is memory latency, so several lookups in a row cost less
@@ -134,7 +149,7 @@ impl KnownSeries {
 
 /// Returns the fingerprint of labels; label sets and encoded labels have different fingerprints.
 pub(crate) fn fingerprint(labels: &SeriesLabels, seed: u64) -> LabelsFingerprint {
-    LabelsFingerprint(match labels {
+    LabelsFingerprint::of_hash(match labels {
         SeriesLabels::Set(set) => xxh3_128_with_seed(set.as_bytes(), seed),
         SeriesLabels::Sent(sent) => xxh3_128_with_seed(&sent.bytes, !seed),
     })
@@ -143,7 +158,7 @@ pub(crate) fn fingerprint(labels: &SeriesLabels, seed: u64) -> LabelsFingerprint
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use model::{LabelSet, SeriesRef, ShardId};
+    use model::LabelSet;
     use storage::SentLabels;
 
     use super::*;
@@ -183,14 +198,14 @@ mod tests {
 
     #[test]
     fn what_is_used_stays_and_the_number_is_bounded() {
-        let known_at = |number| KnownPlace { hash: number, place: (ShardId(1), SeriesRef(number)) };
+        let known_at = |number| KnownPlace { hash: number, reference: SeriesRef(number), shard: ShardId(1) };
         let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
         for number in 0..5000u64 {
-            assert!(number == 0 || known.find(LabelsFingerprint(0)).is_some(), "used all the time");
-            known.insert(LabelsFingerprint(number.into()), known_at(number));
+            assert!(number == 0 || known.find(LabelsFingerprint::of_hash(0)).is_some(), "used all the time");
+            known.insert(LabelsFingerprint::of_hash(number.into()), known_at(number));
         }
         assert!(known.young.len() + known.old.len() <= 2 * 700);
-        assert_eq!(known.find(LabelsFingerprint(1)), None, "forgotten");
+        assert_eq!(known.find(LabelsFingerprint::of_hash(1)), None, "forgotten");
     }
 
     #[test]

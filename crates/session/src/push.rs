@@ -61,7 +61,7 @@ impl PushedSeriesPlaces {
                     push_samples(&mut samples, &handle, floats, histograms, &starts);
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
                     exemplars.extend(own.into_iter().map(exemplar));
-                    pushed.push(PushedSeries { fingerprint, handle, known: known.map(|known| known.place) });
+                    pushed.push(PushedSeries { fingerprint, handle, known: known.map(KnownPlace::place) });
                 }
                 Err(reason) => {
                     outcome.invalid_series += 1;
