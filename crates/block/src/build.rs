@@ -155,14 +155,14 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
-    let EncodedSeries { mut table, facts, mut values, values_bytes } =
+    let EncodedSeries { mut table, mut facts, mut values, values_bytes } =
         EncodedSeries::encode(spec, series, values)?;
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
     if let Some((twin, _)) = twins {
         return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()));
     }
-    let facts: Vec<SeriesRow> = rows.iter().map(|row| facts[*row as usize]).collect();
+    facts = rows.iter().map(|row| facts[*row as usize]).collect();
     let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
     rows.iter().for_each(|row| hash.push(&table.label_set(*row as usize)));
