@@ -22,6 +22,9 @@ impl RaftGroup {
     /// [`ConsensusError::NotLeader`] if no leader is known, [`ConsensusError::NoQuorum`], [`ConsensusError::Timeout`],
     /// [`ConsensusError::Unreachable`], [`ConsensusError::Stopped`].
     pub async fn read_barrier(&self) -> Result<(), ConsensusError> {
+        if self.is_alone_and_current() {
+            return Ok(());
+        }
         let timeout = self.inner.propose_timeout;
         let waiting = async {
             let index =
@@ -32,6 +35,18 @@ impl RaftGroup {
         };
         let waited = tokio::time::timeout(timeout, waiting).await;
         waited.unwrap_or(Err(ConsensusError::Timeout { group: self.id(), timeout }))
+    }
+
+    /// Returns whether this is the group's only replica, leads, and has applied its whole log. Then there is nothing to
+    /// ask the Raft task, and waking it takes a good part of a small query.
+    fn is_alone_and_current(&self) -> bool {
+        let metrics = self.inner.running.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_current = metrics.last_applied.is_some_and(|applied| {
+            applied.leader_id.term == metrics.current_term && Some(applied.index) == metrics.last_log_index
+        });
+        let is_alone = metrics.membership_config.nodes().map(|(node, _)| *node).eq([metrics.id]);
+        metrics.running_state.is_ok() && metrics.state.is_leader() && is_alone && is_current
     }
 
     /// Returns the maximum staleness of this node's state: it holds everything acknowledged longer ago than that.

@@ -64,6 +64,13 @@ async fn one_host_alone_is_a_group_that_survives_restarts() {
         }
         cluster.kill(1, || false).await;
         cluster.bring_up(1).await;
+        cluster.leader().await;
+        cluster.nodes[&1].group.read_barrier().await.unwrap();
+        assert_eq!(
+            cluster.nodes[&1].ledger.borrow().len(),
+            all.len(),
+            "a read waits for the log to be applied again"
+        );
     }
     assert_eq!(cluster.agree_on(&all).await.len(), 40);
 }
