@@ -211,8 +211,9 @@ impl Store for StoreService {
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
         let size = WorkSize::small_if(read.head.lists_quickly(Some(&request.name), &selectors));
+        let selections = Arc::clone(&self.selections);
         let values = on_head(&read.head, read.from_ms, size, move |head| {
-            head.label_values(&request.name, &selectors, range, limit)
+            selections.label_values(head, &request.name, &selectors, range, limit)
         })
         .await?;
         Ok(Response::new(StringsResponse { values, served: vec![read.served()] }))
@@ -226,9 +227,9 @@ impl Store for StoreService {
         let limit = limit_of(request.limit);
         let size =
             WorkSize::small_if(matches!(selectors.as_slice(), [one] if read.head.selects_quickly(one)));
-        let series =
-            on_head(&read.head, read.from_ms, size, move |head| head.series(&selectors, range, limit))
-                .await?;
+        let selections = Arc::clone(&self.selections);
+        let list = move |head: &Head| selections.series(head, &selectors, range, limit);
+        let series = on_head(&read.head, read.from_ms, size, list).await?;
         Ok(Response::new(SeriesResponse { labels: label_sets_to_wire(&series), served: vec![read.served()] }))
     }
 

@@ -5,9 +5,13 @@ pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> V
     let mut parts: Vec<Vec<T>> = parts.into_iter().collect();
     // A head and the blocks before it often list the same values.
     parts.dedup();
-    let mut all: Vec<T> = parts.into_iter().flatten().collect();
-    all.sort();
-    all.dedup();
+    let mut parts = parts.into_iter();
+    let mut all = parts.next().unwrap_or_default();
+    all.extend(parts.flatten());
+    if !all.is_sorted_by(|a, b| a < b) {
+        all.sort();
+        all.dedup();
+    }
     all
 }
 

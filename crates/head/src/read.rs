@@ -1,6 +1,6 @@
 //! The head's labels as queries see them.
 
-use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, TimeRange, TimestampMs};
+use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use crate::label_table::LabelTable;
@@ -198,8 +198,7 @@ fn find(
     selectors: &[Vec<Matcher>],
     range: TimeRange,
 ) -> Result<MatchedSeries, ViewInvalidated> {
-    let state = view.state();
-    if state.samples == 0 || state.held().intersect(&range).is_empty() {
+    if !has_samples_in(view.state(), range) {
         return Ok(MatchedSeries::Some(RoaringBitmap::new()));
     }
     if selectors.is_empty() {
@@ -212,7 +211,19 @@ fn find(
     keep_in_range(view, found, range).map(MatchedSeries::Some)
 }
 
-/// Removes series that have no sample in the range, judging by their first and last sample and the deleted ranges.
+/// Returns whether the head may have a sample in a range.
+pub(crate) fn has_samples_in(state: &HeadState, range: TimeRange) -> bool {
+    state.samples > 0 && !state.held().intersect(&range).is_empty()
+}
+
+/// Returns whether a series may have a sample in a range, judging by its first and last sample and the deleted ranges.
+pub(crate) fn is_listed(state: &HeadState, series: SeriesRef, range: TimeRange) -> bool {
+    let held = state.slots.by_ref(series).and_then(|series| series.held(state.dropped_until_ms));
+    let held = held.map(|held| held.intersect(&range)).filter(|held| !held.is_empty());
+    held.is_some_and(|held| state.tombstones.of(series).is_none_or(|deleted| !deleted.covers(&held)))
+}
+
+/// Removes series that have no sample in the range.
 fn keep_in_range(
     view: &mut impl SteppedView,
     found: RoaringBitmap,
@@ -221,12 +232,8 @@ fn keep_in_range(
     let mut kept = RoaringBitmap::new();
     for slots in found.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS) {
         let state = view.state();
-        let held = |slot| state.slots.get(slot)?.held(state.dropped_until_ms);
-        let deleted = |slot| state.slots.series_ref(slot).and_then(|series| state.tombstones.of(series));
-        let is_kept = |slot: &u32| {
-            let held = held(*slot).map(|held| held.intersect(&range)).filter(|held| !held.is_empty());
-            held.is_some_and(|held| deleted(*slot).is_none_or(|deleted| !deleted.covers(&held)))
-        };
+        let is_kept =
+            |slot: &u32| state.slots.series_ref(*slot).is_some_and(|series| is_listed(state, series, range));
         kept.extend(slots.iter().copied().filter(is_kept));
         view.pause()?;
     }

@@ -4,6 +4,8 @@
 //! The matchers run for each query, so the cache never decides which series match. It only has the labels of those that
 //! matched before; new series are sorted in. When a head removes series, once per window, its entries are built again.
 
+mod lists;
+
 use std::sync::Arc;
 
 use model::lru::LruMap;
@@ -12,6 +14,7 @@ use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 
+use self::lists::ValuesVersion;
 use crate::look::SteppedView as _;
 use crate::selected_labels::{CopiedLabels, SelectedLabels};
 use crate::{Head, HeadError, HeadSelection, matching};
@@ -58,15 +61,21 @@ enum CachedSelector {
     /// Only that it was used: a selector that is used once must not evict those of dashboards.
     Seen,
     Sorted(Arc<SortedSeries>),
+    /// It has too many series, or equal ones, as long as the head has this count of removals.
+    Unfit {
+        removals: u64,
+    },
+    /// All values of a label, ascending.
+    Values(ValuesVersion, Arc<[String]>),
 }
 
-/// A head, default labels and matchers, as bytes. A matcher itself may hold megabytes of compiled pattern.
+/// A head with default labels and matchers, or with a label name, as bytes. A matcher itself may hold megabytes of compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct SelectorKey(Arc<[u8]>);
 
 impl SelectorKey {
     fn new(head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Self {
-        let mut bytes = Vec::new();
+        let mut bytes = vec![b's'];
         push_unsigned(&mut bytes, head.id);
         push_bytes(&mut bytes, defaults.as_bytes());
         for matcher in matchers {
@@ -74,6 +83,13 @@ impl SelectorKey {
                 push_bytes(&mut bytes, text.as_bytes());
             }
         }
+        Self(bytes.into())
+    }
+
+    fn of_values(head: &Head, name: &str) -> Self {
+        let mut bytes = vec![b'v'];
+        push_unsigned(&mut bytes, head.id);
+        bytes.extend_from_slice(name.as_bytes());
         Self(bytes.into())
     }
 }
@@ -109,21 +125,34 @@ impl SelectionCache {
         range: TimeRange,
         from_ms: TimestampMs,
     ) -> Result<HeadSelection, HeadError> {
-        let key = SelectorKey::new(head, matchers, defaults);
-        let cached = self.selectors.lock().get(&key).cloned();
-        let sorted = cached.and_then(|cached| self.sorted(head, matchers, defaults, &key, &cached));
-        let labels = match sorted {
+        let labels = match self.sorted(head, matchers, defaults) {
             Some(sorted) => SelectedLabels::Cached(sorted),
-            None => {
-                self.keep(key, CachedSelector::Seen, 0);
-                SelectedLabels::Copied(Box::new(CopiedLabels::matching(head, matchers, defaults)))
-            }
+            None => SelectedLabels::Copied(Box::new(CopiedLabels::matching(head, matchers, defaults))),
         };
         HeadSelection::new(head, labels, range, from_ms)
     }
 
-    /// Returns the series that match now, and keeps them. `None` when they cannot be cached.
-    fn sorted(
+    /// Returns the series that match now. `None` at a selector's first use, and when they cannot be cached.
+    fn sorted(&self, head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Option<Arc<SortedSeries>> {
+        let key = SelectorKey::new(head, matchers, defaults);
+        let cached = self.selectors.lock().get(&key).cloned();
+        let Some(cached) = cached else {
+            self.keep(key, CachedSelector::Seen, 0);
+            return None;
+        };
+        let removals = head.state.read().removals;
+        if matches!(cached, CachedSelector::Unfit { removals: then } if then == removals) {
+            return None;
+        }
+        let sorted = self.update(head, matchers, defaults, &key, &cached);
+        if sorted.is_none() {
+            self.keep(key, CachedSelector::Unfit { removals }, 0);
+        }
+        sorted
+    }
+
+    /// Adds the series that match now to those that are cached. `None` when they cannot be cached.
+    fn update(
         &self,
         head: &Head,
         matchers: &[Matcher],
@@ -155,8 +184,8 @@ impl SelectionCache {
     }
 
     /// Replaces the entry of a selector; one that is too large is only removed.
-    fn keep(&self, key: SelectorKey, cached: CachedSelector, series_bytes: u64) {
-        let bytes = series_bytes + (key.0.len() + ENTRY_OVERHEAD_BYTES) as u64;
+    fn keep(&self, key: SelectorKey, cached: CachedSelector, content_bytes: u64) {
+        let bytes = content_bytes + (key.0.len() + ENTRY_OVERHEAD_BYTES) as u64;
         let mut selectors = self.selectors.lock();
         let replaced = selectors.remove(&key);
         let evicted = (bytes <= self.selector_bytes_max).then(|| selectors.insert(key, cached, bytes));

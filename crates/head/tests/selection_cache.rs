@@ -6,7 +6,7 @@ use batch::{AppendBatch, BatchBuilder};
 use head::{Head, HeadConfig, HeadSeries, SelectionCache};
 use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
 use proptest::prelude::*;
-use support::{KnownRefs, config, op, perform};
+use support::{KnownRefs, TIME_MAX, config, op, perform};
 
 const CACHE_BYTES: u64 = 1 << 20;
 
@@ -63,6 +63,27 @@ proptest! {
             for matchers in &selectors {
                 for defaults in &all_defaults {
                     prop_assert_eq!(cached(&cache, head, matchers, defaults), uncached(head, matchers, defaults));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn lists_are_those_of_the_head(
+        ops in prop::collection::vec((op(), 0..TIME_MAX, 0..TIME_MAX, prop::option::of(0..4usize)), 0..30),
+    ) {
+        let cache = SelectionCache::new(CACHE_BYTES);
+        let head = Head::new(config(500));
+        let mut known = KnownRefs::new();
+        for (op, start_ms, length_ms, limit) in ops {
+            perform(&head, &op, &mut known);
+            let range = TimeRange::from_ms(start_ms, start_ms + length_ms);
+            for selectors in [vec![], vec![vec![]], vec![vec![Matcher::equal("parity", "even")]]] {
+                let series = cache.series(&head, &selectors, range, limit).expect("few");
+                prop_assert_eq!(series, head.series(&selectors, range, limit).expect("few"));
+                for name in ["i", "parity", "other"] {
+                    let values = cache.label_values(&head, name, &selectors, range, limit).expect("few");
+                    prop_assert_eq!(values, head.label_values(name, &selectors, range, limit).expect("few"));
                 }
             }
         }

@@ -1,0 +1,91 @@
+//! Lists of series and of label values from the cache: the variables of a dashboard ask for the same ones each time it opens.
+
+use std::sync::Arc;
+
+use model::{LabelSet, Matcher, TimeRange};
+
+use super::{CachedSelector, SelectionCache, SelectorKey};
+use crate::look::STEP_ITEMS;
+use crate::read::{has_samples_in, is_listed};
+use crate::state::HeadState;
+use crate::{Head, HeadError};
+
+/// The size of a cached value besides its text.
+const VALUE_OVERHEAD_BYTES: usize = size_of::<String>() + 16;
+
+/// Changes whenever the values of a label do: they are only added, until the index frees a pair.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ValuesVersion {
+    frees: u64,
+    values: usize,
+}
+
+impl ValuesVersion {
+    /// Returns `None` when there are no values to list.
+    fn of(state: &HeadState, name: &str, range: TimeRange) -> Option<Self> {
+        let name = state.index.name_id(name).filter(|_| has_samples_in(state, range))?;
+        Some(Self { frees: state.index.frees(), values: state.index.pairs_of_name(name).len() })
+    }
+}
+
+impl SelectionCache {
+    /// Returns what [`Head::series`] does.
+    ///
+    /// # Errors
+    /// Fails like [`Head::series`].
+    pub fn series(
+        &self,
+        head: &Head,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        limit: Option<usize>,
+    ) -> Result<Vec<LabelSet>, HeadError> {
+        let sorted = match selectors {
+            [matchers] => self.sorted(head, matchers, &LabelSet::empty()),
+            _ => None,
+        };
+        let Some(sorted) = sorted else { return head.series(selectors, range, limit) };
+        let limit = limit.unwrap_or(usize::MAX);
+        let mut found = Vec::with_capacity(sorted.series.len().min(limit));
+        for step in sorted.series.chunks(STEP_ITEMS) {
+            let state = head.state.read();
+            let listed = step.iter().filter(|(_, series)| is_listed(&state, *series, range));
+            found.extend(listed.take(limit - found.len()).map(|(labels, _)| labels.clone()));
+        }
+        Ok(found)
+    }
+
+    /// Returns what [`Head::label_values`] does.
+    ///
+    /// # Errors
+    /// Fails like [`Head::label_values`].
+    pub fn label_values(
+        &self,
+        head: &Head,
+        name: &str,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        limit: Option<usize>,
+    ) -> Result<Vec<String>, HeadError> {
+        let fits = |version: &ValuesVersion| {
+            (version.values * VALUE_OVERHEAD_BYTES) as u64 <= self.selector_bytes_max
+        };
+        let version = ValuesVersion::of(&head.state.read(), name, range);
+        let Some(version) = version.filter(|version| selectors.is_empty() && fits(version)) else {
+            return head.label_values(name, selectors, range, limit);
+        };
+        let key = SelectorKey::of_values(head, name);
+        let cached = self.selectors.lock().get(&key).cloned();
+        let values = match cached {
+            Some(CachedSelector::Values(known, values)) if known == version => values,
+            _ => {
+                // Values added since the version was read only make the entry miss.
+                let values: Arc<[String]> = head.label_values(name, &[], TimeRange::ALL, None)?.into();
+                let bytes: usize = values.iter().map(|value| value.len() + VALUE_OVERHEAD_BYTES).sum();
+                self.keep(key, CachedSelector::Values(version, Arc::clone(&values)), bytes as u64);
+                values
+            }
+        };
+        Ok(values[..values.len().min(limit.unwrap_or(usize::MAX))].to_vec())
+    }
+}
