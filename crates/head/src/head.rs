@@ -10,6 +10,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::HeadError;
 use crate::exemplars::ExemplarStats;
 use crate::limits::HeadLimits;
+use crate::series::ChunkSchedule;
 use crate::spool::ChunkSpool;
 use crate::state::HeadState;
 
@@ -101,7 +102,18 @@ impl Head {
     /// out-of-order window. The bounds are
     /// [`Head::sealed_until_ms`] below, and `stamp_ms` plus the configured future above.
     pub fn apply(&self, stamp_ms: TimestampMs, batch: &AppendBatch) -> BatchOutcome {
+        self.apply_scheduled(stamp_ms, batch, ChunkSchedule::Even)
+    }
+
+    /// Applies a batch as [`Head::apply`] does, and seals chunks by a schedule.
+    pub fn apply_scheduled(
+        &self,
+        stamp_ms: TimestampMs,
+        batch: &AppendBatch,
+        schedule: ChunkSchedule,
+    ) -> BatchOutcome {
         let mut state = self.state.write();
+        state.store.schedule = schedule;
         let (mut outcome, refusals) = state.declare_all(batch);
         let mut position = 0;
         let mut wide = batch.wide().iter().peekable();

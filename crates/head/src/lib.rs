@@ -57,5 +57,6 @@ pub use makeup::SeriesBreakdown;
 pub use read::RESULTS_MAX;
 pub use selection::{HeadSelection, HeadSeries};
 pub use selection_cache::SelectionCache;
+pub use series::ChunkSchedule;
 pub use snapshot::HeadDigest;
 pub use spool::SealedFile;

@@ -1,6 +1,6 @@
 //! One series of the head: its labels as pair ids, its open chunk, its sealed chunks, its out-of-order samples.
 //!
-//! Life cycle of a sample: 1. appended to the open chunk; 2. sealed with 119 others when the next one comes; 3.
+//! Life cycle of a sample: 1. appended to the open chunk; 2. sealed with it when it is full and the next one comes; 3.
 //! dropped with its chunk once the chunk is entirely covered by published blocks.
 //!
 //! Invariants: the open chunk is empty only when the series has no sample, so the newest sample is always its last;
@@ -15,6 +15,16 @@ use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore, SealedChunk};
 use crate::late::LateSamples;
 use crate::spool::ChunkSpool;
+
+/// After how many samples open chunks are sealed. Replicas must apply a batch with the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChunkSchedule {
+    /// Each after 120.
+    Even,
+    /// A series' first after 1 to 120, by its hash, and the others after 120. The open chunks of series that began together
+    /// are then half full on average, and never all full at once.
+    Staggered,
+}
 
 /// One series of the head.
 #[derive(Debug)]
@@ -151,7 +161,7 @@ impl MemSeries {
             }
             value => value,
         };
-        if self.open.len() >= CHUNK_SAMPLES || !self.open.takes(start_ms, &value) {
+        if self.open.len() >= self.open_samples_max(store.schedule) || !self.open.takes(start_ms, &value) {
             self.seal(store);
         }
         self.open.append(time_ms, start_ms, value);
@@ -160,9 +170,20 @@ impl MemSeries {
     /// Appends a float without a start timestamp, later than the newest sample: [`MemSeries::append`] for the common
     /// case.
     pub(crate) fn append_float(&mut self, time_ms: TimestampMs, value: f64, store: &mut ChunkStore) {
+        let samples_max = self.open_samples_max(store.schedule);
         match &mut self.open {
-            OpenRun::Floats(open) if open.len() < CHUNK_SAMPLES => open.append(time_ms, value),
+            OpenRun::Floats(open) if open.len() < samples_max => open.append(time_ms, value),
             _ => self.append(time_ms, TimestampMs::ZERO, SampleValue::Float(value), store),
+        }
+    }
+
+    fn open_samples_max(&self, schedule: ChunkSchedule) -> usize {
+        match schedule {
+            // Bits 24 to 39 take no part in choosing the shard.
+            ChunkSchedule::Staggered if self.sealed.is_empty() => {
+                1 + usize::from((self.hash >> 24) as u16) % CHUNK_SAMPLES
+            }
+            _ => CHUNK_SAMPLES,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The rules by which samples enter, one by one, and the shape of what readers get.
 
 use batch::{AppendBatch, BatchBuilder, RefusalKind};
-use head::{Head, HeadConfig};
+use head::{ChunkSchedule, Head, HeadConfig};
 use model::histogram::CounterResetHint;
 use model::{FloatHistogram, LabelSet, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs, stale_nan};
 
@@ -169,6 +169,32 @@ fn chunks_hold_at_most_120_samples() {
     let samples: Vec<u32> = series[0].chunks.iter().map(|chunk| chunk.samples).collect();
     assert_eq!(samples, [120, 120, 120, 120, 20], "the last is open");
     assert_eq!(series[0].chunks[0].start_ms, TimestampMs(16), "what lies before is hidden");
+}
+
+#[test]
+fn staggered_open_chunks_are_about_half_full_at_any_time() {
+    let head = Head::new(HeadConfig {
+        out_of_order_window_ms: 0,
+        future_ms_max: 0,
+        series_max: 200,
+        exemplars_max: 0,
+    });
+    let names: Vec<String> = (0..200).map(|number| format!("m{number}")).collect();
+    for step in 1..=360 {
+        let samples: Vec<_> = names.iter().map(|name| (name.as_str(), step, 1.0)).collect();
+        head.apply_scheduled(TimestampMs(step), &batch(&samples), ChunkSchedule::Staggered);
+        if step < 120 || step % 40 != 0 {
+            continue;
+        }
+        let mut open_samples = 0;
+        for series in head.select(&[], TimeRange::ALL, TimestampMs::MIN, 200).expect("few") {
+            let samples: Vec<u32> = series.chunks.iter().map(|chunk| chunk.samples).collect();
+            assert_eq!(i64::from(samples.iter().sum::<u32>()), step);
+            assert!(samples.iter().skip(1).rev().skip(1).all(|samples| *samples == 120), "{samples:?}");
+            open_samples += samples[samples.len() - 1];
+        }
+        assert!((50..=70).contains(&(open_samples / 200)), "{open_samples} at step {step}");
+    }
 }
 
 /// Applies one sample of series `a` and returns how it is refused, if it is.

@@ -10,7 +10,7 @@ use batch::{AppendBatch, BatchError};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
 use consensus::{FoundFile, FrozenState, NewerFormat, SharedFile, SnapshotFiles, StateMachine};
-use head::{Head, HeadConfig, HeadFreeze, HeadLimits, SealedFile};
+use head::{ChunkSchedule, Head, HeadConfig, HeadFreeze, HeadLimits, SealedFile};
 use model::{BlockRange, ShardId, TimestampMs};
 use selection::ExternalLabels;
 use tokio::sync::watch;
@@ -122,6 +122,7 @@ impl ShardMachine {
         stamp_ms: TimestampMs,
         batches: Result<Vec<AppendBatch>, BatchError>,
         newest: ShardId,
+        schedule: ChunkSchedule,
     ) -> Result<Bytes, NewerFormat> {
         // The leader decodes each batch before it proposes it, so only a newer release's can fail. All are read before the
         // first is applied: the entry is applied whole or not at all.
@@ -134,7 +135,7 @@ impl ShardMachine {
         let apply = |batch: &AppendBatch| match self.handed_over.misplaced(batch, newest) {
             Some(shard) => encode_misplaced(shard),
             None => {
-                let outcome = head.apply(stamp_ms, batch);
+                let outcome = head.apply_scheduled(stamp_ms, batch, schedule);
                 self.shared.changes.appended(batch, &outcome);
                 outcome.encode()
             }
@@ -192,11 +193,12 @@ impl StateMachine for ShardMachine {
         Ok(match command {
             ShardCommand::Append { stamp_ms, batches, newest } => {
                 let batches = batches.iter().map(|bytes| AppendBatch::decode(bytes)).collect();
-                self.append(stamp_ms, batches, newest)?
+                self.append(stamp_ms, batches, newest, ChunkSchedule::Even)?
             }
             ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } => {
                 let batches = batch::unpack_entry(&packed, BATCHES_MAX, &**self.shared.head.load());
-                self.append(stamp_ms, batches, newest)?
+                // Where chunks end shows in the ranges of deletes, so only entries that 0.1.0 never applies may move them.
+                self.append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
             }
             ShardCommand::HandOver { from_ms, to } => {
                 self.handed_over.apply(&self.shared.head.load(), to, from_ms)
