@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use model::{BlockId, LabelSet, TimeRanges};
 
+use crate::blocking::on_blocking_thread;
 use crate::error::BlockError;
 use crate::place::ObjectPlace;
-use crate::reader::{BlockReader, BlockSeries, on_blocking_thread};
+use crate::reader::{BlockReader, BlockSeries};
 
 /// Reports which samples of a block were deleted. The block does not know the selectors behind the deletions.
 pub trait BlockDeletions: Send + Sync {

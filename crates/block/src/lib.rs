@@ -17,6 +17,7 @@
 
 #![allow(unexpected_cfgs, reason = "cargo-fuzz builds with the cfg `fuzzing`")]
 
+mod blocking;
 mod bucket;
 mod build;
 mod chunks;

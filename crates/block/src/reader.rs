@@ -7,24 +7,25 @@
 //! Bytes that do not match their checksum are read again, bypassing any cache. If they are still damaged, the
 //! error names the location; only that part is lost.
 
+mod open_block;
+
 use std::ops::Range;
 use std::sync::Arc;
 
 use chunk::EncodedChunk;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{BlockMeta, ErrorKind, LabelSet, Matcher, MetricMetadata, SlotAggregate, TimeRange, TimeRanges};
-use roaring::RoaringBitmap;
 use storage::{MemoryReservation, QueryMemory};
-use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::chunks::{ColumnPage, PageTable, decode_value};
+pub(crate) use self::open_block::OpenBlock;
+use self::open_block::{Fetch, SelectPlan, fetches};
+use crate::blocking::in_place_if;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::layout::ColumnContent;
 use crate::place::ObjectPlace;
-use crate::range::{RangeReader, coalesce, read_exact};
+use crate::range::RangeReader;
 use crate::series::SeriesFile;
-use crate::slots;
 
 /// How many reads of one select run at the same time.
 const READS_IN_FLIGHT_MAX: usize = 32;
@@ -33,8 +34,6 @@ const READS_IN_FLIGHT_MAX: usize = 32;
 const INLINE_PAGE_BYTES_MAX: u64 = 96 << 10;
 const INLINE_ROWS_MAX: usize = 256;
 const INLINE_TEXTS_MAX: usize = 2048;
-/// If fewer than one in this many rows are selected, they are checked one by one.
-const SPARSE_ROWS: u64 = 16;
 
 /// One selected series.
 #[derive(Clone, Debug, PartialEq)]
@@ -69,35 +68,6 @@ pub struct SelectLimits {
 pub struct BlockReader {
     reader: Arc<dyn RangeReader>,
     block: Arc<OpenBlock>,
-}
-
-pub(crate) struct OpenBlock {
-    meta: BlockMeta,
-    pub(crate) series: SeriesFile,
-    pages: PageTable,
-}
-
-/// Runs CPU-bound work on a blocking thread; in place where the runtime has only one thread, so that simulations
-/// repeat.
-pub(crate) async fn on_blocking_thread<T: Send + 'static>(
-    object: &str,
-    work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
-) -> Result<T, BlockError> {
-    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        return work();
-    }
-    let ended =
-        |e: tokio::task::JoinError| BlockError::Task { object: object.to_owned(), reason: e.to_string() };
-    tokio::task::spawn_blocking(work).await.map_err(ended)?
-}
-
-/// Runs small work in place, and other work as [`on_blocking_thread`] does.
-async fn in_place_if<T: Send + 'static>(
-    is_small: bool,
-    object: &str,
-    work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
-) -> Result<T, BlockError> {
-    if is_small { work() } else { on_blocking_thread(object, work).await }
 }
 
 /// Returns which bytes of `chunks.parquet` are its page index and footer.
@@ -388,175 +358,8 @@ fn by_row(parts: Vec<Vec<RowPart>>) -> Vec<(u32, RowColumns)> {
     rows
 }
 
-/// Pages that are read together, each with its wanted rows.
-type Fetch = Vec<(ColumnPage, Vec<u32>)>;
-
-/// Divides pages, which come in file order, into reads.
-fn fetches(pages: Vec<(&ColumnPage, Vec<u32>)>) -> Vec<Fetch> {
-    let groups = coalesce(pages.iter().map(|(page, _)| page.bytes.clone()));
-    let mut pages = pages.into_iter().map(|(page, rows)| (page.clone(), rows));
-    groups.into_iter().map(|group| pages.by_ref().take(group.len()).collect()).collect()
-}
-
-/// The reads that a select will make, and their memory reservations.
-struct SelectPlan {
-    /// Labels of the selected rows, in row order.
-    labels: Vec<LabelSet>,
-    /// Each with memory for the bytes as they are stored.
-    fetches: Vec<(Fetch, MemoryReservation)>,
-    /// Memory reserved for the labels.
-    held: MemoryReservation,
-}
-
 /// Returns how much memory the chunks of one row take.
 fn chunks_bytes(chunks: &[EncodedChunk]) -> u64 {
     let data: usize = chunks.iter().map(|chunk| chunk.data.len()).sum();
     (data + size_of_val(chunks)) as u64
-}
-
-/// Returns how many bytes one read takes, gaps included.
-fn read_bytes(fetch: &[(ColumnPage, Vec<u32>)]) -> u64 {
-    let ends = fetch.first().zip(fetch.last());
-    ends.map_or(0, |((first, _), (last, _))| last.bytes.end - first.bytes.start)
-}
-
-impl OpenBlock {
-    async fn read(reader: &dyn RangeReader, meta: &BlockMeta) -> Result<Self, BlockError> {
-        let series = &meta.series_object;
-        let chunks = &meta.chunks_object;
-        let (series_bytes, tail) = futures::try_join!(
-            read_exact(reader, &series.key, 0..series.size_bytes),
-            read_exact(reader, &chunks.key, tail_of(meta)?),
-        )?;
-        let meta = meta.clone();
-        on_blocking_thread(&series.key, move || {
-            let series = SeriesFile::decode(&meta, &series_bytes)?;
-            let pages = PageTable::decode(&meta, &series, &tail)?;
-            Ok(Self { meta, series, pages })
-        })
-        .await
-    }
-
-    fn plan(
-        &self,
-        matchers: &[Matcher],
-        range: TimeRange,
-        aggregate: SlotAggregate,
-        limits: SelectLimits,
-        memory: &QueryMemory,
-    ) -> Result<SelectPlan, BlockError> {
-        let rows = self.rows(matchers, &range)?;
-        let block = self.meta.id;
-        if rows.len() > limits.series as u64 {
-            return Err(BlockError::SeriesLimit { block, limit: limits.series });
-        }
-        let contents = match self.meta.resolution_ms {
-            0 => ColumnContent::of(0),
-            _ => slots::contents_of(aggregate),
-        };
-        let fetches = fetches(self.pages.pages_of(&rows, contents, &range));
-        let bytes = fetches.iter().map(|fetch| read_bytes(fetch)).sum();
-        if bytes > limits.bytes {
-            return Err(BlockError::BytesLimit { block, bytes, limit: limits.bytes });
-        }
-        let reserve = |fetch: Fetch| Ok(memory.reserve(read_bytes(&fetch)).map(|held| (fetch, held))?);
-        let fetches = fetches.into_iter().map(reserve).collect::<Result<_, BlockError>>()?;
-        let mut held = memory.empty();
-        let mut labels = Vec::new();
-        held.make_room(&mut labels, rows.len() as usize)?;
-        for row in &rows {
-            let set = self.labels(row)?;
-            held.grow((size_of::<BlockSeries>() + set.as_bytes().len()) as u64)?;
-            labels.push(set);
-        }
-        Ok(SelectPlan { labels, fetches, held })
-    }
-
-    pub(crate) fn rows_of_any(
-        &self,
-        selectors: &[Vec<Matcher>],
-        range: &TimeRange,
-    ) -> Result<RoaringBitmap, BlockError> {
-        if selectors.is_empty() {
-            return self.rows(&[], range);
-        }
-        let mut rows = RoaringBitmap::new();
-        for matchers in selectors {
-            rows |= self.rows(matchers, range)?;
-        }
-        Ok(rows)
-    }
-
-    /// Returns the rows that satisfy all matchers and whose samples reach into the range.
-    fn rows(&self, matchers: &[Matcher], range: &TimeRange) -> Result<RoaringBitmap, BlockError> {
-        if !self.meta.range.overlaps(range) {
-            return Ok(RoaringBitmap::new());
-        }
-        let mut rows = self.series.index.select(matchers).map_err(|e| self.corrupt_index(e))?;
-        if !self.has_all_series_in(range) {
-            let SeriesFile { first_ms, last_ms, .. } = &self.series;
-            let is_outside =
-                |row: &u32| first_ms[*row as usize] > range.end || range.start > last_ms[*row as usize];
-            // Most series last as long as their block: few are to be removed, and going through numbers is faster than through a set.
-            let outside: Vec<u32> = if rows.len() * SPARSE_ROWS < first_ms.len() as u64 {
-                rows.iter().filter(is_outside).collect()
-            } else {
-                (0..first_ms.len() as u32).filter(is_outside).collect()
-            };
-            rows -= RoaringBitmap::from_sorted_iter(outside).expect("both go through the rows in order");
-        }
-        Ok(rows)
-    }
-
-    /// Returns whether the samples of every series reach into a range.
-    fn has_all_series_in(&self, range: &TimeRange) -> bool {
-        range.start <= self.series.first_ended_ms && self.series.all_begun_ms <= range.end
-    }
-
-    /// Joins the chunks read for a row into one list.
-    fn chunks_of(
-        &self,
-        row: u32,
-        mut columns: RowColumns,
-        aggregate: SlotAggregate,
-    ) -> Result<Vec<EncodedChunk>, BlockError> {
-        if self.meta.resolution_ms == 0 {
-            return Ok(columns.pop().map_or(Vec::new(), |(_, chunks)| chunks));
-        }
-        slots::view(aggregate, columns).map_err(|e| {
-            let labels =
-                self.labels(row).map_or_else(|_| format!("of row {row}"), |labels| labels.to_string());
-            BlockError::corrupt(&self.meta.chunks_object.key, ObjectPlace::Series(labels), e.to_string())
-        })
-    }
-
-    fn labels(&self, row: u32) -> Result<LabelSet, BlockError> {
-        self.series.index.labels(row).map_err(|e| self.corrupt_index(e))
-    }
-
-    pub(crate) fn corrupt_index(&self, reason: String) -> BlockError {
-        BlockError::corrupt(&self.meta.series_object.key, ObjectPlace::Section("index"), reason)
-    }
-
-    /// Decodes one page and appends the wanted rows of it, each with its chunks of the range.
-    fn read_page(
-        &self,
-        page: &ColumnPage,
-        wanted: &[u32],
-        bytes: bytes::Bytes,
-        range: &TimeRange,
-        rows: &mut Vec<RowPart>,
-    ) -> Result<(), BlockError> {
-        let values = self.pages.decode_page(page, bytes)?;
-        for row in wanted {
-            let value = &values[(row - page.rows.start) as usize];
-            let start_ms = self.pages.window(page).start;
-            let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
-                let place = ObjectPlace::Value { column: self.pages.column_name(page), row: *row };
-                BlockError::corrupt(&self.meta.chunks_object.key, place, e)
-            })?;
-            rows.push((*row, self.pages.content(page), chunks));
-        }
-        Ok(())
-    }
 }

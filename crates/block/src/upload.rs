@@ -8,11 +8,11 @@ use bytes::Bytes;
 use model::{BlockId, BlockMeta, ErrorKind, ObjectMeta};
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, path::Path};
 
+use crate::blocking::on_blocking_thread;
 use crate::build::BuiltBlock;
 use crate::error::BlockError;
 use crate::layout::object_keys;
 use crate::merge::MergedBlock;
-use crate::reader::on_blocking_thread;
 
 /// How often an operation is tried before its error is returned; the S3 client retries single requests below this.
 const ATTEMPTS_MAX: u32 = 4;

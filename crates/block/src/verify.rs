@@ -15,11 +15,12 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use model::{BlockMeta, ErrorKind};
 
+use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
 use crate::error::BlockError;
 use crate::place::ObjectPlace;
 use crate::range::{RangeReader, coalesce, read_exact};
-use crate::reader::{on_blocking_thread, tail_of};
+use crate::reader::tail_of;
 use crate::series::SeriesFile;
 
 /// How many pieces are read ahead.
