@@ -5,4 +5,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|body: &[u8]| block::fuzzing::framed(body));
+fuzz_target!(init: fuzz::allow_caught_panics(), |body: &[u8]| block::fuzzing::framed(body));

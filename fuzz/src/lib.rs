@@ -14,6 +14,16 @@ use tokio::runtime::Runtime;
 pub static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime"));
 
+/// Lets the product catch the panics of the library that reads a block's label values. Uncaught ones still end the run.
+pub fn allow_caught_panics() {
+    let abort = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.location().is_some_and(|location| location.file().contains("/fst-")) {
+            abort(panic);
+        }
+    }));
+}
+
 /// Data without any series.
 #[derive(Default)]
 pub struct EmptyData {

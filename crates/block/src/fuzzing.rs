@@ -3,7 +3,7 @@
 //!
 //! Each function accepts any bytes and returns; it uses the decoded data as a reader would.
 
-use model::varint::ByteCursor;
+use model::varint::{ByteCursor, ReadError};
 use model::{MatchOp, Matcher, Samples, TimeRange, TimestampMs};
 use parquet::file::metadata::KeyValue;
 
@@ -31,11 +31,30 @@ pub fn value(body: &[u8]) {
     }
 }
 
-/// The content of the index section.
+/// Gives the values of each name the checksum that their library expects, as far as the bytes are an index.
+fn fix_value_checksums(raw: &mut [u8]) -> Result<(), ReadError> {
+    let original = raw.to_vec();
+    let mut cursor = ByteCursor::new(&original);
+    cursor.u32()?;
+    for _ in 0..cursor.u32()? {
+        cursor.text()?;
+        cursor.u32()?;
+        if let Some((values, _)) = cursor.bytes()?.split_last_chunk::<4>() {
+            let masked = crc32c::crc32c(values).rotate_right(15).wrapping_add(0xa282_ead8);
+            raw[cursor.offset() - 4..cursor.offset()].copy_from_slice(&masked.to_le_bytes());
+        }
+        cursor.bytes()?;
+    }
+    Ok(())
+}
+
+/// The content of the index section, with any checksums.
 ///
 /// # Panics
 /// When rows beyond the last are found.
 pub fn index(raw: &[u8]) {
+    let raw = &mut raw.to_vec();
+    let _ = fix_value_checksums(raw);
     let _ = index::sizes(raw);
     let Ok(rows) = ByteCursor::new(raw).u32() else { return };
     let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX)) else { return };
@@ -149,6 +168,19 @@ mod tests {
             }
             (0..seed.len()).for_each(|length| decode(&seed[..length]));
         }
+    }
+
+    #[test]
+    fn values_that_are_malformed_under_their_checksum_are_an_error() {
+        let mut values = fst::Map::from_iter([("a", 0)]).expect("sorted").into_fst().into_inner();
+        let root_address = values.len() - 12..values.len() - 4;
+        values[root_address].copy_from_slice(&1_000_000u64.to_le_bytes());
+        let mut bytes = vec![1, 1, 1, b'x', 1];
+        model::varint::push_bytes(&mut bytes, &values);
+        model::varint::push_bytes(&mut bytes, &[1, 0]);
+        fix_value_checksums(&mut bytes).expect("an index");
+        let refusal = LabelIndex::decode(&bytes, 1).err();
+        assert_eq!(refusal.as_deref(), Some("index of label \"x\": its values are malformed"));
     }
 
     proptest! {

@@ -1,6 +1,7 @@
 //! The index in memory.
 
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fst::Streamer;
 use model::LabelSet;
@@ -77,12 +78,32 @@ impl LabelIndex {
         if self.names.last().is_some_and(|last| last.name.as_str() >= name) {
             return Err("names are not ascending".to_owned());
         }
+        if values as usize > lists.len() {
+            return Err(format!("{values} values, but only {} bytes of postings", lists.len()));
+        }
+        let first = self.posting_starts.len() as u32;
+        // The library trusts whatever has the right checksum. After a panic the index is dropped.
+        let added = catch_unwind(AssertUnwindSafe(|| self.add_values(values, fst, lists)));
+        added.map_err(|_| "its values are malformed")??;
+        let end = u32::try_from(self.posting_starts.len()).map_err(|_| "more than 2^32 values")?;
+        if end - first != values {
+            return Err(format!("{} values, expected {values}", end - first));
+        }
+        self.names.push(NameEntry { name: name.to_owned(), pairs: first..end });
+        Ok(())
+    }
+
+    fn add_values(&mut self, values: u32, fst: &[u8], lists: &[u8]) -> Result<(), String> {
         let fst = fst::Map::new(fst).map_err(|e| e.to_string())?;
         fst.as_fst().verify().map_err(|e| e.to_string())?;
-        let first = self.posting_starts.len() as u32;
+        let end = self.posting_starts.len() + values as usize;
         let base = self.postings.len();
         let mut stream = fst.stream();
         while let Some((value, offset)) = stream.next() {
+            // A few bytes can stand for any number of values.
+            if self.posting_starts.len() == end {
+                return Err(format!("more than the expected {values} values"));
+            }
             let value = std::str::from_utf8(value).map_err(|_| "a value is not UTF-8")?;
             if value.is_empty() || offset >= lists.len() as u64 {
                 return Err(format!("value {value:?} is empty or has no postings"));
@@ -93,11 +114,6 @@ impl LabelIndex {
             self.posting_starts.push(start);
         }
         self.postings.extend_from_slice(lists);
-        let end = u32::try_from(self.posting_starts.len()).map_err(|_| "more than 2^32 values")?;
-        if end - first != values {
-            return Err(format!("{} values, expected {values}", end - first));
-        }
-        self.names.push(NameEntry { name: name.to_owned(), pairs: first..end });
         Ok(())
     }
 
