@@ -10,7 +10,6 @@ use bytes::Bytes;
 use chunk::{ChunkError, encode_run, runs};
 use model::{SampleValue, Samples, TimestampMs};
 
-use crate::series::ChunkSchedule;
 use crate::spool::{ChunkSpool, SpoolPlace};
 
 /// Maximum number of samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
@@ -73,13 +72,11 @@ impl SealedChunk {
 pub(crate) struct ChunkStore {
     pub(crate) spool: ChunkSpool,
     pub(crate) scratch: DecodeBuffer,
-    /// That of the batch being applied.
-    pub(crate) schedule: ChunkSchedule,
 }
 
 impl ChunkStore {
     pub(crate) fn new(spool: ChunkSpool) -> Self {
-        Self { spool, scratch: DecodeBuffer::default(), schedule: ChunkSchedule::Even }
+        Self { spool, scratch: DecodeBuffer::default() }
     }
 
     /// Returns the value of the sample of a chunk at a time. Chunks were checked when they entered the head: if a local

@@ -10,7 +10,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use crate::HeadError;
 use crate::exemplars::ExemplarStats;
 use crate::limits::HeadLimits;
-use crate::series::ChunkSchedule;
+use crate::schedule::ChunkSchedule;
 use crate::spool::ChunkSpool;
 use crate::state::HeadState;
 
@@ -113,7 +113,7 @@ impl Head {
         schedule: ChunkSchedule,
     ) -> BatchOutcome {
         let mut state = self.state.write();
-        state.store.schedule = schedule;
+        state.schedule = schedule;
         let (mut outcome, refusals) = state.declare_all(batch);
         let mut position = 0;
         let mut wide = batch.wide().iter().peekable();

@@ -14,7 +14,7 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state` (the rules), `series` with `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
+//! Read in this order: `state` (the rules), `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
 //! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `freeze`, `snapshot`.
 
 mod bases;
@@ -37,6 +37,7 @@ mod metadata;
 mod postings;
 mod quick;
 mod read;
+mod schedule;
 mod selected_labels;
 mod selection;
 mod selection_cache;
@@ -55,8 +56,8 @@ pub use head::{Head, HeadConfig, HeadMemory, HeadStats};
 pub use limits::HeadLimits;
 pub use makeup::SeriesBreakdown;
 pub use read::RESULTS_MAX;
+pub use schedule::ChunkSchedule;
 pub use selection::{HeadSelection, HeadSeries};
 pub use selection_cache::SelectionCache;
-pub use series::ChunkSchedule;
 pub use snapshot::HeadDigest;
 pub use spool::SealedFile;

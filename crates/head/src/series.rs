@@ -14,17 +14,8 @@ use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
 use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore, SealedChunk};
 use crate::late::LateSamples;
+use crate::schedule::FirstChunk;
 use crate::spool::ChunkSpool;
-
-/// After how many samples open chunks are sealed. Replicas must apply a batch with the same one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChunkSchedule {
-    /// Each after 120.
-    Even,
-    /// A series' first after 1 to 120, by its hash, and the others after 120. The open chunks of series that began together
-    /// are then half full on average, and never all full at once.
-    Staggered,
-}
 
 /// One series of the head.
 #[derive(Debug)]
@@ -151,6 +142,7 @@ impl MemSeries {
         time_ms: TimestampMs,
         start_ms: TimestampMs,
         value: SampleValue,
+        first_chunk: FirstChunk,
         store: &mut ChunkStore,
     ) {
         // As in Prometheus, a float staleness marker after a histogram becomes a histogram marker and joins its chunk.
@@ -161,7 +153,7 @@ impl MemSeries {
             }
             value => value,
         };
-        if self.open.len() >= self.open_samples_max(store.schedule) || !self.open.takes(start_ms, &value) {
+        if self.is_full(first_chunk) || !self.open.takes(start_ms, &value) {
             self.seal(store);
         }
         self.open.append(time_ms, start_ms, value);
@@ -169,22 +161,22 @@ impl MemSeries {
 
     /// Appends a float without a start timestamp, later than the newest sample: [`MemSeries::append`] for the common
     /// case.
-    pub(crate) fn append_float(&mut self, time_ms: TimestampMs, value: f64, store: &mut ChunkStore) {
-        let samples_max = self.open_samples_max(store.schedule);
+    pub(crate) fn append_float(
+        &mut self,
+        time_ms: TimestampMs,
+        value: f64,
+        first_chunk: FirstChunk,
+        store: &mut ChunkStore,
+    ) {
+        let is_full = self.is_full(first_chunk);
         match &mut self.open {
-            OpenRun::Floats(open) if open.len() < samples_max => open.append(time_ms, value),
-            _ => self.append(time_ms, TimestampMs::ZERO, SampleValue::Float(value), store),
+            OpenRun::Floats(open) if !is_full => open.append(time_ms, value),
+            _ => self.append(time_ms, TimestampMs::ZERO, SampleValue::Float(value), first_chunk, store),
         }
     }
 
-    fn open_samples_max(&self, schedule: ChunkSchedule) -> usize {
-        match schedule {
-            // Bits 24 to 39 take no part in choosing the shard.
-            ChunkSchedule::Staggered if self.sealed.is_empty() => {
-                1 + usize::from((self.hash >> 24) as u16) % CHUNK_SAMPLES
-            }
-            _ => CHUNK_SAMPLES,
-        }
+    fn is_full(&self, first_chunk: FirstChunk) -> bool {
+        self.open.len() >= if self.sealed.is_empty() { first_chunk.samples() } else { CHUNK_SAMPLES }
     }
 
     fn seal(&mut self, store: &mut ChunkStore) {

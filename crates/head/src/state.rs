@@ -20,6 +20,7 @@ use crate::index::HeadIndex;
 use crate::label_table::LabelTable;
 use crate::limits::{HeadLimits, SeriesRefusals};
 use crate::metadata::MetadataTable;
+use crate::schedule::{ChunkSchedule, FirstChunk};
 use crate::series::MemSeries;
 use crate::slots::SeriesSlots;
 use crate::spool::ChunkSpool;
@@ -53,6 +54,8 @@ pub(crate) struct HeadState {
     /// Heap memory of the series' chunks, without those in the spool.
     pub(crate) chunk_bytes: usize,
     pub(crate) store: ChunkStore,
+    /// That of the batch being applied.
+    pub(crate) schedule: ChunkSchedule,
     /// How often series were removed: after a removal, slots and pair ids may be reused.
     pub(crate) removals: u64,
     pub(crate) tombstones: Arc<HeadTombstones>,
@@ -71,7 +74,13 @@ enum SampleVerdict {
 /// A sample to append: a float, or any kind. Floats have a separate code path that ignores other kinds.
 trait IncomingSample {
     fn is_same(&self, known: &SampleValue) -> bool;
-    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore);
+    fn append(
+        self,
+        time_ms: TimestampMs,
+        series: &mut MemSeries,
+        first_chunk: FirstChunk,
+        store: &mut ChunkStore,
+    );
     fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore);
 }
 
@@ -80,8 +89,14 @@ impl IncomingSample for f64 {
         SampleValue::Float(*self).is_same(known)
     }
 
-    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
-        series.append_float(time_ms, self, store);
+    fn append(
+        self,
+        time_ms: TimestampMs,
+        series: &mut MemSeries,
+        first_chunk: FirstChunk,
+        store: &mut ChunkStore,
+    ) {
+        series.append_float(time_ms, self, first_chunk, store);
     }
 
     fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
@@ -108,8 +123,14 @@ impl IncomingSample for AnySample {
         self.value.is_same(known)
     }
 
-    fn append(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
-        series.append(time_ms, self.start_ms, self.value, store);
+    fn append(
+        self,
+        time_ms: TimestampMs,
+        series: &mut MemSeries,
+        first_chunk: FirstChunk,
+        store: &mut ChunkStore,
+    ) {
+        series.append(time_ms, self.start_ms, self.value, first_chunk, store);
     }
 
     fn insert_late(self, time_ms: TimestampMs, series: &mut MemSeries, store: &mut ChunkStore) {
@@ -135,6 +156,7 @@ impl HeadState {
             samples: 0,
             chunk_bytes: 0,
             store: ChunkStore::new(spool),
+            schedule: ChunkSchedule::Even,
             removals: 0,
             tombstones: Arc::default(),
             freezes: Vec::new(),
@@ -295,7 +317,8 @@ impl HeadState {
         if is_late {
             sample.insert_late(time_ms, series, &mut self.store);
         } else {
-            sample.append(time_ms, series, &mut self.store);
+            let first_chunk = FirstChunk { schedule: self.schedule, slot: series_ref.0 as u32 };
+            sample.append(time_ms, series, first_chunk, &mut self.store);
         }
         self.chunk_bytes = self.chunk_bytes + series.size_bytes() - before;
         self.samples += 1;

@@ -172,29 +172,26 @@ fn chunks_hold_at_most_120_samples() {
 }
 
 #[test]
-fn staggered_open_chunks_are_about_half_full_at_any_time() {
-    let head = Head::new(HeadConfig {
-        out_of_order_window_ms: 0,
-        future_ms_max: 0,
-        series_max: 200,
-        exemplars_max: 0,
-    });
-    let names: Vec<String> = (0..200).map(|number| format!("m{number}")).collect();
-    for step in 1..=360 {
-        let samples: Vec<_> = names.iter().map(|name| (name.as_str(), step, 1.0)).collect();
-        head.apply_scheduled(TimestampMs(step), &batch(&samples), ChunkSchedule::Staggered);
-        if step < 120 || step % 40 != 0 {
-            continue;
-        }
-        let mut open_samples = 0;
-        for series in head.select(&[], TimeRange::ALL, TimestampMs::MIN, 200).expect("few") {
-            let samples: Vec<u32> = series.chunks.iter().map(|chunk| chunk.samples).collect();
-            assert_eq!(i64::from(samples.iter().sum::<u32>()), step);
-            assert!(samples.iter().skip(1).rev().skip(1).all(|samples| *samples == 120), "{samples:?}");
-            open_samples += samples[samples.len() - 1];
-        }
-        assert!((50..=70).contains(&(open_samples / 200)), "{open_samples} at step {step}");
+fn neighbours_seal_together_and_others_at_other_times() {
+    let config =
+        HeadConfig { out_of_order_window_ms: 0, future_ms_max: 0, series_max: 5000, exemplars_max: 0 };
+    let head = Head::new(config);
+    let mut builder = BatchBuilder::new();
+    for slot in 0..5000 {
+        builder.declare(&labels(&format!("m{slot:04}")));
     }
+    head.apply(TimestampMs(0), &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));
+    let names = ["m0000", "m1023", "m1024", "m2048", "m3072", "m4096"];
+    for time_ms in 0..250 {
+        let samples = batch(&names.map(|name| (name, time_ms, 1.0)));
+        head.apply_scheduled(TimestampMs(time_ms), &samples, ChunkSchedule::Staggered);
+    }
+    let series = head.select(&[], TimeRange::ALL, TimestampMs::MIN, 10).expect("few");
+    let samples: Vec<Vec<u32>> =
+        series.iter().map(|series| series.chunks.iter().map(|chunk| chunk.samples).collect()).collect();
+    let expected =
+        [[120, 120, 10], [120, 120, 10], [47, 120, 83], [94, 120, 36], [21, 120, 109], [68, 120, 62]];
+    assert_eq!(samples, expected);
 }
 
 /// Applies one sample of series `a` and returns how it is refused, if it is.

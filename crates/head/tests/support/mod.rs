@@ -176,9 +176,7 @@ pub fn perform(head: &Head, op: &HeadCommand, known: &mut KnownRefs) -> Option<B
     match op {
         HeadCommand::Append { stamp_ms, runs } => {
             let (batch, declared) = batch_of(runs, known);
-            let schedule =
-                if stamp_ms % 2 == 0 { head::ChunkSchedule::Even } else { head::ChunkSchedule::Staggered };
-            let outcome = head.apply_scheduled(TimestampMs(*stamp_ms), &batch, schedule);
+            let outcome = head.apply(TimestampMs(*stamp_ms), &batch);
             for (series, declared) in declared.into_iter().zip(&outcome.declared_refs) {
                 declared.and_then(|declared| known.insert(series, declared));
             }
