@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use async_trait::async_trait;
-use model::{LabelSet, MetricMetadata};
+use model::LabelSet;
 use storage::{
     LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesPartition, SeriesSet,
     StorageError,
@@ -51,9 +51,5 @@ impl Queryable for EmptyData {
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(LabelResponse::default())
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        Ok(Vec::new())
     }
 }

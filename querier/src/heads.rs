@@ -9,9 +9,9 @@ use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_w
 use proto::store::store_client::StoreClient;
 use proto::store::{CardinalityRequest, ExemplarsRequest, MetadataRequest};
 use selection::ExternalLabels;
-use storage::{LabelRequest, StorageError};
+use storage::{LabelRequest, LabelResponse, StorageError};
 
-use crate::fleet::CallError;
+use crate::fleet::{CallError, PartAnswers};
 use crate::plan::ReadPlan;
 use crate::select::in_time;
 use crate::view::ClusterView;
@@ -30,7 +30,7 @@ pub(crate) fn all_heads(view: &ClusterView) -> Result<ReadPlan, StorageError> {
 pub(crate) async fn exemplars(
     view: &ClusterView,
     request: &LabelRequest,
-) -> Result<Vec<SeriesExemplars>, StorageError> {
+) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
     let base = ExemplarsRequest {
         scope: None,
         selectors: view.labels_request(request).selectors,
@@ -51,11 +51,12 @@ pub(crate) async fn exemplars(
     };
     let plan = all_heads(view)?;
     let answer = view.fleet.ask(view.terms(), &plan, call).await;
-    let mut found: Vec<SeriesExemplars> = view.settle(answer).await?.parts.into_iter().flatten().collect();
+    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
     found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
     found.sort_by(|a, b| a.labels.cmp(&b.labels));
-    Ok(found)
+    Ok(view.labelled(found, None, warnings))
 }
 
 /// Adds up the cardinality statistics of all shards.
@@ -85,7 +86,7 @@ pub(crate) async fn cardinality(
 pub(crate) async fn metadata(
     view: &ClusterView,
     family: Option<&str>,
-) -> Result<Vec<MetricMetadata>, StorageError> {
+) -> Result<LabelResponse<MetricMetadata>, StorageError> {
     let family = family.unwrap_or_default();
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = MetadataRequest { scope: Some(scope), family: family.to_owned() };
@@ -96,6 +97,7 @@ pub(crate) async fn metadata(
     };
     let plan = all_heads(view)?;
     let answer = view.fleet.ask(view.terms(), &plan, call).await;
-    let entries = view.settle(answer).await?.parts.into_iter().flatten();
-    Ok(entries.map(metadata_from_wire).collect::<BTreeSet<_>>().into_iter().collect())
+    let PartAnswers { parts, warnings } = view.settle(answer).await?;
+    let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
+    Ok(view.labelled(entries.into_iter().collect(), None, warnings))
 }

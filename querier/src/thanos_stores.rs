@@ -336,7 +336,7 @@ impl Queryable for ViewWithStores {
         Ok(listed(own, others, warnings, request.limit))
     }
 
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
         self.own.metadata(family).await
     }
 
@@ -344,7 +344,10 @@ impl Queryable for ViewWithStores {
         self.own.cardinality(entries_max).await
     }
 
-    async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         self.own.exemplars(request).await
     }
 

@@ -277,7 +277,7 @@ impl ClusterView {
     }
 
     /// Builds the response to a label request, with its warnings.
-    fn labelled<T>(
+    pub(crate) fn labelled<T>(
         &self,
         mut values: Vec<T>,
         limit: Option<usize>,
@@ -384,7 +384,10 @@ impl Queryable for ClusterView {
         heads::cardinality(self, entries_max).await
     }
 
-    async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         heads::exemplars(self, request).await
     }
 
@@ -436,7 +439,7 @@ impl Queryable for ClusterView {
         Ok(self.labelled(merge_values(parts), request.limit, warnings))
     }
 
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
         heads::metadata(self, family).await
     }
 }

@@ -344,6 +344,20 @@ async fn every_answer_is_complete_or_says_what_is_missing() {
         named += usize::from(status != 200);
     }
     assert!(named > QUERIES.len() / 2, "most queries need the cluster that is gone, not {named}");
+    for list in [
+        "labels",
+        "label/pod/values",
+        "series?match[]=served_total",
+        "metadata",
+        "query_exemplars?query=served_total",
+        "rules",
+        "alerts",
+        "targets",
+    ] {
+        let answer = api.json(&format!("/api/v1/{list}")).await.expect(list);
+        let warning = answer["warnings"][0].as_str().unwrap_or_default();
+        assert!(warning.starts_with("partial result: cluster \"eu\": "), "{list}: {answer}");
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use proto::thanos::query_client::QueryClient;
-use proto::thanos::{QueryRequest, query_response};
+use proto::thanos::store_client::StoreClient;
+use proto::thanos::{LabelNamesRequest, PartialResponseStrategy, QueryRequest, query_response};
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
@@ -137,6 +138,28 @@ async fn whole_queries_are_about_the_own_cluster() {
         }
     }
     assert_eq!(counts, [5.0]);
+}
+
+#[tokio::test]
+async fn a_querier_that_aborts_gets_no_list_without_a_cluster() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(2);
+    let [address, nobody] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
+    let global =
+        format!("{{listen_address: '{address}', clusters: [{{name: eu, addresses: ['{nobody}']}}]}}");
+    let _tier = start_querier(dir.path(), &global).await;
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+    let mut client = StoreClient::new(endpoint.connect().await.expect("it is reached"));
+    let request = |strategy: PartialResponseStrategy| LabelNamesRequest {
+        end: i64::MAX,
+        partial_response_strategy: strategy.into(),
+        ..LabelNamesRequest::default()
+    };
+    let refusal =
+        client.label_names(request(PartialResponseStrategy::Abort)).await.expect_err("eu is missing");
+    assert!(refusal.message().starts_with("cluster \"eu\": it cannot be reached"), "{refusal}");
+    let answer = client.label_names(request(PartialResponseStrategy::Warn)).await.expect("it answers");
+    assert!(answer.get_ref().warnings[0].starts_with("partial result: cluster \"eu\""), "{answer:?}");
 }
 
 #[tokio::test]

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use model::{Exemplar, SeriesExemplars};
-use storage::LabelRequest;
+use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
-use crate::query::whole_reach;
+use crate::query::reach;
 use crate::query_api::QueryApi;
 
 /// `query`, whose selectors count, and optional `start` and `end`. A query without a selector has none.
@@ -25,9 +25,10 @@ pub(crate) async fn exemplars(served: Arc<QueryApi>, params: Params) -> Result<A
     }
     let request = LabelRequest { selectors, range, limit: None };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.exemplars(&request).await?);
-    let found = served.queries.read(whole_reach(&params), run).await?;
-    let weight = found.iter().map(|series| 4 + series.exemplars.len() * 4).sum();
-    Ok(ApiAnswer::new(weight, move |json| json.array(&found, write_series)))
+    let LabelResponse { values, warnings } = served.queries.read(reach(&params), run).await?;
+    let weight = values.iter().map(|series| 4 + series.exemplars.len() * 4).sum();
+    Ok(ApiAnswer::new(weight, move |json| json.array(&values, write_series))
+        .with_notices(warnings, Vec::new()))
 }
 
 fn write_series(json: &mut JsonWriter, series: &SeriesExemplars) {

@@ -10,7 +10,7 @@ use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::escape::unescape;
 use crate::params::Params;
-use crate::query::{reach, whole_reach};
+use crate::query::reach;
 use crate::query_api::QueryApi;
 
 /// `/api/v1/labels`: optional `match[]`, `start`, `end`, `limit`.
@@ -54,16 +54,16 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     let entries_max = count(&params, "limit_per_metric")?;
     let family = Some(params.get("metric")).filter(|family| !family.is_empty());
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.metadata(family).await?);
-    let found = served.queries.read(whole_reach(&params), run).await?;
+    let LabelResponse { values, warnings } = served.queries.read(reach(&params), run).await?;
     let mut families: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
-    for entry in found {
+    for entry in values {
         let entries = families.entry(entry.family.clone()).or_default();
         if entries_max.is_none_or(|max| entries.len() < max) {
             entries.push(entry);
         }
     }
     let weight = families.len() * 4;
-    Ok(ApiAnswer::new(weight, move |json| {
+    let answer = ApiAnswer::new(weight, move |json| {
         json.raw("{");
         for (at, (family, entries)) in families.iter().take(families_max.unwrap_or(usize::MAX)).enumerate() {
             json.key(at, family);
@@ -77,7 +77,8 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
             });
         }
         json.raw("}");
-    }))
+    });
+    Ok(answer.with_notices(warnings, Vec::new()))
 }
 
 /// Returns a count; `None` when it is not given or negative, which means all.

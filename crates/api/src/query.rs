@@ -145,11 +145,6 @@ pub(crate) fn clusters(params: &Params) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// Like [`reach`], for responses that cannot carry a warning: the result is complete, or refused.
-pub(crate) fn whole_reach(params: &Params) -> Reach {
-    Reach { completeness: Completeness::Exact, ..reach(params) }
-}
-
 fn answer(
     mut result: QueryResult,
     limit: Option<usize>,

@@ -22,7 +22,6 @@ use crate::json::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query::reach;
 use crate::query_api::QueryApi;
-use crate::sources::Completeness;
 use crate::{ApiError, TRUNCATED};
 use families::Families;
 
@@ -136,7 +135,11 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
     let mut families = Families::default();
     if sought == SearchSubject::MetricNames && flag(params, "include_metadata", false)? {
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(None).await?);
-        families = Families::new(served.queries.read(Completeness::Exact, run).await?);
+        let metadata = served.queries.read(reach(params), run).await?;
+        families = Families::new(metadata.values);
+        warnings.extend(metadata.warnings);
+        warnings.sort();
+        warnings.dedup();
     }
     let answer = move || {
         let mut hits = terms.hits(values, order);

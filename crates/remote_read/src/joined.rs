@@ -88,7 +88,7 @@ impl Queryable for JoinedQueryable {
         self.own.series(request).await
     }
 
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
         self.own.metadata(family).await
     }
 
@@ -96,7 +96,10 @@ impl Queryable for JoinedQueryable {
         self.own.cardinality(entries_max).await
     }
 
-    async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         self.own.exemplars(request).await
     }
 

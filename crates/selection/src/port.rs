@@ -1,7 +1,7 @@
 //! Adapts a source that only selects series to the reading port, for evaluations next to the data.
 
 use async_trait::async_trait;
-use model::{ErrorKind, LabelSet, MetricMetadata};
+use model::{ErrorKind, LabelSet};
 use storage::{LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesSet, StorageError};
 
 /// Selects series; the only part of [`Queryable`] that an evaluation next to the data needs.
@@ -36,10 +36,6 @@ impl<S: SeriesSelector> Queryable for SelectOnlyStorage<S> {
     }
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
-        only_selects()
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
         only_selects()
     }
 }

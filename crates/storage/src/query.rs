@@ -122,6 +122,13 @@ pub struct LabelResponse<T> {
     pub warnings: Vec<String>,
 }
 
+impl<T> LabelResponse<T> {
+    /// Returns a result without warnings.
+    pub fn whole(values: Vec<T>) -> Self {
+        Self { values, warnings: Vec::new() }
+    }
+}
+
 /// A consistent view of all data that one query reads from. All its answers belong to one catalogue version.
 ///
 /// Every method fails with kind `Conflict` when the view became too old to be served exactly: take a new one and start
@@ -145,7 +152,10 @@ pub trait Queryable: Send + Sync {
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError>;
 
     /// Returns metadata, of one family or of all; a family may have several entries when targets disagree.
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError>;
+    /// None where none is kept.
+    async fn metadata(&self, _family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
 
     /// Returns how the series of the recent, mutable part are spread over names and values, at most
     /// `entries_max` metrics and pairs; empty if there is no such part.
@@ -155,8 +165,11 @@ pub trait Queryable: Send + Sync {
 
     /// Returns the exemplars within the request's range of series that match one of its selectors, sorted by labels; none
     /// where none are kept. The request's limit does not count.
-    async fn exemplars(&self, _request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
-        Ok(Vec::new())
+    async fn exemplars(
+        &self,
+        _request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
+        Ok(LabelResponse::whole(Vec::new()))
     }
 
     /// Returns how many series a select may match at most; more are [`StorageError::too_many_series`].

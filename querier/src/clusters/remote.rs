@@ -402,7 +402,7 @@ impl RemoteQuerier {
         Ok((!frames.is_empty()).then(|| FragmentResult { frames, memory: Some(Arc::new(held)), origin }))
     }
 
-    /// Requests a list. A missing answer is always a warning, as with targets.
+    /// Requests a list. A missing answer is a warning, as with targets, unless the caller cannot pass warnings on.
     pub(super) async fn list<M: PackableMessage>(
         &self,
         call: impl Fn(RemoteClient) -> PendingList,
@@ -419,7 +419,9 @@ impl RemoteQuerier {
             }
         };
         match self.ask(HedgePolicy::WhenSilent, call).await {
-            Err(error) if is_missing(&error) => Ok((M::default(), vec![format!("partial result: {error}")])),
+            Err(error) if self.completeness != Completeness::Exact && is_missing(&error) => {
+                Ok((M::default(), vec![format!("partial result: {error}")]))
+            }
             answer => answer,
         }
     }

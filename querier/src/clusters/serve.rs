@@ -301,8 +301,8 @@ impl ClustersApi for ClustersService {
             async move { view.metadata(family).await }
         };
         let found = self.read(scope, run).await?;
-        let metadata = found.iter().map(metadata_to_wire).collect();
-        Ok(listed(&MetadataResponse { metadata, served: Vec::new() }, Vec::new()))
+        let metadata = found.values.iter().map(metadata_to_wire).collect();
+        Ok(listed(&MetadataResponse { metadata, served: Vec::new() }, found.warnings))
     }
 
     async fn exemplars(&self, request: Request<ExemplarsRequest>) -> Result<Response<ListResponse>, Status> {
@@ -315,7 +315,7 @@ impl ClustersApi for ClustersService {
             async move { view.exemplars(request).await }
         };
         let found = self.read(scope, run).await?;
-        Ok(listed(&exemplars_to_wire(&found), Vec::new()))
+        Ok(listed(&exemplars_to_wire(&found.values), found.warnings))
     }
 
     async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<ListResponse>, Status> {

@@ -375,21 +375,23 @@ impl Queryable for GlobalView {
         Ok(labelled(parts, request.limit))
     }
 
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
         let family_asked = family.unwrap_or_default();
         let wire = |scope| MetadataRequest { scope: Some(scope), family: family_asked.to_owned() };
         let call = |mut client: RemoteClient, wire| async move { client.metadata(wire).await }.boxed();
         let read =
             |found: store::MetadataResponse| Ok(found.metadata.into_iter().map(metadata_from_wire).collect());
-        let parts = self.lists(|_| true, wire, call, read).await?;
-        let mut found: BTreeSet<MetricMetadata> = parts.into_iter().flat_map(|part| part.values).collect();
+        let mut parts = self.lists(|_| true, wire, call, read).await?;
         if let Some((view, _)) = &self.own {
-            found.extend(view.metadata(family).await?);
+            parts.push(view.metadata(family).await?);
         }
-        Ok(found.into_iter().collect())
+        Ok(labelled(parts, None))
     }
 
-    async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         // Exemplars are stored in heads, so the time range of blocks does not matter.
         let may_have = |known: &KnownCluster| known.may_have_any(&request.selectors, TimeRange::ALL);
         let wire = |scope| {
@@ -405,12 +407,16 @@ impl Queryable for GlobalView {
                 StorageError::with_source(ErrorKind::Corrupt, text, error)
             })
         };
-        let parts = self.lists(may_have, wire, call, read).await?;
-        let mut found: Vec<SeriesExemplars> = parts.into_iter().flat_map(|part| part.values).collect();
+        let mut parts = self.lists(may_have, wire, call, read).await?;
         if let Some(view) = self.own(may_have) {
-            found.extend(view.exemplars(request).await?);
+            parts.push(view.exemplars(request).await?);
         }
-        found.sort_by(|a, b| a.labels.cmp(&b.labels));
+        let mut found = LabelResponse::whole(Vec::new());
+        for part in parts {
+            found.values.extend(part.values);
+            found.warnings.extend(part.warnings);
+        }
+        found.values.sort_by(|a, b| a.labels.cmp(&b.labels));
         Ok(found)
     }
 

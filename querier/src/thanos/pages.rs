@@ -22,10 +22,10 @@ use proto::thanos::{
     targets_response, tsdb_statistics_response,
 };
 use selection::ExternalLabels;
-use storage::{LabelRequest, Queryable, StorageError};
+use storage::{LabelRequest, LabelResponse, Queryable, StorageError};
 use tonic::{Request, Response, Status};
 
-use super::{MessageStream, ThanosServices, messages, refuse, wire_label, wire_labels};
+use super::{MessageStream, ThanosServices, completeness, messages, refuse, wire_label, wire_labels};
 
 /// The maximum length of each statistics list, as in `/api/v1/status/tsdb`.
 const STATISTICS_MAX: usize = 10_000;
@@ -206,9 +206,11 @@ impl Exemplars for ThanosServices {
         let range = TimeRange::from_ms(request.start, request.end);
         let wanted = LabelRequest { selectors, range, limit: None };
         let run = async |data: Arc<dyn Queryable>| Ok(data.exemplars(&wanted).await?);
-        let found = self.queries.read_own(Completeness::Exact, run).await;
-        let found = found.map_err(|error| refuse(&error))?;
-        let all = found.iter().map(|series| exemplars_response::Result::Data(wire_exemplars(series)));
+        let found =
+            self.queries.read_own(completeness(false, request.partial_response_strategy()), run).await;
+        let LabelResponse { values, warnings } = found.map_err(|error| refuse(&error))?;
+        let all = values.iter().map(|series| exemplars_response::Result::Data(wire_exemplars(series)));
+        let all = all.chain(warnings.into_iter().map(exemplars_response::Result::Warning));
         Ok(Response::new(messages(all.map(|result| ExemplarsResponse { result: Some(result) }))))
     }
 }
@@ -233,13 +235,14 @@ impl Metadata for ThanosServices {
         &self,
         request: Request<MetricMetadataRequest>,
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
+        let completeness = completeness(false, request.get_ref().partial_response_strategy());
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
         let family = Some(metric.as_str()).filter(|family| !family.is_empty());
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(family).await?);
-        let found = self.queries.read_own(Completeness::Exact, run).await;
-        let found = found.map_err(|error| refuse(&error))?;
+        let found = self.queries.read_own(completeness, run).await;
+        let LabelResponse { values, warnings } = found.map_err(|error| refuse(&error))?;
         let mut families: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
-        for entry in found {
+        for entry in values {
             families.entry(entry.family.clone()).or_default().push(entry);
         }
         let families_max = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -248,8 +251,9 @@ impl Metadata for ThanosServices {
             (family, MetricMetadataEntry { metas })
         });
         let metadata = MetricMetadata { metadata: metadata.collect::<HashMap<_, _>>() };
-        let result = Some(metric_metadata_response::Result::Metadata(metadata));
-        Ok(Response::new(messages([MetricMetadataResponse { result }])))
+        let warnings = warnings.into_iter().map(metric_metadata_response::Result::Warning);
+        let all = std::iter::once(metric_metadata_response::Result::Metadata(metadata)).chain(warnings);
+        Ok(Response::new(messages(all.map(|result| MetricMetadataResponse { result: Some(result) }))))
     }
 }
 

@@ -149,7 +149,7 @@ impl Queryable for Memory {
         Ok(limited(series.iter().map(|series| series.labels.clone()), request.limit))
     }
 
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
         self.check()?;
         let make = |family: &str, metric_type, help: &str| MetricMetadata {
             family: family.to_owned(),
@@ -162,10 +162,14 @@ impl Queryable for Memory {
             make("up", MetricType::Gauge, "Is \"up\"."),
             make("up", MetricType::Unknown, ""),
         ];
-        Ok(all.into_iter().filter(|entry| family.is_none_or(|family| family == entry.family)).collect())
+        let is_asked = |entry: &MetricMetadata| family.is_none_or(|family| family == entry.family);
+        Ok(LabelResponse::whole(all.into_iter().filter(is_asked).collect()))
     }
 
-    async fn exemplars(&self, request: &LabelRequest) -> Result<Vec<SeriesExemplars>, StorageError> {
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         self.check()?;
         let labels = LabelSet::from_pairs([("__name__", "up"), ("job", "a")]);
         let exemplar = |labels: &[(&str, &str)], value, time_ms| Exemplar {
@@ -183,7 +187,7 @@ impl Queryable for Memory {
             let all = |m: &Vec<Matcher>| m.iter().all(|m| m.matches(series.labels.get(&m.name)));
             request.selectors.iter().any(all) && !series.exemplars.is_empty()
         };
-        Ok(all.into_iter().filter(is_meant).collect())
+        Ok(LabelResponse::whole(all.into_iter().filter(is_meant).collect()))
     }
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{FloatHistogram, LabelSet, Matcher, MetricMetadata, SampleValue, TimeRange, TimestampMs};
+use model::{FloatHistogram, LabelSet, Matcher, SampleValue, TimeRange, TimestampMs};
 use storage::{
     LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest,
     SeriesSet, StorageError,
@@ -200,9 +200,5 @@ impl Queryable for MemoryView {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(labelled(self.matching(request).cloned().collect(), request))
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        Ok(Vec::new())
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, MetricMetadata, TimeRange};
+use model::{ErrorKind, LabelSet, TimeRange};
 use promql::Engine;
 use proptest::prelude::*;
 use storage::{
@@ -108,10 +108,6 @@ impl Queryable for TestClusters {
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(LabelResponse::default())
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        Ok(Vec::new())
     }
 
     fn divisions(&self) -> Vec<SeriesPartition> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use model::{LabelSet, MetricMetadata};
+use model::LabelSet;
 use storage::{LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesSet, StorageError};
 
 /// Answers selections with a function. The engine asks for nothing else, so all other answers are empty.
@@ -38,9 +38,5 @@ where
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(LabelResponse::default())
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        Ok(Vec::new())
     }
 }

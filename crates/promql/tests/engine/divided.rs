@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorKind, LabelSet, MetricMetadata, TimeRange, TimestampMs};
+use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
     FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
@@ -56,10 +56,6 @@ impl Queryable for DataSlice {
 
     async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         Ok(LabelResponse::default())
-    }
-
-    async fn metadata(&self, _: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        Ok(Vec::new())
     }
 }
 
@@ -147,10 +143,6 @@ impl Queryable for DividedData {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         self.data.series(request).await
-    }
-
-    async fn metadata(&self, family: Option<&str>) -> Result<Vec<MetricMetadata>, StorageError> {
-        self.data.metadata(family).await
     }
 
     fn divisions(&self) -> Vec<SeriesPartition> {
