@@ -179,6 +179,9 @@ async fn clusters_are_one_and_a_missing_one_is_named() {
     let warning = answer["warnings"][0].as_str().expect("a warning");
     assert!(warning.starts_with(&format!("partial result: {named}")), "{warning}");
 
+    let answer = reqwest::get(format!("{}/api/v1/query?query=up&partial_response=true", api.url())).await;
+    assert_eq!(answer.expect("it answers").headers()["cache-control"], "no-store");
+
     world.relays[1].set(LinkQuality::Open(Duration::from_millis(30)));
     until("the cluster again", async || {
         let found = api.instant("count(served_total)", Some(end_ms)).await?;

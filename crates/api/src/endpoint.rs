@@ -19,7 +19,9 @@ use crate::ApiError;
 use crate::json::JsonWriter;
 use crate::origin::RequestOrigin;
 use crate::params::Params;
+use crate::query::reach;
 use crate::query_api::QueryApi;
+use crate::sources::Completeness;
 
 /// Results of more elements than this (points, names) are written off the async threads.
 pub(crate) const INLINE_WEIGHT_MAX: usize = 1000;
@@ -117,14 +119,20 @@ where
     let serve = move |request: Request| async move {
         let takes_gzip = takes_gzip(request.headers());
         let origin = RequestOrigin::of(&request);
-        let result = match Params::read(request).await {
-            Ok(params) => origin.around(handler(served, params)).await,
-            Err(error) => Err(error),
+        let params = match Params::read(request).await {
+            Ok(params) => params,
+            Err(error) => return refuse(&error),
         };
-        match result {
+        let may_be_partial = reach(&params).completeness == Completeness::Partial;
+        let mut response = match origin.around(handler(served, params)).await {
             Ok(answer) => respond(answer, takes_gzip).await,
             Err(error) => refuse(&error),
+        };
+        if may_be_partial {
+            // A cache in front, such as Thanos's Query Frontend, would keep the hole after the cluster is back.
+            response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         }
+        response
     };
     on(methods, serve)
 }
