@@ -76,6 +76,14 @@ impl ScrapersPort {
     }
 }
 
+/// Returns each dropped target once: every scraper discovers everything, so each reports the same ones.
+pub(crate) fn distinct_dropped(reported: Vec<wire::DroppedTarget>) -> Vec<DroppedTarget> {
+    let mut targets: Vec<DroppedTarget> = reported.into_iter().map(dropped).collect();
+    targets.sort_by_cached_key(|target| (target.scrape_pool.clone(), target.discovered_labels.clone()));
+    targets.dedup();
+    targets
+}
+
 fn target_metadata(entry: wire::TargetMetadata) -> TargetMetadata {
     TargetMetadata {
         labels: entry.labels.into_iter().collect(),
@@ -93,13 +101,7 @@ impl TargetsSource for ScrapersPort {
     async fn targets(&self, _: &[String]) -> Result<Targets, StorageError> {
         let (reported, warnings) = self.reported().await;
         let active = reported.active.into_iter().map(active).collect();
-        let dropped = reported.dropped.into_iter().map(dropped).collect();
-        let mut targets = Targets { active, dropped, warnings };
-        // Every scraper discovers everything, so each reports the same dropped targets.
-        let key = |target: &DroppedTarget| (target.scrape_pool.clone(), target.discovered_labels.clone());
-        targets.dropped.sort_by_cached_key(key);
-        targets.dropped.dedup();
-        Ok(targets)
+        Ok(Targets { active, dropped: distinct_dropped(reported.dropped), warnings, ..Targets::default() })
     }
 
     async fn metadata(

@@ -403,7 +403,7 @@ impl Scrape for OneTarget {
             health: "up".into(),
             ..Target::default()
         };
-        Ok(Response::new(TargetsResponse { active: vec![target], dropped: Vec::new() }))
+        Ok(Response::new(TargetsResponse { active: vec![target], ..TargetsResponse::default() }))
     }
 
     async fn metadata(

@@ -39,7 +39,7 @@ impl Scrape for ScrapeService {
         let mut active: Vec<WireTarget> = shown.active.values().map(|status| self.active(status)).collect();
         active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
         let dropped = shown.dropped.iter().map(dropped).collect();
-        Ok(Response::new(TargetsResponse { active, dropped }))
+        Ok(Response::new(TargetsResponse { active, dropped, ..TargetsResponse::default() }))
     }
 
     async fn metadata(

@@ -208,6 +208,36 @@ async fn clusters_are_one_and_a_missing_one_is_named() {
 }
 
 #[tokio::test]
+async fn statistics_and_dropped_targets_of_another_cluster_are_shown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (eu, eu_address) = start_cluster(dir, "eu", "").await;
+    let (_us, us_address) = start_cluster(dir, "us", "").await;
+    let job =
+        "{job_name: none, static_configs: [{targets: ['a:1', 'b:1']}], relabel_configs: [{action: drop}]}";
+    let file = dir.join("eu/norn.yml");
+    let text = fs::read_to_string(&file).expect("it was written");
+    fs::write(file, text.replace("scrape_configs: []", &format!("scrape_configs: [{job}]"))).expect("a file");
+    eu.signal("HUP");
+    let sent = [series("served_total", &[], vec![(now_ms(), 1.0)])];
+    RemoteWriter::new(&eu.address).write(&sent).await.expect("acknowledged");
+    let global = start_global(dir, "global", &[("eu", &eu_address), ("us", &us_address)], "").await;
+    let api = global.api();
+    let statistics = api.data("/api/v1/status/tsdb", &[("clusters", "eu")]).await.expect("it answers");
+    assert_eq!(
+        statistics["seriesCountByMetricName"],
+        serde_json::json!([{"name": "served_total", "value": 1}])
+    );
+    let (_, refusal) = api.ask("/api/v1/status/tsdb", &[]).await.expect("it answers");
+    assert!(refusal.contains("choose it with the parameter clusters"), "{refusal}");
+    until("the dropped targets", async || {
+        let targets = api.data("/api/v1/targets", &[]).await?;
+        if targets["droppedTargetCounts"]["none"] == 2 { Ok(()) } else { Err(targets.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_cluster_behind_two_tiers_counts_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, eu_address) = start_cluster(dir.path(), "eu", "").await;

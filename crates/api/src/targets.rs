@@ -28,12 +28,10 @@ pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Api
     }
     targets.active.retain(|target| is_shown("active") && is_in_pool(&target.scrape_pool));
     targets.dropped.retain(|target| is_in_pool(&target.scrape_pool));
+    targets.unlisted_dropped.retain(|pool, _| is_in_pool(pool));
     let key = |target: &ActiveTarget| (target.scrape_pool.clone(), target.labels.clone());
     targets.active.sort_by_cached_key(key);
-    let mut dropped_counts: BTreeMap<String, i64> = BTreeMap::new();
-    for target in &targets.dropped {
-        *dropped_counts.entry(target.scrape_pool.clone()).or_default() += 1;
-    }
+    let dropped_counts = targets.dropped_counts();
     if !is_shown("dropped") {
         targets.dropped.clear();
     }
@@ -46,8 +44,8 @@ pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Api
 /// The jobs that have targets.
 pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let found = served.targets.targets(&clusters(&params)).await?;
-    let Targets { active, dropped, warnings } = found;
-    let pools = active.into_iter().map(|target| target.scrape_pool);
+    let Targets { active, dropped, unlisted_dropped, warnings } = found;
+    let pools = active.into_iter().map(|target| target.scrape_pool).chain(unlisted_dropped.into_keys());
     let pools: BTreeSet<String> = pools.chain(dropped.into_iter().map(|target| target.scrape_pool)).collect();
     let write = move |json: &mut JsonWriter| {
         json.object(|json| json.member("scrapePools").array(&pools, |json, pool| json.text(pool)));
@@ -150,7 +148,7 @@ fn write_metadata(json: &mut JsonWriter, entry: &TargetMetadata, with_family: bo
     });
 }
 
-fn write(json: &mut JsonWriter, targets: &Targets, dropped_counts: &BTreeMap<String, i64>) {
+fn write(json: &mut JsonWriter, targets: &Targets, dropped_counts: &BTreeMap<String, u64>) {
     json.raw("{\"activeTargets\":");
     json.array(&targets.active, write_active);
     json.raw(",\"droppedTargets\":");

@@ -9,19 +9,21 @@ use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::json::JsonWriter;
 use crate::params::Params;
+use crate::query::reach;
 use crate::query_api::QueryApi;
-use crate::sources::Completeness;
+use crate::sources::{Completeness, Reach};
 
 /// Default number of entries per list.
 const LIMIT_DEFAULT: usize = 10;
 /// Maximum number of entries of each list; Prometheus has had this bound since 3.6.
 const LIMIT_MAX: usize = 10_000;
 
-/// Answers requests for `/api/v1/status/tsdb`; takes an optional `limit`.
+/// Answers requests for `/api/v1/status/tsdb`; optional `limit`, and `clusters` with one name.
 pub(crate) async fn tsdb(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = limit(params.get("limit"))?;
+    let reach = Reach { completeness: Completeness::Exact, ..reach(&params) };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.cardinality(limit).await?);
-    let found = served.queries.read(Completeness::Exact, run).await?;
+    let found = served.queries.read(reach, run).await?;
     let weight = found.metrics.len() + found.labels.len() * 2 + found.pairs.len();
     Ok(ApiAnswer::new(weight, move |json| write(json, &found, limit)))
 }

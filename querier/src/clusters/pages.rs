@@ -11,13 +11,17 @@ use api::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::FutureExt as _;
 use model::{LabelSet, Matcher};
-use proto::rules::Group;
-use proto::scrape::Target;
+use proto::clusters::{RulesRequest, TargetsRequest};
+use proto::rules::{Group, GroupsResponse};
+use proto::scrape::{Target, TargetsResponse};
 use selection::ExternalLabels;
 use storage::StorageError;
 
 use super::ClusterSet;
+use super::remote::RemoteClient;
+use super::view::GlobalView;
 use crate::rules::{RulersPort, groups_from_wire};
 use crate::targets::{ScrapersPort, active};
 
@@ -31,6 +35,42 @@ pub(crate) struct AllRules {
 pub(crate) struct AllTargets {
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) own: ScrapersPort,
+}
+
+impl GlobalView {
+    /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
+    pub(super) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
+        let without_alerts = alerts == AlertList::LeftOut;
+        let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
+        let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
+        let parts = self.lists(|_| true, wire, call, |found: GroupsResponse| Ok(found.groups)).await?;
+        let mut groups = Vec::new();
+        let mut warnings = Vec::new();
+        for ((remote, _), part) in self.asked(|_| true).zip(parts) {
+            warnings.extend(part.warnings);
+            groups.extend(part.values.into_iter().map(|group| {
+                let file = format!("{}:{}", remote.name(), group.file);
+                Group { file, ..group }
+            }));
+        }
+        Ok((groups, warnings))
+    }
+
+    /// Returns the active targets of remote clusters in wire format. Adds their dropped ones, as counts, and warnings for
+    /// missing clusters to `targets`.
+    pub(super) async fn targets(&self, targets: &mut Targets) -> Result<Vec<Target>, StorageError> {
+        let wire = |scope| TargetsRequest { scope: Some(scope) };
+        let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
+        let mut active = Vec::new();
+        for part in self.lists(|_| true, wire, call, |found: TargetsResponse| Ok(vec![found])).await? {
+            targets.warnings.extend(part.warnings);
+            for found in part.values {
+                active.extend(found.active);
+                targets.add_unlisted(found.unlisted_dropped);
+            }
+        }
+        Ok(active)
+    }
 }
 
 #[async_trait]
@@ -56,9 +96,8 @@ impl TargetsSource for AllTargets {
         let view = self.clusters.chosen(Completeness::Strict, clusters);
         let mut targets =
             if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
-        let (others, missing) = view.targets().await?;
+        let others = view.targets(&mut targets).await?;
         targets.active.extend(others.into_iter().map(active));
-        targets.warnings.extend(missing);
         Ok(targets)
     }
 

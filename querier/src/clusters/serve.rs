@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{AlertList, ApiError, Completeness, Queries};
+use api::{AlertList, ApiError, Completeness, Queries, Targets};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, StreamExt as _};
@@ -12,11 +12,13 @@ use model::{ErrorKind, Matcher, SlotAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
-    Announcement, Cluster, EvaluatePart, EvaluateRequest, ExemplarsRequest, LabelsRequest, ListResponse,
-    MetadataRequest, RulesRequest, Scope, SelectPart, SelectRequest as WireSelectRequest, TargetsRequest,
-    WatchRequest,
+    Announcement, CardinalityRequest, Cluster, EvaluatePart, EvaluateRequest, ExemplarsRequest,
+    LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope, SelectPart,
+    SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
 };
-use proto::convert::{exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire};
+use proto::convert::{
+    cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire,
+};
 use proto::error::status;
 use proto::frame::FrameBuilder;
 use proto::pack::{PackableMessage, pack, pack_bytes};
@@ -35,7 +37,7 @@ use super::known::KnownCluster;
 use super::pages::{label_alerts, label_targets};
 use super::view::GlobalView;
 use crate::rules::RulersPort;
-use crate::targets::ScrapersPort;
+use crate::targets::{ScrapersPort, distinct_dropped};
 use crate::view::PartSet;
 
 /// How often to check for changes.
@@ -337,15 +339,24 @@ impl ClustersApi for ClustersService {
     async fn targets(&self, request: Request<TargetsRequest>) -> Result<Response<ListResponse>, Status> {
         let view = self.view(request.into_inner().scope)?;
         let mut active = Vec::new();
-        let mut warnings = Vec::new();
+        let mut rest = Targets::default();
         if let Some((own, _)) = &view.own {
-            let (reported, missing) = self.scrapers.reported().await;
-            (active, warnings) = (reported.active, missing);
+            let (reported, warnings) = self.scrapers.reported().await;
+            rest = Targets { dropped: distinct_dropped(reported.dropped), warnings, ..rest };
+            active = reported.active;
             label_targets(&mut active, &own.external);
         }
-        let (others, missing) = view.targets().await.map_err(|error| refused(&error.into()))?;
-        active.extend(others);
-        warnings.extend(missing);
-        Ok(listed(&TargetsResponse { active, dropped: Vec::new() }, warnings))
+        active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);
+        let unlisted_dropped = rest.dropped_counts().into_iter().collect();
+        Ok(listed(&TargetsResponse { active, dropped: Vec::new(), unlisted_dropped }, rest.warnings))
+    }
+
+    async fn cardinality(
+        &self,
+        request: Request<CardinalityRequest>,
+    ) -> Result<Response<ListResponse>, Status> {
+        let CardinalityRequest { scope, entries_max } = request.into_inner();
+        let run = async |view: Arc<GlobalView>| view.cardinality(entries_max as usize).await;
+        Ok(listed(&cardinality_to_wire(self.read(scope, run).await?), Vec::new()))
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::AlertList;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -12,13 +11,9 @@ use futures::future::{try_join, try_join_all};
 use model::labels::quote;
 use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
 use promql::Engine;
-use proto::clusters::{
-    ExemplarsRequest, LabelsRequest, MetadataRequest, RulesRequest, Scope, TargetsRequest,
-};
-use proto::convert::{exemplars_from_wire, matchers_to_wire, metadata_from_wire};
+use proto::clusters::{CardinalityRequest, ExemplarsRequest, LabelsRequest, MetadataRequest, Scope};
+use proto::convert::{cardinality_from_wire, exemplars_from_wire, matchers_to_wire, metadata_from_wire};
 use proto::pack::PackableMessage;
-use proto::rules::{Group, GroupsResponse};
-use proto::scrape::{Target, TargetsResponse};
 use proto::store::{self, StringsResponse};
 use selection::{ExternalLabels, PartSeries, merge_parts, merge_series};
 use storage::{
@@ -146,34 +141,6 @@ impl GlobalView {
         Err(StorageError::new(ErrorKind::Invalid, text))
     }
 
-    /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
-    pub(super) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
-        let without_alerts = alerts == AlertList::LeftOut;
-        let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
-        let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
-        let parts = self.lists(|_| true, wire, call, |found: GroupsResponse| Ok(found.groups)).await?;
-        let mut groups = Vec::new();
-        let mut warnings = Vec::new();
-        for ((remote, _), part) in self.asked(|_| true).zip(parts) {
-            warnings.extend(part.warnings);
-            groups.extend(part.values.into_iter().map(|group| {
-                let file = format!("{}:{}", remote.name(), group.file);
-                Group { file, ..group }
-            }));
-        }
-        Ok((groups, warnings))
-    }
-
-    /// Returns the targets of remote clusters in wire format, and warnings for missing ones.
-    pub(super) async fn targets(&self) -> Result<(Vec<Target>, Vec<String>), StorageError> {
-        let wire = |scope| TargetsRequest { scope: Some(scope) };
-        let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
-        let parts = self.lists(|_| true, wire, call, |found: TargetsResponse| Ok(found.active)).await?;
-        let (targets, warnings): (Vec<_>, Vec<_>) =
-            parts.into_iter().map(|part| (part.values, part.warnings)).unzip();
-        Ok((targets.concat(), warnings.concat()))
-    }
-
     /// Returns the local cluster if it may have matching data.
     fn own(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Option<&ClusterView> {
         let (view, known) = self.own.as_ref()?;
@@ -181,7 +148,7 @@ impl GlobalView {
     }
 
     /// Returns the entries that may have matching data, each with the scope of its request.
-    fn asked(
+    pub(super) fn asked(
         &self,
         may_have: impl Fn(&KnownCluster) -> bool,
     ) -> impl Iterator<Item = (&Arc<RemoteQuerier>, Scope)> {
@@ -256,7 +223,7 @@ impl GlobalView {
     }
 
     /// Requests a list from every entry that may have matching data.
-    async fn lists<W, M: PackableMessage, T>(
+    pub(super) async fn lists<W, M: PackableMessage, T>(
         &self,
         may_have: impl Fn(&KnownCluster) -> bool,
         wire: impl Fn(Scope) -> W,
@@ -421,13 +388,18 @@ impl Queryable for GlobalView {
     }
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
-        match &self.own {
-            Some((view, _)) => view.cardinality(entries_max).await,
-            None => {
-                let text = "this querier has no cluster of its own: ask one of a cluster";
-                Err(StorageError::new(ErrorKind::NotFound, text))
-            }
+        self.all_known()?;
+        if let Some((view, _)) = &self.own {
+            return view.cardinality(entries_max).await;
         }
+        if self.remotes.iter().map(|remote| remote.clusters.len()).sum::<usize>() != 1 {
+            let text = "these statistics are about one cluster: choose it with the parameter clusters";
+            return Err(StorageError::new(ErrorKind::NotFound, text));
+        }
+        let wire = |scope| CardinalityRequest { scope: Some(scope), entries_max: entries_max as u64 };
+        let call = |mut client: RemoteClient, wire| async move { client.cardinality(wire).await }.boxed();
+        let parts = self.lists(|_| true, wire, call, |found| Ok(vec![cardinality_from_wire(found)])).await?;
+        Ok(parts.into_iter().flat_map(|part| part.values).next().unwrap_or_default())
     }
 
     fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {

@@ -51,8 +51,30 @@ pub struct Targets {
     pub active: Vec<ActiveTarget>,
     /// The targets that relabeling dropped.
     pub dropped: Vec<DroppedTarget>,
+    /// How many more were dropped in other clusters, by scrape pool.
+    pub unlisted_dropped: BTreeMap<String, u64>,
     /// Warnings that name the scrapers that did not answer.
     pub warnings: Vec<String>,
+}
+
+impl Targets {
+    /// Returns how many targets were dropped, by scrape pool.
+    pub fn dropped_counts(&self) -> BTreeMap<String, u64> {
+        let mut counts = self.unlisted_dropped.clone();
+        for target in &self.dropped {
+            let count = counts.entry(target.scrape_pool.clone()).or_default();
+            *count = count.saturating_add(1);
+        }
+        counts
+    }
+
+    /// Counts more targets that were dropped in other clusters.
+    pub fn add_unlisted(&mut self, counts: impl IntoIterator<Item = (String, u64)>) {
+        for (pool, more) in counts {
+            let count = self.unlisted_dropped.entry(pool).or_default();
+            *count = count.saturating_add(more);
+        }
+    }
 }
 
 /// One target's metadata of one metric family.

@@ -270,7 +270,7 @@ impl TargetsSource for TwoTargets {
         };
         let dropped =
             DroppedTarget { scrape_pool: "node".into(), discovered_labels: label("__address__", "h:2") };
-        Ok(Targets { active: vec![active], dropped: vec![dropped], warnings: Vec::new() })
+        Ok(Targets { active: vec![active], dropped: vec![dropped], ..Targets::default() })
     }
 
     async fn relabel_steps(
