@@ -238,6 +238,24 @@ async fn statistics_and_dropped_targets_of_another_cluster_are_shown() {
 }
 
 #[tokio::test]
+async fn a_release_that_cannot_evaluate_a_query_sends_samples_and_is_named() {
+    const RELEASE: &str = env!("CARGO_PKG_VERSION");
+    let dir = tempfile::tempdir().expect("a directory");
+    let (eu, address) = start_cluster(dir.path(), "eu", "").await;
+    let sent = [series("served_total", &[], vec![(now_ms(), 9.0)])];
+    RemoteWriter::new(&eu.address).write(&sent).await.expect("acknowledged");
+    // Through the relay it is another release, which does not know one function.
+    let relay = NetworkRelay::replacing(&address, &[(RELEASE, "9.9.9"), ("sqrt(", "tqrs(")]).await;
+    let global = start_global(dir.path(), "global", &[("eu", &relay.address)], "").await;
+    let known = global.api().json("/api/v1/query?query=abs(served_total)").await.expect("it answers");
+    assert_eq!((&known["data"]["result"][0]["value"][1], &known["warnings"]), (&"9".into(), &Value::Null));
+    let answer = global.api().json("/api/v1/query?query=sqrt(served_total)").await.expect("it answers");
+    assert_eq!(answer["data"]["result"][0]["value"][1], "3");
+    let expected = format!("cluster \"eu\": its norn 9.9.9 cannot evaluate this query for norn {RELEASE}");
+    assert!(answer["warnings"][0].as_str().is_some_and(|warning| warning.starts_with(&expected)), "{answer}");
+}
+
+#[tokio::test]
 async fn a_cluster_behind_two_tiers_counts_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, eu_address) = start_cluster(dir.path(), "eu", "").await;

@@ -3,13 +3,14 @@
 mod list;
 
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::{Completeness, OtherCluster, ReadCluster};
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster::RELEASE;
 use futures::future::BoxFuture;
 use model::labels::quote;
 use model::{ErrorKind, TimeRange, TimestampMs};
@@ -63,6 +64,8 @@ pub(crate) struct RemoteQuerier {
     received: AtomicU64,
     /// Why the entry failed to evaluate the query. Once this is set, it is not asked for samples either.
     failed: OnceLock<(ErrorKind, String)>,
+    /// Whether the entry declined to evaluate the query.
+    has_declined: AtomicBool,
     usage: ClusterUsage,
 }
 
@@ -87,6 +90,7 @@ impl RemoteQuerier {
             patience,
             received,
             failed,
+            has_declined: AtomicBool::new(false),
             usage: ClusterUsage::default(),
         }
     }
@@ -309,8 +313,8 @@ impl RemoteQuerier {
         memory: &QueryMemory,
     ) -> Result<PartSet, CallError> {
         let mut parts = answer.into_inner();
-        let mut set =
-            PartSet { series: Vec::new(), warnings: Vec::new(), memory: memory.empty(), coarse: None };
+        let warnings = self.release_warning().into_iter().collect();
+        let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());
         // The first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
@@ -333,6 +337,16 @@ impl RemoteQuerier {
             next = in_time(parts.message()).await?;
         }
         Ok(set)
+    }
+
+    /// Returns why samples are read, if it is because the entry runs another release.
+    fn release_warning(&self) -> Option<String> {
+        let theirs = &self.status.release;
+        (self.has_declined.load(Ordering::Relaxed) && theirs != RELEASE).then(|| {
+            self.named(&format!(
+                "its norn {theirs} cannot evaluate this query for norn {RELEASE}, so it sent samples: upgrade the older one"
+            ))
+        })
     }
 
     fn count(&self, packed: &Packed, request: &SelectRequest) -> Result<(), CallError> {
@@ -363,6 +377,7 @@ impl RemoteQuerier {
             async move { self.frames(client.evaluate(wire).await.map_err(own_fault)?, memory).await }
         };
         let answer = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
+        self.has_declined.fetch_or(matches!(answer, Ok(None)), Ordering::Relaxed);
         if let Err(error) = answer.as_ref()
             && is_missing(error)
         {

@@ -4,20 +4,23 @@
 //! of that value, some of them without the label, since the cluster puts it on them. Some lie in another cluster, and keep the label
 //! as their own. What does not have the label lies in a cluster without external labels. Two of the clusters are read by way of
 //! another querier. Halfway, a cluster joins that has the same external label as another one and holds copies of its series.
+//! Where `NORN_TEST_PEER` names the binary of an earlier release, one cluster behind the other querier and one beside it run that.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::data::{self, send_series};
 use super::grammar::{QueryGrammar, QueryLanguage};
 use super::random::RandomNumbers;
 use super::{QueryCase, SEED, allowed, run, when};
 use crate::clusters::start_global;
-use crate::harness::{NornProcess, WrittenSeries, free_ports, until};
+use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, free_ports, until};
 
 const QUERIES: usize = 300;
 /// Labels with values that many series have.
 const LABELS: [(&str, [&str; 3]); 2] = [("job", ["api", "web", "home"]), ("instance", ["a:1", "b:2", "c:3"])];
+/// The clusters that may run an earlier release.
+const EARLIER: [&str; 2] = ["cluster-1", "cluster-2"];
 /// How many series of 100 lie in a cluster that has another value.
 const ASTRAY_PERCENT: usize = 10;
 
@@ -33,11 +36,13 @@ async fn start(dir: &Path, name: &str, external: &str, series: &[WrittenSeries])
     );
     fs::write(home.join("norn.yml"), text).expect("a file");
     let flags = ["--config.file=norn.yml", "--storage.tsdb.retention.time=50y", super::FEATURES];
-    let first = NornProcess::standalone(&home, port, &flags).await;
+    let peer = std::env::var_os("NORN_TEST_PEER").map(PathBuf::from).filter(|_| EARLIER.contains(&name));
+    let release = || peer.as_deref().map_or(BinaryRelease::Today, BinaryRelease::Earlier);
+    let first = NornProcess::standalone_release(release(), &home, port, &flags).await;
     send_series(&first.address, series, &[], data::START_MS).await;
     drop(first);
     // A cluster tells of old series with labels of their own when it starts, and once an hour.
-    (NornProcess::standalone(&home, port, &flags).await, address)
+    (NornProcess::standalone_release(release(), &home, port, &flags).await, address)
 }
 
 /// Says in which cluster each series lies: those of the values, and one without external labels.

@@ -11,6 +11,9 @@ use tokio::time::Instant;
 /// How many pieces of data may be on their way.
 const UNDER_WAY_MAX: usize = 1024;
 
+/// Texts, each with another one of the same length.
+type Replacements = &'static [(&'static str, &'static str)];
+
 /// What the way is like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkQuality {
@@ -32,13 +35,18 @@ pub(crate) struct NetworkRelay {
 impl NetworkRelay {
     /// Leads to `target`, without delay at first.
     pub(crate) async fn start(target: &str) -> Self {
+        Self::replacing(target, &[]).await
+    }
+
+    /// Leads to `target`, and replaces texts on the way, in both directions.
+    pub(crate) async fn replacing(target: &str, replacements: Replacements) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let (way, ways) = watch::channel(LinkQuality::Open(Duration::ZERO));
         let target = target.to_owned();
         let server = tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
-                tokio::spawn(carry(near, target.clone(), ways.clone()));
+                tokio::spawn(carry(near, target.clone(), ways.clone(), replacements));
             }
         });
         Self { address, way, server }
@@ -55,7 +63,12 @@ impl Drop for NetworkRelay {
     }
 }
 
-async fn carry(near: TcpStream, target: String, mut ways: watch::Receiver<LinkQuality>) {
+async fn carry(
+    near: TcpStream,
+    target: String,
+    mut ways: watch::Receiver<LinkQuality>,
+    replacements: Replacements,
+) {
     if *ways.borrow() == LinkQuality::Cut {
         return;
     }
@@ -63,8 +76,8 @@ async fn carry(near: TcpStream, target: String, mut ways: watch::Receiver<LinkQu
     let (near_in, near_out) = near.into_split();
     let (far_in, far_out) = far.into_split();
     tokio::select! {
-        () = pass(near_in, far_out, ways.clone()) => {}
-        () = pass(far_in, near_out, ways.clone()) => {}
+        () = pass(near_in, far_out, ways.clone(), replacements) => {}
+        () = pass(far_in, near_out, ways.clone(), replacements) => {}
         _ = ways.wait_for(|way| *way == LinkQuality::Cut) => {}
     }
 }
@@ -74,11 +87,19 @@ async fn pass(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut ways: watch::Receiver<LinkQuality>,
+    replacements: Replacements,
 ) {
     let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY_MAX);
     let read = async move {
         let mut piece = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from.read(&mut piece).await {
+            for (text, other) in replacements {
+                while let Some(at) =
+                    piece[..length].windows(text.len()).position(|bytes| bytes == text.as_bytes())
+                {
+                    piece[at..at + text.len()].copy_from_slice(other.as_bytes());
+                }
+            }
             if sender.send((Instant::now(), piece[..length].to_vec())).await.is_err() {
                 return;
             }
