@@ -60,7 +60,7 @@ impl ThanosServices {
             .add_service(MetadataServer::new(self.clone()))
             .add_service(StatusServer::new(self.clone()))
             .add_service(QueryServer::new(self));
-        Routes::from(routes.into_axum_router().layer(axum::middleware::from_fn(snappy::decompress)))
+        Routes::from(routes.into_axum_router().layer(axum::middleware::from_fn(snappy::translate)))
     }
 
     /// Returns the external labels of the local cluster; empty if there is no local cluster.

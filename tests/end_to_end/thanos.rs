@@ -97,7 +97,12 @@ async fn both_read_each_other() {
     let listen = [format!("--http-address={http}"), format!("--grpc-address=127.0.0.1:{}", port + 1)];
     let endpoint = format!("--endpoint={address}");
     let thanos = thanos.to_string_lossy();
-    for more in ["--query.mode=local", "--query.mode=distributed", "--grpc-compression=snappy"] {
+    for more in [
+        "--query.mode=local",
+        "--query.mode=distributed",
+        "--grpc-compression=snappy",
+        "--grpc.proxy-strategy=lazy",
+    ] {
         let arguments = ["query", &listen[0], &listen[1], &endpoint, more];
         let Some(_querier) = RunningProgram::start(&thanos, &arguments, dir.path()) else { return };
         let theirs = ApiClient::new(&http);

@@ -1,12 +1,14 @@
-//! Requests that a Querier compressed with snappy (`--grpc-compression=snappy`), which tonic does not know. Answers are not compressed.
+//! Calls that a Querier compresses with snappy (`--grpc-compression=snappy`), which tonic does not know.
 
-use std::io::Read as _;
+use std::io::{Read as _, Write as _};
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use bytes::{BufMut as _, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
+use http::HeaderValue;
+use http_body_util::BodyExt as _;
 use model::ErrorKind;
 use proto::error::status;
 
@@ -17,8 +19,8 @@ const BYTES_MAX: usize = 4 << 20;
 /// The prefix of each message: a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Decompresses the messages of a request, if they are compressed with snappy.
-pub(super) async fn decompress(request: Request, next: Next) -> Response {
+/// Decompresses the messages of a request if they are compressed with snappy, and then compresses those of its answer.
+pub(super) async fn translate(request: Request, next: Next) -> Response {
     if request.headers().get(ENCODING).is_none_or(|encoding| encoding != "snappy") {
         return next.run(request).await;
     }
@@ -26,7 +28,11 @@ pub(super) async fn decompress(request: Request, next: Next) -> Response {
     head.headers.remove(ENCODING);
     let read = axum::body::to_bytes(body, BYTES_MAX).await.map_err(|error| error.to_string());
     match read.and_then(|body| plain(&body)) {
-        Ok(body) => next.run(Request::from_parts(head, Body::from(body.freeze()))).await,
+        Ok(body) => {
+            let mut answer = next.run(Request::from_parts(head, Body::from(body.freeze()))).await;
+            answer.headers_mut().insert(ENCODING, HeaderValue::from_static("snappy"));
+            answer.map(|body| Body::new(body.map_frame(|frame| frame.map_data(|data| compressed(&data)))))
+        }
         Err(reason) => {
             let reason = format!("a request cannot be decompressed: {reason}");
             status(ErrorKind::Invalid, reason).into_http::<Body>().into_response()
@@ -34,21 +40,36 @@ pub(super) async fn decompress(request: Request, next: Next) -> Response {
     }
 }
 
+/// Splits off the first message; returns whether it is compressed, and its bytes.
+fn next_message<'a>(body: &mut &'a [u8]) -> Option<(bool, &'a [u8])> {
+    let ([flag, length @ ..], rest) = body.split_first_chunk::<PREFIX_BYTES>()?;
+    let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+    *body = rest;
+    Some((*flag != 0, message))
+}
+
+/// Returns the same messages, each compressed.
+fn compressed(mut body: &[u8]) -> Bytes {
+    let mut messages = BytesMut::new();
+    while !body.is_empty() {
+        let (_, message) = next_message(&mut body).expect("tonic yields whole messages");
+        let mut encoder = snap::write::FrameEncoder::new(Vec::new());
+        encoder.write_all(message).expect("memory takes everything");
+        let message = encoder.into_inner().expect("memory takes everything");
+        messages.put_u8(u8::from(!message.is_empty()));
+        messages.put_u32(message.len() as u32);
+        messages.extend_from_slice(&message);
+    }
+    messages.freeze()
+}
+
 /// Returns the same messages, none of them compressed.
 fn plain(mut body: &[u8]) -> Result<BytesMut, String> {
     let mut messages = BytesMut::new();
     while !body.is_empty() {
-        let Some(prefix) = body.first_chunk::<PREFIX_BYTES>() else {
-            return Err("a message breaks off".to_owned());
-        };
-        let Some(rest) = body.get(PREFIX_BYTES..) else {
-            return Err("a message breaks off".to_owned());
-        };
-        let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
-        let (message, rest) = rest.split_at_checked(length).ok_or("a message breaks off")?;
-        body = rest;
+        let (is_compressed, message) = next_message(&mut body).ok_or("a message breaks off")?;
         let mut text = Vec::new();
-        if prefix[0] == 0 {
+        if !is_compressed {
             text.extend_from_slice(message);
         } else {
             let room = (BYTES_MAX - messages.len().min(BYTES_MAX)) as u64;
@@ -67,26 +88,26 @@ fn plain(mut body: &[u8]) -> Result<BytesMut, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
 
     fn message(flag: u8, text: &[u8]) -> Vec<u8> {
         [&[flag][..], &(text.len() as u32).to_be_bytes(), text].concat()
     }
 
-    fn compressed(text: &[u8]) -> Vec<u8> {
-        let mut encoder = snap::write::FrameEncoder::new(Vec::new());
-        encoder.write_all(text).expect("memory takes everything");
-        encoder.into_inner().expect("memory takes everything")
+    #[test]
+    fn messages_are_compressed_one_by_one() {
+        let answer = [message(0, &[7; 10_000]), message(0, b""), message(0, b"short")].concat();
+        let sent = compressed(&answer);
+        assert!(sent.len() < 1000, "{} bytes", sent.len());
+        assert_eq!(plain(&sent).as_deref(), Ok(&answer[..]));
     }
 
     #[test]
     fn messages_are_decompressed_within_a_limit() {
-        let sent = [message(1, &compressed(b"a query")), message(0, b"plain")].concat();
+        let sent = [compressed(&message(0, b"a query")).to_vec(), message(0, b"plain")].concat();
         let expected = [message(0, b"a query"), message(0, b"plain")].concat();
         assert_eq!(plain(&sent).as_deref(), Ok(&expected[..]));
-        let large = message(1, &compressed(&vec![0; BYTES_MAX + 1]));
+        let large = compressed(&message(0, &vec![0; BYTES_MAX + 1]));
         assert!(large.len() < BYTES_MAX);
         for broken in [&sent[..3], &sent[..20], &message(1, b"not snappy"), &large] {
             assert!(plain(broken).is_err());
