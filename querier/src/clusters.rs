@@ -47,6 +47,7 @@ pub(crate) use self::pages::{AllRules, AllTargets};
 use self::remote::RemoteQuerier;
 use self::same_labels::{leave_one, set_times};
 pub(crate) use self::serve::ClustersService;
+pub(crate) use self::usage::ClusterUsage;
 use self::view::GlobalView;
 pub(crate) use self::watch::look_up;
 use self::watch::{EntryHealth, FollowedEntry};
@@ -178,20 +179,25 @@ impl ClusterSet {
         }
     }
 
-    /// Returns the clusters that Norn holds, whether or not Thanos stores also have their data.
-    fn held(&self) -> Vec<HeldCluster> {
+    /// Returns the clusters that Norn holds, whether or not Thanos stores also have their data. The past of those that a query
+    /// does not name is not read; no names stand for all.
+    fn held(&self, names: &[String]) -> Vec<HeldCluster> {
         let (own, remotes) = self.parties(Completeness::Partial);
-        let own = own.map(|known| (known.external, self.thanos.own_since_ms));
-        let remote = |remote: RemoteQuerier| {
-            let since_ms = remote.since_ms();
-            remote.clusters.into_iter().map(move |known| (known.external, since_ms))
-        };
-        let mut held: BTreeMap<_, Option<TimestampMs>> = BTreeMap::new();
-        for (external, since_ms) in own.into_iter().chain(remotes.into_iter().flat_map(remote)) {
-            let earliest = held.entry(external).or_insert(since_ms);
+        let own = own.iter().map(|known| (known, known.name.as_str(), self.thanos.own_since_ms));
+        let far = remotes.iter().flat_map(|remote| {
+            remote.clusters.iter().map(move |known| (known, remote.name(), remote.since_ms()))
+        });
+        let mut held: BTreeMap<_, (Option<TimestampMs>, bool)> = BTreeMap::new();
+        for (known, entry, since_ms) in own.chain(far) {
+            let (earliest, is_named) = held.entry(&known.external).or_insert((since_ms, names.is_empty()));
             *earliest = (*earliest).min(since_ms);
+            *is_named |= names.iter().any(|name| name == entry || *name == known.name);
         }
-        held.into_iter().map(|(external, since_ms)| HeldCluster { external, since_ms }).collect()
+        let held = held.into_iter().map(|(external, (since_ms, is_named))| HeldCluster {
+            external: external.clone(),
+            since_ms: since_ms.filter(|_| is_named),
+        });
+        held.collect()
     }
 
     /// Returns a view of all clusters, or of the local cluster if there is no other.
@@ -219,13 +225,17 @@ impl ClusterSet {
         };
         view.own = view.own.filter(|(_, known)| known.as_ref().is_some_and(|known| is_named(&known.name)));
         view.retain(|entry, known| is_named(entry) | is_named(&known.name));
-        view.unknown = unknown.into_iter().next();
+        view.unknown = unknown.into_iter().find(|name| !self.thanos.has(name));
         view
     }
 
-    /// Returns the remote clusters, for display.
+    /// Returns the remote clusters and the sources of Thanos, for display.
     pub(crate) fn others(&self) -> Vec<OtherCluster> {
-        self.remotes(Completeness::Strict).iter().map(RemoteQuerier::shown).collect()
+        self.remotes(Completeness::Strict)
+            .iter()
+            .map(RemoteQuerier::shown)
+            .chain(self.thanos.shown())
+            .collect()
     }
 
     /// Returns a view of the clusters with these ids, or an error that names one that this querier does not serve.
@@ -268,9 +278,8 @@ impl ViewSource for ClusterSet {
             };
         }
         let mut all = self.all(reach);
-        // Stores have no names by which a query could choose them.
-        if !self.thanos.is_empty() && reach.clusters.is_empty() {
-            all = self.thanos.beside(all, self.held(), reach.completeness);
+        if !self.thanos.is_empty() {
+            all = self.thanos.beside(all, self.held(&reach.clusters), reach);
         }
         match &self.own {
             Some(own) if !self.remote_reads.is_empty() => {

@@ -89,8 +89,9 @@ impl QuerierRole {
         let is_member = config.global.standing == ClusterStanding::Member;
         let own = is_member.then(|| Arc::new(OwnCluster::new(views.clone(), TimestampMs::now)));
         let remote_reads = Arc::clone(&config.remote_reads);
-        let thanos = ThanosStores::new(context, &config.global.config).map_err(QuerierError::Clusters)?;
         let patience = config.global.patience;
+        let thanos =
+            ThanosStores::new(context, &config.global.config, patience).map_err(QuerierError::Clusters)?;
         let engine_of_own = config.engine.clone();
         let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, patience, engine_of_own));
         let configs = read_all(&config.global.config);

@@ -10,6 +10,7 @@ use proto::thanos::{LabelNamesRequest, PartialResponseStrategy, QueryRequest, qu
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
+use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 use crate::real_programs::RunningProgram;
 
@@ -37,7 +38,8 @@ async fn start_querier(dir: &Path, global: &str) -> NornProcess {
     let address = format!("127.0.0.1:{}", free_ports(1));
     let config = format!("--config.file={}", dir.join("global.yml").display());
     let listen = format!("--web.listen-address={address}");
-    let mut norn = NornProcess::start(dir, "global", &address, &["querier".to_owned(), config, listen]);
+    let arguments = ["querier".to_owned(), config, listen, "--query.cluster-patience=2s".to_owned()];
+    let mut norn = NornProcess::start(dir, "global", &address, &arguments);
     norn.ready().await;
     norn
 }
@@ -168,6 +170,66 @@ async fn a_querier_that_aborts_gets_no_list_without_a_cluster() {
 }
 
 #[tokio::test]
+async fn a_source_is_one_more_cluster_and_a_silent_store_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (eu, eu_address) = start_cluster(dir.path(), "eu").await;
+    let (us, us_address) = start_reader(dir.path(), "us", "us", "[]").await;
+    let end_ms = now_ms() / 1000 * 1000;
+    write(&eu, end_ms, 1).await;
+    write(&us, end_ms, 1000).await;
+    let relay = NetworkRelay::start(&us_address).await;
+    let store = &relay.address;
+    let global = format!(
+        "{{clusters: [{{name: eu, addresses: ['{eu_address}']}}], thanos: [{{name: old, addresses: ['{store}']}}]}}"
+    );
+    let querier = start_querier(dir.path(), &global).await;
+    let api = querier.api();
+    let ask = async |query: &str, more: &[(&str, &str)]| {
+        let (_, text) =
+            api.ask("/api/v1/query", &[&[("query", query)], more].concat()).await.expect("it answers");
+        serde_json::from_str::<Value>(&text).expect("JSON")
+    };
+    let sum = "sum(served_total{pod='0'})";
+    let explained = until("a store that has announced its labels", async || {
+        let answer = ask(sum, &[("explain", "true")]).await;
+        let is_pushed = answer["data"]["explain"]["pushed"].to_string().contains("cluster \\\"eu\\\"");
+        if is_pushed { Ok(answer) } else { Err(answer.to_string()) }
+    })
+    .await;
+    assert_eq!(explained["data"]["result"][0]["value"][1], "59059");
+    let source = &explained["data"]["explain"]["clusters"][1];
+    assert!(source["name"] == "old" && source["bytes"].as_u64() > Some(0), "{explained}");
+    for (chosen, expected) in [("eu", "59"), ("old", "59000"), ("eu,old", "59059")] {
+        assert_eq!(ask(sum, &[("clusters", chosen)]).await["data"]["result"][0]["value"][1], expected);
+    }
+    let time = (end_ms / 1000).to_string();
+    for query in [
+        "topk(2, served_total)",
+        "quantile by (cluster) (0.5, rate(served_total[1m]))",
+        "count by (pod) (served_total / on (cluster, pod) served_total)",
+        "served_total{cluster='us'} / ignoring (cluster) served_total{cluster='eu'}",
+        "absent(served_total{cluster='asia'})",
+    ] {
+        let central = ask(query, &[("time", &time), ("pushdown", "false")]).await;
+        assert!(central["data"]["result"][0].is_object(), "{central}");
+        assert_eq!(ask(query, &[("time", &time)]).await, central, "{query}");
+    }
+
+    relay.set(LinkQuality::Stalled);
+    let named = format!("thanos \"old\": {store}: no answer within ");
+    let partial = ask(sum, &[("partial_response", "true")]).await;
+    assert_eq!(partial["data"]["result"][0]["value"][1], "59");
+    assert!(partial["warnings"][0].as_str().is_some_and(|warning| warning.contains(&named)), "{partial}");
+    let strict = ask(sum, &[]).await;
+    assert!(strict["error"].as_str().is_some_and(|error| error.starts_with(&named)), "{strict}");
+    let stores = api.data("/api/v1/stores", &[]).await.expect("it answers");
+    assert!(
+        stores["query"][1]["lastError"].as_str().is_some_and(|error| error.starts_with(store)),
+        "{stores}"
+    );
+}
+
+#[tokio::test]
 async fn a_cluster_that_moved_is_one_line_over_the_seam() {
     let dir = tempfile::tempdir().expect("a directory");
     let (old, old_address) = start_cluster(dir.path(), "old").await;
@@ -193,6 +255,9 @@ async fn a_cluster_that_moved_is_one_line_over_the_seam() {
         let factor = if *time_ms < since_ms { 1 } else { 1000 };
         assert_eq!(*value, (factor * number) as f64, "at {time_ms}");
     }
+    let chosen = [("query", "count_over_time(served_total{pod='0'}[1h])"), ("clusters", "eu")];
+    let counted = seamed.api().data("/api/v1/query", &chosen).await.expect("it answers");
+    assert_eq!(counted["result"][0]["value"][1], "60", "a chosen cluster keeps its past");
     drop(seamed);
     // Without a time, the cluster is Norn's alone.
     let found = querier("").await.api().instant("served_total{pod=\"0\"}", Some(end_ms)).await;

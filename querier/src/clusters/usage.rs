@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
-pub(super) struct ClusterUsage {
+pub(crate) struct ClusterUsage {
     began: OnceLock<Instant>,
     took_micros: AtomicU64,
     bytes: AtomicU64,
@@ -14,7 +14,7 @@ pub(super) struct ClusterUsage {
 
 impl ClusterUsage {
     /// Waits for an answer, and records when it arrived.
-    pub(super) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
+    pub(crate) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
         let began = self.began.get_or_init(Instant::now);
         let answer = answer.await;
         self.took_micros.fetch_max(began.elapsed().as_micros() as u64, Ordering::Relaxed);
@@ -22,25 +22,25 @@ impl ClusterUsage {
     }
 
     /// Records that a part of an answer arrived.
-    pub(super) fn received(&self, bytes: usize) {
+    pub(crate) fn received(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Records why the query's result is incomplete; the first reason is kept.
-    pub(super) fn lacks(&self, reason: &str) {
+    pub(crate) fn lacks(&self, reason: &str) {
         let _ = self.missing.set(reason.to_owned());
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the time from the first request to the last answer.
-    pub(super) fn took(&self) -> Duration {
+    pub(crate) fn took(&self) -> Duration {
         Duration::from_micros(self.took_micros.load(Ordering::Relaxed))
     }
 
-    pub(super) fn missing(&self) -> Option<String> {
+    pub(crate) fn missing(&self) -> Option<String> {
         self.missing.get().cloned()
     }
 }

@@ -15,6 +15,7 @@ use storage::{MemoryReservation, QueryMemory, QuerySeries, SelectRequest, Storag
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::samples;
+use crate::clusters::ClusterUsage;
 use crate::seams::{DecodedSamples, SAMPLE_BYTES};
 
 /// How many series a store may put into one message.
@@ -56,7 +57,7 @@ pub(super) fn matchers(matchers: &[Matcher]) -> Vec<wire::LabelMatcher> {
     matchers.iter().map(convert).collect()
 }
 
-pub(super) fn strategy(completeness: Completeness) -> PartialResponseStrategy {
+fn strategy(completeness: Completeness) -> PartialResponseStrategy {
     match completeness {
         Completeness::Partial => PartialResponseStrategy::Warn,
         Completeness::Exact | Completeness::Strict => PartialResponseStrategy::Abort,
@@ -78,15 +79,16 @@ impl FollowedSource {
         ask: impl Fn(String) -> F,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
         let endpoints = self.endpoints();
-        if endpoints.is_empty() {
-            return allow(
-                completeness,
-                self.error("no address", ErrorKind::Unavailable, "nothing is known yet"),
-            );
-        }
-        let one = async |endpoint: &StoreEndpoint| match &endpoint.fault {
-            Some(reason) => Err(self.error(&endpoint.address, ErrorKind::Unavailable, reason)),
-            None => ask(endpoint.address.clone()).await,
+        let one = async |StoreEndpoint { address, .. }: &StoreEndpoint| {
+            let is_partial = completeness == Completeness::Partial;
+            tokio::select! {
+                biased;
+                reason = self.lost(address) => Err(self.error(address, ErrorKind::Unavailable, &reason)),
+                answer = ask(address.clone()) => answer,
+                () = tokio::time::sleep(self.patience), if is_partial => {
+                    Err(self.error(address, ErrorKind::Timeout, &format!("no answer within {:?}", self.patience)))
+                }
+            }
         };
         let asked = endpoints.iter().filter(|endpoint| may_have(endpoint));
         let mut found = Vec::new();
@@ -94,7 +96,7 @@ impl FollowedSource {
         for answer in join_all(asked.map(one)).await {
             match answer {
                 Ok(answer) => found.push(answer),
-                Err(error) => warnings.extend(allow::<T>(completeness, error)?.1),
+                Err(error) => warnings.push(allow(completeness, error)?),
             }
         }
         Ok((found, warnings))
@@ -106,7 +108,7 @@ impl FollowedSource {
         request: &SelectRequest,
         may_have: impl Fn(&StoreEndpoint) -> bool,
         times: impl Fn(&LabelSet) -> Option<TimeRange>,
-        completeness: Completeness,
+        (completeness, usage): (Completeness, &ClusterUsage),
         memory: &QueryMemory,
     ) -> Result<FoundSeries, StorageError> {
         let aggregates: Vec<i32> = samples::wanted(request.aggregate).into_iter().map(Aggr::into).collect();
@@ -123,9 +125,11 @@ impl FollowedSource {
         };
         let ask = |address: String| self.receive(address, wire.clone(), memory);
         let (parts, mut warnings) = self.ask_all(completeness, may_have, ask).await?;
+        warnings.iter().for_each(|warning| usage.lacks(warning));
         let mut found: BTreeMap<LabelSet, ReplicaChunks> = BTreeMap::new();
         let mut held = memory.empty();
         for part in parts {
+            usage.received(part.memory.bytes() as usize);
             held.absorb(part.memory);
             warnings.extend(part.warnings);
             for (labels, chunks) in part.series {
@@ -204,10 +208,10 @@ struct ReceivedSeries {
 }
 
 /// Turns an error into a warning if a partial response is allowed.
-fn allow<T>(completeness: Completeness, error: StorageError) -> Result<(Vec<T>, Vec<String>), StorageError> {
+fn allow(completeness: Completeness, error: StorageError) -> Result<String, StorageError> {
     let is_missing = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled);
     match completeness {
-        Completeness::Partial if is_missing => Ok((Vec::new(), vec![format!("partial result: {error}")])),
+        Completeness::Partial if is_missing => Ok(format!("partial result: {error}")),
         _ => Err(error),
     }
 }

@@ -1,0 +1,155 @@
+//! Asks stores for label names, label values and series. A store that does not answer is a warning.
+
+use api::Completeness;
+use model::{ErrorKind, LabelSet};
+use proto::connect::Channel;
+use proto::error::{kind_of_status, status};
+use proto::thanos::series_response::Result as Content;
+use proto::thanos::store_client::StoreClient;
+use proto::thanos::{
+    LabelMatcher, LabelNamesRequest, LabelValuesRequest, PartialResponseStrategy, SeriesRequest,
+};
+use storage::{LabelRequest, LabelResponse, StorageError};
+use tonic::Status;
+
+use super::endpoint::StoreEndpoint;
+use super::queried::{QueriedSource, QueriedStores};
+use super::select;
+
+/// One request to one store.
+struct ListCall<'a> {
+    source: &'a QueriedSource,
+    client: StoreClient<Channel>,
+    matchers: Vec<LabelMatcher>,
+}
+
+impl ListCall<'_> {
+    fn replica_labels(&self) -> &[String] {
+        &self.source.source.config.replica_labels
+    }
+}
+
+impl QueriedStores {
+    /// Returns the label names of all stores, in no order.
+    pub(super) async fn label_names(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<String>, StorageError> {
+        self.list(request, |mut call| async move {
+            let request = LabelNamesRequest {
+                start: request.range.start.0,
+                end: request.range.end.0,
+                matchers: call.matchers.clone(),
+                partial_response_strategy: PartialResponseStrategy::Warn.into(),
+                without_replica_labels: call.replica_labels().to_vec(),
+                ..LabelNamesRequest::default()
+            };
+            let mut answer = call.client.label_names(request).await?.into_inner();
+            answer.names.retain(|name| !call.replica_labels().contains(name));
+            Ok(LabelResponse { values: answer.names, warnings: answer.warnings })
+        })
+        .await
+    }
+
+    /// Returns a label's values of all stores, in no order.
+    pub(super) async fn label_values(
+        &self,
+        name: &str,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<String>, StorageError> {
+        self.list(request, |mut call| async move {
+            if call.replica_labels().iter().any(|label| label == name) {
+                return Ok(LabelResponse::default());
+            }
+            let request = LabelValuesRequest {
+                label: name.to_owned(),
+                start: request.range.start.0,
+                end: request.range.end.0,
+                matchers: call.matchers,
+                partial_response_strategy: PartialResponseStrategy::Warn.into(),
+                ..LabelValuesRequest::default()
+            };
+            let answer = call.client.label_values(request).await?.into_inner();
+            Ok(LabelResponse { values: answer.values, warnings: answer.warnings })
+        })
+        .await
+    }
+
+    /// Returns the series of all stores, in no order.
+    pub(super) async fn series(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<LabelSet>, StorageError> {
+        self.list(request, |mut call| async move {
+            let wire = SeriesRequest {
+                min_time: request.range.start.0,
+                max_time: request.range.end.0,
+                matchers: call.matchers.clone(),
+                skip_chunks: true,
+                partial_response_strategy: PartialResponseStrategy::Warn.into(),
+                ..SeriesRequest::default()
+            };
+            let mut stream = call.client.series(wire).await?.into_inner();
+            let mut found = LabelResponse::whole(Vec::new());
+            let dropped: Vec<&str> = call.replica_labels().iter().map(String::as_str).collect();
+            while let Some(message) = stream.message().await? {
+                let series = match message.result {
+                    Some(Content::Series(series)) => vec![series],
+                    Some(Content::Batch(batch)) => batch.series,
+                    Some(Content::Warning(warning)) => {
+                        found.warnings.push(warning);
+                        continue;
+                    }
+                    None => continue,
+                };
+                for one in series {
+                    let labels =
+                        select::labels(&one.labels).map_err(|reason| status(ErrorKind::Corrupt, reason))?;
+                    let labels = labels.without(&dropped);
+                    let times = self.times(call.source, &labels);
+                    if times.is_some_and(|times| !times.intersect(&request.range).is_empty()) {
+                        found.values.push(labels);
+                    }
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Asks every store that may have matching data, once for each selector.
+    async fn list<'a, T, F: Future<Output = Result<LabelResponse<T>, Status>>>(
+        &'a self,
+        request: &LabelRequest,
+        ask: impl Fn(ListCall<'a>) -> F,
+    ) -> Result<LabelResponse<T>, StorageError> {
+        let everything = [Vec::new()];
+        let selectors = if request.selectors.is_empty() { &everything[..] } else { &request.selectors[..] };
+        let mut all = LabelResponse::whole(Vec::new());
+        for queried in self.sources.iter() {
+            let source = &queried.source;
+            for matchers in selectors {
+                let ask = &ask;
+                let ask_one = |address: String| async move {
+                    let client = source
+                        .client(&address)
+                        .map_err(|reason| source.error(&address, ErrorKind::Unavailable, &reason))?;
+                    let asked =
+                        ask(ListCall { source: queried, client, matchers: select::matchers(matchers) });
+                    asked
+                        .await
+                        .map_err(|status| source.error(&address, kind_of_status(&status), status.message()))
+                };
+                let may_have =
+                    |endpoint: &StoreEndpoint| self.may_have(queried, endpoint, (matchers, request.range));
+                let (found, missing) = source.ask_all(Completeness::Partial, may_have, ask_one).await?;
+                all.warnings.extend(missing);
+                for list in found {
+                    all.values.extend(list.values);
+                    all.warnings.extend(list.warnings);
+                }
+            }
+        }
+        Ok(all)
+    }
+}
