@@ -162,7 +162,7 @@ fn write(json: &mut JsonWriter, targets: &Targets, dropped_counts: &BTreeMap<Str
     json.raw(",\"droppedTargetCounts\":{");
     for (at, (pool, count)) in dropped_counts.iter().enumerate() {
         json.key(at, pool);
-        json.integer(*count);
+        json.integer(i64::try_from(*count).unwrap_or(i64::MAX));
     }
     json.raw("}}");
 }
