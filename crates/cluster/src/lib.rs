@@ -44,7 +44,7 @@ pub use ha_pair::ElectedReplica;
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};
 pub use lease::Lease;
-pub use level::{ClusterLevel, MemberRelease};
+pub use level::{ClusterLevel, MemberRelease, RELEASE};
 pub use limits::{SeriesLimits, ShardLimits};
 pub use member::{ClusterMember, MemberRole};
 pub use placement::{GroupName, GroupPlacement};
