@@ -18,7 +18,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::put;
-use config::norn::SeriesLimits;
+use config::norn::{self, SeriesLimits};
 use config::{
     AlertingConfig, Config, RedactedConfig, RemoteRead, RemoteWrite, ScrapeConfig, ScrapeDefaults,
     TracingConfig,
@@ -91,6 +91,8 @@ pub(crate) struct ConfigReloader {
     remote_write: Vec<RemoteWrite>,
     alerting: AlertingConfig,
     limits: Option<SeriesLimits>,
+    /// As it was at the start.
+    other_clusters: norn::GlobalConfig,
     log_level: Option<config::LogLevel>,
     /// The log level if the file sets none.
     usual_log_level: LogLevel,
@@ -133,6 +135,7 @@ pub(crate) fn prepare(
         file: settings.scrape_file.clone(),
         node_file: settings.node_file.clone(),
         limits: settings.config.norn.limits.clone(),
+        other_clusters: settings.config.norn.global.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
         alertmanager,
         global: settings.config.global.clone(),
@@ -307,6 +310,11 @@ impl ConfigReloader {
         show(&self.shown, &config);
         if config.global.external_labels != self.global.external_labels {
             warn!("external_labels changed: they take effect when the cluster's processes start again");
+        }
+        if self.node_file.is_none() && config.norn.global != self.other_clusters {
+            warn!(
+                "norn.global changed: restart this process, or list clusters in cluster_files, which are reloaded"
+            );
         }
         self.global = config.global;
         self.jobs = config.scrape_configs;
