@@ -90,10 +90,12 @@ async fn without_a_leader_recent_data_comes_with_a_warning() {
         };
         assert_eq!(body["warnings"], json!([warning(1), warning(2)]));
     }
-    let (status, body) = cluster.fetch("labels").await;
-    assert_eq!((status, body["warnings"].as_array().map(Vec::len)), (200, Some(2)), "{body}");
+    for list in ["labels", "metadata"] {
+        let (status, body) = cluster.fetch(list).await;
+        assert_eq!((status, body["warnings"].as_array().map(Vec::len)), (200, Some(2)), "{body}");
+    }
     // Responses that cannot carry a warning are exact or refused; so are queries of rules.
-    assert_eq!(cluster.fetch("metadata").await.0, 503);
+    assert_eq!(cluster.fetch("status/tsdb").await.0, 503);
     cluster.connector.serve_in_process("querier-0", cluster.querier.grpc_routes().expect("a service"));
     let mut client = QueryClient::new(cluster.connector.channel("querier-0").expect("it is served"));
     let rule = client.instant(InstantRequest { query: "up".to_owned(), time_ms: 1000 }).await;

@@ -58,6 +58,17 @@ pub(crate) async fn start_global(
     clusters: &[(&str, &str)],
     more: &str,
 ) -> NornProcess {
+    start_global_with(dir, name, clusters, more, &[]).await
+}
+
+/// Like [`start_global`], with more flags.
+pub(crate) async fn start_global_with(
+    dir: &Path,
+    name: &str,
+    clusters: &[(&str, &str)],
+    more: &str,
+    flags: &[&str],
+) -> NornProcess {
     let port = free_ports(1);
     let mut text = format!("norn:\n  global:\n{more}    clusters:\n");
     for (name, address) in clusters {
@@ -66,13 +77,14 @@ pub(crate) async fn start_global(
     let file = dir.join(format!("{name}.yml"));
     fs::write(&file, text).expect("a file");
     let address = format!("127.0.0.1:{port}");
-    let arguments = [
+    let mut arguments = vec![
         "querier".to_owned(),
         format!("--config.file={}", file.display()),
         format!("--web.listen-address={address}"),
         "--query.cluster-patience=2s".to_owned(),
         FEATURES.to_owned(),
     ];
+    arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
     let mut norn = NornProcess::start(dir, name, &address, &arguments);
     norn.ready().await;
     norn

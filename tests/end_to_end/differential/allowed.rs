@@ -39,6 +39,7 @@ const MANY_NOTES: AllowedDifference = AllowedDifference {
 /// Reasons of many clusters beside one Norn.
 pub(super) const CLUSTERS: &[AllowedDifference] = &[
     DUPLICATES,
+    TWO_FAULTS,
     MANY_NOTES,
     AllowedDifference {
         reason: "clusters with the same external labels are warned of",

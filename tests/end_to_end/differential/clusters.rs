@@ -3,7 +3,7 @@
 //! The clusters have one label of the data as external label; the seed says which. The series of each of its values lie in a cluster
 //! of that value, some of them without the label, since the cluster puts it on them. Some lie in another cluster, and keep the label
 //! as their own. What does not have the label lies in a cluster without external labels. Two of the clusters are read by way of
-//! another querier. Halfway, a cluster joins that has the same external label as another one and holds copies of its series.
+//! another querier. Then one is read as a store of Thanos. At last a cluster joins that has the same external label as another one and holds copies of its series.
 //! Where `NORN_TEST_PEER` names the binary of an earlier release, one cluster behind the other querier and one beside it run that.
 
 use std::fs;
@@ -13,7 +13,7 @@ use super::data::{self, send_series};
 use super::grammar::{QueryGrammar, QueryLanguage};
 use super::random::RandomNumbers;
 use super::{QueryCase, SEED, allowed, run, when};
-use crate::clusters::start_global;
+use crate::clusters::{start_global, start_global_with};
 use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, free_ports, until};
 
 const QUERIES: usize = 300;
@@ -109,6 +109,13 @@ async fn clusters_say_what_one_norn_that_holds_everything_says() {
     })
     .await;
     compare(seed, &global, &one).await;
+
+    // Series that lie astray in a store are dropped, so the reference is a querier that evaluates everything itself.
+    let store = format!("    thanos: [{{name: old, addresses: ['{}']}}]\n", addresses[2]);
+    let mixed = start_global(dir.path(), "mixed", &entries[..2], &store).await;
+    let central =
+        start_global_with(dir.path(), "central", &entries[..2], &store, &["--query.pushdown=false"]).await;
+    compare(seed + 2, &mixed, &central).await;
 
     let copies: Vec<WrittenSeries> = parts[0].iter().filter(|_| random.percent(50)).cloned().collect();
     let (_copy, address) = start(dir.path(), "copy", &external(label.1[0]), &copies).await;
