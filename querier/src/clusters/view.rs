@@ -393,7 +393,8 @@ impl Queryable for GlobalView {
             return view.cardinality(entries_max).await;
         }
         if self.remotes.iter().map(|remote| remote.clusters.len()).sum::<usize>() != 1 {
-            let text = "these statistics are about one cluster: choose it with the parameter clusters";
+            let text =
+                "these statistics are about one cluster of Norn: choose it with the parameter clusters";
             return Err(StorageError::new(ErrorKind::NotFound, text));
         }
         let wire = |scope| CardinalityRequest { scope: Some(scope), entries_max: entries_max as u64 };

@@ -5,6 +5,7 @@ import { useEffect } from 'react';
 
 import { ask, type Cluster, type Labels, useApi } from '../api';
 import { keep, recall } from '../kept';
+import { useChosenClusters } from './choice';
 
 /** A cluster behind an entry of the configuration. */
 interface Behind {
@@ -94,4 +95,13 @@ export function useClusters() {
   }, [isTold, areMany]);
   const known: KnownClusters = { all, own: own?.name ?? '', areMany };
   return { known, stores };
+}
+
+/** Returns the cluster that a page about heads shows where there are several: the own one, unless only others are chosen. */
+export function useOneCluster(): string | undefined {
+  const { known } = useClusters();
+  const chosen = useChosenClusters();
+  if (!known.areMany) return undefined;
+  const names = chosen.length > 0 ? chosen : known.all.map(({ name }) => name);
+  return names.includes(known.own) ? known.own : names[0];
 }

@@ -7,7 +7,7 @@ import { useState } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
 import { ask, type Count, type TsdbStatus, useApi, type VectorSample } from '../api';
-import { useClusters } from '../clusters/known';
+import { useOneCluster } from '../clusters/known';
 import { count, labelName, quoted } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Page, Stats } from '../parts';
 
@@ -37,16 +37,16 @@ export default function CardinalityPage() {
   const [chosen, setChosen] = useState<string | null>(null);
   const [text, setText] = useState('');
   const [metric, label] = [params.get('metric') ?? '', params.get('label') ?? ''];
-  const status = useApi<TsdbStatus>('status/tsdb', { limit });
-  const { known } = useClusters();
+  const clusters = useOneCluster();
+  const status = useApi<TsdbStatus>('status/tsdb', { limit, clusters });
   return (
-    <Page title="Cardinality">
+    <Page title={clusters ? `Cardinality of ${clusters}` : 'Cardinality'}>
       <Answered of={status}>
         {(told) => {
           const total = told.headStats.numSeries;
           if (total === 0) return <Empty title="No series yet">Let something be scraped, or send samples by remote write.</Empty>;
           const since = chosen ?? (total > COMPARED_MAX ? '' : '1h');
-          const compared = { since, own: known.areMany ? { clusters: known.own } : {} };
+          const compared = { since, clusters };
           const isMeant = (one: Count) => one.name.toLowerCase().includes(text.toLowerCase());
           return (
             <>
@@ -73,15 +73,15 @@ export default function CardinalityPage() {
 interface Compared {
   /** Since when growth is measured; empty for not at all. */
   since: string;
-  /** Names the own cluster where there are others: heads are its own. */
-  own: { clusters?: string };
+  /** The cluster whose heads are shown, where there are several. */
+  clusters: string | undefined;
 }
 
 /** Asks how many series there are by a label, now and before; what is gone by now counts 0. */
-async function countBy(label: string, selector: string, { since, own }: Compared, signal: AbortSignal) {
+async function countBy(label: string, selector: string, { since, clusters }: Compared, signal: AbortSignal) {
   const counted = async (offset: string) => {
     const query = `count by (${labelName(label)}) (${selector}${offset})`;
-    const answer = await ask<{ result: VectorSample[] }>('query', { query, ...own }, { signal, method: 'POST' });
+    const answer = await ask<{ result: VectorSample[] }>('query', { query, clusters }, { signal, method: 'POST' });
     return new Map(answer.data.result.map((one) => [one.metric[label] ?? '', Number(one.value?.[1])]));
   };
   const [now, then] = await Promise.all([counted(''), since ? counted(` offset ${since}`) : new Map<string, number>()]);
@@ -192,7 +192,7 @@ function Labels(props: { metric: string; compared: Compared; onChoose: (name: st
   const labels = useQuery({
     queryKey: ['labels of', metric, compared],
     queryFn: async ({ signal }) => {
-      const found = await ask<string[]>('labels', { 'match[]': selector, ...compared.own }, { signal });
+      const found = await ask<string[]>('labels', { 'match[]': selector, clusters: compared.clusters }, { signal });
       const names = found.data.filter((label) => label !== '__name__').slice(0, LABELS_MAX);
       const counts = await Promise.all(
         names.map(async (name) => {

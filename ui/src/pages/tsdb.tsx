@@ -3,15 +3,17 @@
 import { Link } from 'react-router';
 
 import { type Count, type TsdbStatus, useApi } from '../api';
+import { useOneCluster } from '../clusters/known';
 import { bytes, count, time } from '../format';
 import { Answered, Card, DataTable, Page, Stats } from '../parts';
 
 const EVERY_MS = 10_000;
 
 export default function TsdbPage() {
-  const status = useApi<TsdbStatus>('status/tsdb', {}, EVERY_MS);
+  const clusters = useOneCluster();
+  const status = useApi<TsdbStatus>('status/tsdb', { clusters }, EVERY_MS);
   return (
-    <Page title="TSDB status" aside={<Link to="/cardinality">Explore cardinality</Link>}>
+    <Page title={clusters ? `TSDB status of ${clusters}` : 'TSDB status'} aside={<Link to="/cardinality">Explore cardinality</Link>}>
       <Answered of={status}>
         {(told) => (
           <>

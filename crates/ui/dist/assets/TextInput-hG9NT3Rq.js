@@ -1,1 +1,0 @@
-import{_t as e,pt as t,yt as n}from"./index-RuyClJun.js";import{t as r}from"./InputBase-ZD1grZg2.js";var i=n(),a=t(t=>{let n=e([`Input`,`InputWrapper`,`TextInput`],null,t);return(0,i.jsx)(r,{component:`input`,...n,__staticSelector:`TextInput`})});a.classes=r.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
