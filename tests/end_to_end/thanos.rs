@@ -258,6 +258,12 @@ async fn a_cluster_that_moved_is_one_line_over_the_seam() {
     let chosen = [("query", "count_over_time(served_total{pod='0'}[1h])"), ("clusters", "eu")];
     let counted = seamed.api().data("/api/v1/query", &chosen).await.expect("it answers");
     assert_eq!(counted["result"][0]["value"][1], "60", "a chosen cluster keeps its past");
+    let other = [series("served_total", &[("cluster", "us")], vec![(since_ms - 10_000, 1.0)])];
+    RemoteWriter::new(&old.address).write(&other).await.expect("acknowledged");
+    for (chosen, expected) in [("eu", &["eu"][..]), ("eu,old", &["eu", "us"])] {
+        let values = seamed.api().data("/api/v1/label/cluster/values", &[("clusters", chosen)]).await;
+        assert_eq!(values.expect("it answers"), serde_json::json!(expected));
+    }
     drop(seamed);
     // Without a time, the cluster is Norn's alone.
     let found = querier("").await.api().instant("served_total{pod=\"0\"}", Some(end_ms)).await;

@@ -1,7 +1,7 @@
 //! Asks stores for label names, label values and series. A store that does not answer is a warning.
 
 use api::Completeness;
-use model::{ErrorKind, LabelSet};
+use model::{ErrorKind, LabelSet, TimeRange};
 use proto::connect::Channel;
 use proto::error::{kind_of_status, status};
 use proto::thanos::series_response::Result as Content;
@@ -21,6 +21,7 @@ struct ListCall<'a> {
     source: &'a QueriedSource,
     client: StoreClient<Channel>,
     matchers: Vec<LabelMatcher>,
+    range: TimeRange,
 }
 
 impl ListCall<'_> {
@@ -37,8 +38,8 @@ impl QueriedStores {
     ) -> Result<LabelResponse<String>, StorageError> {
         self.list(request, |mut call| async move {
             let request = LabelNamesRequest {
-                start: request.range.start.0,
-                end: request.range.end.0,
+                start: call.range.start.0,
+                end: call.range.end.0,
                 matchers: call.matchers.clone(),
                 partial_response_strategy: PartialResponseStrategy::Warn.into(),
                 without_replica_labels: call.replica_labels().to_vec(),
@@ -63,8 +64,8 @@ impl QueriedStores {
             }
             let request = LabelValuesRequest {
                 label: name.to_owned(),
-                start: request.range.start.0,
-                end: request.range.end.0,
+                start: call.range.start.0,
+                end: call.range.end.0,
                 matchers: call.matchers,
                 partial_response_strategy: PartialResponseStrategy::Warn.into(),
                 ..LabelValuesRequest::default()
@@ -82,8 +83,8 @@ impl QueriedStores {
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
         self.list(request, |mut call| async move {
             let wire = SeriesRequest {
-                min_time: request.range.start.0,
-                max_time: request.range.end.0,
+                min_time: call.range.start.0,
+                max_time: call.range.end.0,
                 matchers: call.matchers.clone(),
                 skip_chunks: true,
                 partial_response_strategy: PartialResponseStrategy::Warn.into(),
@@ -128,20 +129,26 @@ impl QueriedStores {
         let mut all = LabelResponse::whole(Vec::new());
         for queried in self.sources.iter() {
             let source = &queried.source;
-            for matchers in selectors {
+            let asked =
+                selectors.iter().flat_map(|matchers| self.listed_by(queried, matchers, request.range));
+            for (matchers, range) in asked.collect::<Vec<_>>() {
                 let ask = &ask;
+                let matchers = &matchers;
                 let ask_one = |address: String| async move {
                     let client = source
                         .client(&address)
                         .map_err(|reason| source.error(&address, ErrorKind::Unavailable, &reason))?;
-                    let asked =
-                        ask(ListCall { source: queried, client, matchers: select::matchers(matchers) });
+                    let asked = ask(ListCall {
+                        source: queried,
+                        client,
+                        matchers: select::matchers(matchers),
+                        range,
+                    });
                     asked
                         .await
                         .map_err(|status| source.error(&address, kind_of_status(&status), status.message()))
                 };
-                let may_have =
-                    |endpoint: &StoreEndpoint| self.may_have(queried, endpoint, (matchers, request.range));
+                let may_have = |endpoint: &StoreEndpoint| self.may_have(queried, endpoint, (matchers, range));
                 let (found, missing) = source.ask_all(Completeness::Partial, may_have, ask_one).await?;
                 all.warnings.extend(missing);
                 for list in found {

@@ -33,6 +33,11 @@ impl HeldCluster {
         self.external.iter().all(|(name, value)| ["", value].contains(&store.get(name)))
     }
 
+    /// Returns the time range in which the stores' samples are used.
+    fn past(&self) -> Option<TimeRange> {
+        self.since_ms.map(|since_ms| TimeRange::new(TimestampMs::MIN, since_ms - 1))
+    }
+
     /// Returns whether a range reaches back into the samples that stores have of it.
     fn begins_within(&self, range: TimeRange) -> bool {
         self.since_ms.is_some_and(|since_ms| range.start < since_ms)
@@ -77,7 +82,7 @@ impl QueriedStores {
     pub(super) fn times(&self, source: &QueriedSource, labels: &LabelSet) -> Option<TimeRange> {
         match self.held_of(labels) {
             None => source.is_chosen.then_some(TimeRange::ALL),
-            Some(held) => held.since_ms.map(|since_ms| TimeRange::new(TimestampMs::MIN, since_ms - 1)),
+            Some(held) => held.past(),
         }
     }
 
@@ -105,6 +110,25 @@ impl QueriedStores {
         wanted: (&[Matcher], TimeRange),
     ) -> bool {
         self.label_sets(source, endpoint, wanted).next().is_some()
+    }
+
+    /// Returns what a source is asked for a list: the selector itself, or that of each chosen cluster's past.
+    pub(super) fn listed_by(
+        &self,
+        source: &QueriedSource,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) -> Vec<(Vec<Matcher>, TimeRange)> {
+        if source.is_chosen {
+            return vec![(matchers.to_vec(), range)];
+        }
+        let past = |held: &HeldCluster| {
+            let range = range.intersect(&held.past()?);
+            let labels =
+                held.external.iter().map(|(name, value)| Matcher::equal(name.as_str(), value.as_str()));
+            (!range.is_empty()).then(|| (matchers.iter().cloned().chain(labels).collect(), range))
+        };
+        self.held.iter().filter_map(past).collect()
     }
 
     /// Returns the label sets of a source's stores that some selects read.

@@ -114,12 +114,16 @@ pub(super) fn build(
     raw.report(place, faults);
     let listen_address =
         check_address(given(raw.listen_address), &place.key("listen_address"), HostPart::Optional, faults);
+    let tls = tls::listener(raw.tls, &place.key("tls"), base_dir, faults);
+    let clusters = clusters(raw.clusters, &place.key("clusters"), base_dir, faults);
+    // Queries choose sources and clusters by the same parameter.
+    let names = clusters.iter().map(|cluster| cluster.name.clone()).collect();
     GlobalConfig {
         listen_address,
-        tls: tls::listener(raw.tls, &place.key("tls"), base_dir, faults),
-        clusters: clusters(raw.clusters, &place.key("clusters"), base_dir, faults),
+        tls,
+        clusters,
         cluster_files: rules::patterns(raw.cluster_files, base_dir),
-        thanos: thanos(raw.thanos, &place.key("thanos"), base_dir, faults),
+        thanos: thanos(raw.thanos, names, &place.key("thanos"), base_dir, faults),
         since_ms: since_ms(raw.since, &place.key("since"), faults),
     }
 }
@@ -139,11 +143,11 @@ fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFault
 
 fn thanos(
     raw: Option<Vec<Option<raw::ThanosSource>>>,
+    mut names: HashSet<String>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
 ) -> Vec<ThanosSource> {
-    let mut names = HashSet::new();
     let mut sources = Vec::new();
     for (place, raw) in faults.items(place, raw, "source") {
         raw.report(&place, faults);
