@@ -123,11 +123,13 @@ where
             Ok(params) => params,
             Err(error) => return refuse(&error),
         };
-        let may_be_partial = reach(&params).completeness == Completeness::Partial;
-        let mut response = match origin.around(handler(served, params)).await {
-            Ok(answer) => respond(answer, takes_gzip).await,
-            Err(error) => refuse(&error),
+        let allows_partial = reach(&params).completeness == Completeness::Partial;
+        let answer = match origin.around(handler(served, params)).await {
+            Ok(answer) => answer,
+            Err(error) => return refuse(&error),
         };
+        let may_be_partial = allows_partial || !answer.warnings.is_empty();
+        let mut response = respond(answer, takes_gzip).await;
         if may_be_partial {
             // A cache in front, such as Thanos's Query Frontend, would keep the hole after the cluster is back.
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
