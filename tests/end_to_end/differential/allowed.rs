@@ -39,7 +39,14 @@ const MANY_NOTES: AllowedDifference = AllowedDifference {
 /// Reasons of many clusters beside one Norn.
 pub(super) const CLUSTERS: &[AllowedDifference] = &[
     DUPLICATES,
-    TWO_FAULTS,
+    AllowedDifference {
+        reason: "a query with equal label sets and another fault may report either",
+        covers: |_, ours, theirs| {
+            let has_equal_sets =
+                ours.error.contains("same labelset") || theirs.error.contains("same labelset");
+            has_equal_sets && ours.status == 422 && theirs.status == 422
+        },
+    },
     MANY_NOTES,
     AllowedDifference {
         reason: "clusters with the same external labels are warned of",
