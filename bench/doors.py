@@ -2,11 +2,12 @@
 """What closed doors cost: the same writes and queries to two small clusters, one open, one with TLS and users for HTTP and with certificates and
 a key between its processes.
 
-    bench/doors.py --promload PATH --norn PATH [--series 50000] [--minutes 30] [--repeat 10]
+    bench/doors.py --promload PATH --norn PATH [--series 50000] [--minutes 10] [--repeat 10] [--rounds 8]
 
 Each has three ingesters and a querier. The requests are those of beside.py and of the standard set of queries.py; the load generator speaks no
 TLS, so they are recorded from it first. They go to both clusters by turns over connections that stay open, so whatever else the machine does
-meets both alike. Processor time is that of all processes of a cluster. Everything runs on 127.0.0.1 and stops by itself. Needs Python 3 and openssl.
+meets both alike. Two equal clusters differ by some percent, so each round starts a new pair. Processor time is that of all processes of
+a cluster. Everything runs on 127.0.0.1 and stops by itself. Needs Python 3 and openssl.
 """
 
 import argparse
@@ -34,6 +35,8 @@ basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//Em
 """
 HEADERS = {"Authorization": "Basic bWU6c2VjcmV0"}
 FIRST_ANSWER_SECONDS_MAX = 120
+ROWS = ["writes: median latency, ms", "less the client's own work", "processor time, s",
+        "queries: sum of median latencies, ms", "less the client's own work", "processor time, s"]
 
 
 def openssl(directory, *words):
@@ -77,19 +80,19 @@ norn:
             self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
 
     def ask(self, process, method, path, body=None, headers={}):
-        """Sends one request over the process's connection; returns status, answer and seconds."""
+        """Sends one request over the process's connection; returns status, answer, and the seconds in all and of the client's own work."""
         port = self.first + 2 * process + 1
         if process not in self.connections:
             self.connections[process] = (http.client.HTTPSConnection("127.0.0.1", port, context=self.context) if self.is_closed
                                          else http.client.HTTPConnection("127.0.0.1", port))
-        connection, began = self.connections[process], time.perf_counter()
+        connection, began, worked = self.connections[process], time.perf_counter(), time.thread_time()
         try:
             connection.request(method, path, body, {**headers, **HEADERS})
             answer = connection.getresponse()
-            return answer.status, answer.read(), time.perf_counter() - began
+            return answer.status, answer.read(), (time.perf_counter() - began, time.thread_time() - worked)
         except OSError as error:
             connection.close()
-            return 0, str(error).encode(), 0
+            return 0, str(error).encode(), (0, 0)
 
     def is_answering(self):
         return self.ask(QUERIER, "GET", "/api/v1/query?query=up")
@@ -145,46 +148,35 @@ def record(args, answer, command, path, *words):
     return requests or sys.exit(f"promload {command} sent nothing")
 
 
-def compare(clusters, requests):
-    """Sends each request to both by turns; returns the latencies in ms, and the processor time in seconds, of each cluster."""
+def compare(clusters, requests, group):
+    """Sends each request to both by turns. Returns for each cluster the median latency in ms, summed over groups of so many requests;
+    the same less the client's work; and the cluster's processor time in seconds."""
     before, times = [cluster.cpu() for cluster in clusters], [[], []]
     for turn, request in enumerate(requests):
         # Who comes first changes, since the second one finds warm caches.
         for at in (0, 1) if turn % 2 else (1, 0):
-            status, text, seconds = clusters[at].ask(*request)
+            status, text, (seconds, worked) = clusters[at].ask(*request)
             if not 200 <= status < 300:
                 sys.exit(f"{status} {text[:300]}")
-            times[at].append(seconds * 1000)
-    return times, [cluster.cpu() - start for cluster, start in zip(clusters, before)]
+            times[at].append((seconds * 1000, (seconds - worked) * 1000))
+    medians = lambda column: sum(statistics.median(column[at:at + group]) for at in range(0, len(column), group))
+    return [[*map(medians, zip(*own)), cluster.cpu() - start] for cluster, own, start in zip(clusters, times, before)]
 
 
-def measure(args, clusters):
-    """Returns the rows of the table: what was measured, of the open cluster and of the closed one."""
-    start = int(time.time()) // 60 * 60 - args.minutes * 60
-    writes = record(args, lambda *_: b"", "ingest", "/api/v1/write", "--series", args.series, "--start", start,
-                    "--duration", f"{args.minutes}m", "--concurrency", 1)
+def measure(args, clusters, start, writes):
+    """Returns for each of ROWS the figures of the open cluster and of the closed one."""
     for cluster in clusters:
         until_answered(cluster, "the first write", lambda: cluster.ask(0, *writes[0]))
         until_answered(cluster, "the first query", cluster.is_answering)
-    write_times, write_cpu = compare(clusters, [(turn % QUERIER, *request) for turn, request in enumerate(writes)])
+    written = compare(clusters, [(turn % QUERIER, *request) for turn, request in enumerate(writes)], len(writes))
     queries = record(args, lambda *request: clusters[0].ask(QUERIER, *request)[1], "query", "", "--at", start + args.minutes * 60,
                      "--repeat", 1, "--param", "nocache=1")
-    queries = list({request[:3]: request for request in queries}.values())
-    query_times, query_cpu = compare(clusters, [(QUERIER, *request) for request in queries for _ in range(args.repeat)])
-    medians = lambda times: [statistics.median(times[at:at + args.repeat]) for at in range(0, len(times), args.repeat)]
-    return [(f"{len(writes)} writes, median latency, ms", *map(statistics.median, write_times)),
-            ("their processor time, s", *write_cpu),
-            (f"{len(queries)} queries, sum of median latencies, ms", *(sum(medians(times)) for times in query_times)),
-            ("their processor time, s", *query_cpu)]
+    queries = {request[:3]: request for request in queries}.values()
+    asked = compare(clusters, [(QUERIER, *request) for request in queries for _ in range(args.repeat)], args.repeat)
+    return [*zip(*written), *zip(*asked)]
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--norn", required=True)
-    parser.add_argument("--promload", required=True)
-    for name, default in [("series", 50_000), ("minutes", 30), ("repeat", 10)]:
-        parser.add_argument(f"--{name}", type=int, default=default)
-    args = parser.parse_args()
+def one_round(args, start, writes):
     with tempfile.TemporaryDirectory() as directory:
         certificates(directory)
         open(f"{directory}/web.yml", "w").write(WEB)
@@ -192,13 +184,28 @@ def main():
         first = free_ports(2 * PORTS)
         clusters = [Cluster(args.norn, directory, first + at * PORTS, is_closed) for at, is_closed in enumerate([False, True])]
         try:
-            rows = measure(args, clusters)
+            return measure(args, clusters, start, writes)
         finally:
             for cluster in clusters:
                 cluster.stop()
-    print("| | open | closed | more |\n|---|---|---|---|")
-    for name, is_open, is_closed in rows:
-        print(f"| {name} | {is_open:.2f} | {is_closed:.2f} | {100 * (is_closed / is_open - 1):+.1f} % |")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--norn", required=True)
+    parser.add_argument("--promload", required=True)
+    for name, default in [("series", 50_000), ("minutes", 10), ("repeat", 10), ("rounds", 8)]:
+        parser.add_argument(f"--{name}", type=int, default=default)
+    args = parser.parse_args()
+    start = int(time.time()) // 60 * 60 - args.minutes * 60
+    writes = record(args, lambda *_: b"", "ingest", "/api/v1/write", "--series", args.series, "--start", start,
+                    "--duration", f"{args.minutes}m", "--concurrency", 1)
+    rounds = [one_round(args, start, writes) for _ in range(args.rounds)]
+    print(f"| mean of {args.rounds} rounds | open | closed | more | least and most of a round |\n|---|---|---|---|---|")
+    for name, pairs in zip(ROWS, zip(*rounds)):
+        is_open, is_closed = map(statistics.mean, zip(*pairs))
+        more = [100 * (closed / opened - 1) for opened, closed in pairs]
+        print(f"| {name} | {is_open:.2f} | {is_closed:.2f} | {100 * (is_closed / is_open - 1):.1f} % | {min(more):.0f} to {max(more):.0f} % |")
 
 
 if __name__ == "__main__":
