@@ -54,6 +54,8 @@ async fn the_last_replica_answers_with_a_warning() {
         assert!(!shards.is_empty() && shards.iter().all(|shard| shard["readBy"] == "stale"), "{shards:?}");
     }
     let (status, body) = answer("/api/v1/metadata", "").await.expect("the querier lives");
+    assert!(status == 200 && body["warnings"].is_array(), "{body}");
+    let (status, body) = answer("/api/v1/status/tsdb", "").await.expect("the querier lives");
     assert_eq!(status, 503, "this cannot carry a warning: {body}");
 
     cluster.start_again(INGESTERS[1]).await;
