@@ -25,8 +25,9 @@ use crate::map::MappedFile;
 /// How large a segment is, unless one chunk is larger: small enough that writing one costs apply half a millisecond.
 const SEGMENT_BYTES: usize = 1 << 20;
 
-/// More segments than any head has; a snapshot that names a greater one is malformed.
-const SEGMENTS_MAX: usize = 1 << 24;
+/// A terabyte of chunks, more than any head has. A snapshot that names a greater number is malformed, and must not make
+/// the table grow to it.
+const SEGMENTS_MAX: usize = 1 << 20;
 
 /// The location of some bytes in the spool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -305,6 +306,13 @@ mod tests {
 
     proptest! {
         #[test]
+    fn a_snapshot_cannot_make_the_table_of_segments_huge() {
+        let mut spool = ChunkSpool::new(None);
+        assert_eq!(spool.restore_tail(16_444_685, &[]), None);
+        assert_eq!(spool.segments.len(), 1);
+    }
+
+    #[test]
         fn bytes_stay_until_they_are_released(steps in prop::collection::vec((any::<bool>(), 0usize..200), 0..100)) {
             let directory = tempfile::tempdir().expect("the system has a directory for temporary files");
             check(ChunkSpool::with_segments(None, 256), &steps);
