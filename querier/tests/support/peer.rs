@@ -397,11 +397,12 @@ impl Store for TestPeer {
         request: Request<MetadataRequest>,
     ) -> Result<Response<MetadataResponse>, Status> {
         let request = request.into_inner();
+        let served = self.served(request.scope.as_ref());
         let parts = self.parts(request.scope)?;
         let entries = parts.iter().flat_map(|(part, _)| &part.metadata);
         let entries = entries.filter(|entry| request.family.is_empty() || request.family == entry.family);
         let metadata = entries.map(metadata_to_wire).collect();
-        Ok(Response::new(MetadataResponse { metadata, ..MetadataResponse::default() }))
+        Ok(Response::new(MetadataResponse { metadata, served }))
     }
 
     async fn cardinality(
