@@ -304,15 +304,15 @@ mod tests {
         assert!(kept.iter().all(|(shared, bytes)| shared == bytes), "readers keep what they took");
     }
 
-    proptest! {
-        #[test]
+    #[test]
     fn a_snapshot_cannot_make_the_table_of_segments_huge() {
         let mut spool = ChunkSpool::new(None);
         assert_eq!(spool.restore_tail(16_444_685, &[]), None);
         assert_eq!(spool.segments.len(), 1);
     }
 
-    #[test]
+    proptest! {
+        #[test]
         fn bytes_stay_until_they_are_released(steps in prop::collection::vec((any::<bool>(), 0usize..200), 0..100)) {
             let directory = tempfile::tempdir().expect("the system has a directory for temporary files");
             check(ChunkSpool::with_segments(None, 256), &steps);
