@@ -29,7 +29,7 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/query', title: 'Query', page: lazy(() => import('./pages/query')) },
       { path: '/queries', title: 'Queries', page: lazy(() => import('./pages/queries')) },
-      { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')), isOfOwn: true },
+      { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')) },
       { path: '/limits', title: 'Series limits', page: lazy(() => import('./pages/limits')), isOfOwn: true },
       { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true },
     ],
@@ -49,7 +49,7 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/cluster', title: 'Members and shards', page: lazy(() => import('./pages/cluster')), isOfOwn: true },
       { path: '/blocks', title: 'Blocks', page: lazy(() => import('./pages/blocks')), isOfOwn: true },
-      { path: '/tsdb-status', title: 'TSDB status', page: lazy(() => import('./pages/tsdb')), isOfOwn: true },
+      { path: '/tsdb-status', title: 'TSDB status', page: lazy(() => import('./pages/tsdb')) },
     ],
   },
   {
