@@ -78,7 +78,7 @@ pub(crate) fn encode(command: &AlertmanagerCommand) -> Vec<u8> {
 pub(crate) fn decode(bytes: &[u8]) -> Result<AlertmanagerCommand, ReadError> {
     let mut cursor = ByteCursor::new(bytes);
     let command = match cursor.byte()? {
-        PUT_ALERTS => AlertmanagerCommand::PutAlerts(list(&mut cursor, 9, alert)?),
+        PUT_ALERTS => AlertmanagerCommand::PutAlerts(list(&mut cursor, 8, alert)?),
         FORGET_ALERTS => AlertmanagerCommand::ForgetAlerts {
             at: time(&mut cursor)?,
             labels: list(&mut cursor, 1, labels)?,

@@ -207,3 +207,11 @@ fn many_alerts_are_forgotten_in_parts() {
     }
     assert_eq!(forgotten, all);
 }
+
+#[test]
+fn the_shortest_alert_is_read_back() {
+    // One of its times is written with a byte more than it needs.
+    let longer = [0x81, 1, 1, 1, 0, 0, 0, 0x0e, 0x81, 0, 1, 0x61];
+    let command = AlertmanagerCommand::decode(&longer).expect("one alert");
+    assert_eq!(AlertmanagerCommand::decode(&command.encode()), Ok(command));
+}
