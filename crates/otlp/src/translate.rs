@@ -79,7 +79,7 @@ pub(crate) struct SeriesCollector<'a> {
     places: HashMap<LabelSet, usize>,
     label_bytes: usize,
     built_bytes: u64,
-    /// See [`BUILT_BYTES_PER_BYTE`].
+    /// This request's limit, which grows with its size by [`BUILT_BYTES_PER_BYTE`].
     built_bytes_max: u64,
     translation: TranslatedRequest,
     /// The first and the last time of the current resource.

@@ -51,6 +51,9 @@ impl SelectionCache {
             let state = head.state.read();
             let listed = step.iter().filter(|(_, series)| is_listed(&state, *series, range));
             found.extend(listed.take(limit - found.len()).map(|(labels, _)| labels.clone()));
+            if found.len() == limit {
+                break;
+            }
         }
         Ok(found)
     }
