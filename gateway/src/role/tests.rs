@@ -781,7 +781,7 @@ async fn what_was_published_before_is_fetched_within_a_part_of_the_cache_newest_
         bench.publish(built).await;
     }
     bench.gateway.start();
-    while bench.store_reads() < 14 {
+    while bench.metrics.cache.entries.get() < 14 {
         tokio::task::yield_now().await;
     }
     assert_eq!(bench.gateway.context.stop(std::time::Duration::from_secs(60)).await, [""; 0]);
