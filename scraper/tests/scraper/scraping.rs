@@ -319,7 +319,8 @@ async fn what_cannot_wait_is_dropped_and_counted() {
         ScraperConfig { waiting_samples_max: 2, ..ScraperConfig::new(jobs(&job("node", &target, ""))) };
     cluster.set_appends_fail(true);
     let running = cluster.scraper_with("scraper-0", limits, WriterConfig::default()).await;
-    target.asked(3).await;
+    // A scrape is queued or dropped before the next one is asked for: by the fourth request, two were dropped.
+    target.asked(4).await;
     cluster.set_appends_fail(false);
     let first = cluster.find(|record| record.series.starts_with("m{")).await;
     let later = cluster.find(|record| record.series.starts_with("m{")).await;
