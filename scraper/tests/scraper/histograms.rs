@@ -32,7 +32,7 @@ fn page() -> TargetPage {
 
 /// Scrapes once and returns the results of `h`: values or histograms, by series.
 async fn scraped(page: TargetPage, more: &str) -> BTreeMap<String, String> {
-    let cluster = ScraperCluster::start();
+    let cluster = ScraperCluster::with_shards(1);
     let target = HttpTarget::start(page).await;
     let config = format!(
         "scrape_configs: [{{job_name: j, scrape_interval: 1s, static_configs: [{{targets: ['{}']}}], \

@@ -21,14 +21,14 @@ fn job(name: &str, target: &HttpTarget, more: &str) -> String {
     )
 }
 
-/// Collects one whole scrape: everything with the timestamp of the next sample of `up`.
+/// Collects one whole scrape from a cluster of one shard: everything with the timestamp of the next sample.
 async fn one_scrape(cluster: &ScraperCluster) -> BTreeMap<String, f64> {
     let mut samples: BTreeMap<i64, BTreeMap<String, f64>> = BTreeMap::new();
     loop {
         let record = cluster.next().await;
         let at = samples.entry(record.time_ms).or_default();
         at.insert(record.series, record.value);
-        // Once the next scrape arrives, all shards have the previous one.
+        // Once the next scrape arrives, the shard has all of the previous one.
         if samples.len() > 1 {
             return samples.into_values().next().expect("not empty");
         }
@@ -37,7 +37,7 @@ async fn one_scrape(cluster: &ScraperCluster) -> BTreeMap<String, f64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_labels_reports_and_metadata() {
-    let cluster = ScraperCluster::start();
+    let cluster = ScraperCluster::with_shards(1);
     let page = "# HELP a_total Helpful.\n# TYPE a_total counter\na_total{job=\"own\"} 7\nb 1.5\ngo_gone 1\n";
     let target = HttpTarget::start(TargetPage::text(page)).await;
     let more = ", extra_scrape_metrics: true, metric_relabel_configs: [{source_labels: [__name__], regex: 'go_.*', action: drop}]";

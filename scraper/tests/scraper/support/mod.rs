@@ -64,14 +64,14 @@ pub(crate) struct RunningScraper {
     address: String,
 }
 
-fn founded() -> ControlState {
+fn founded(shards: u32) -> ControlState {
     let settings = ClusterSettings {
         name: "test".to_owned(),
         uuid: String::new(),
         external_labels: Default::default(),
         block_duration_ms: 7_200_000,
         out_of_order_window_ms: 0,
-        shards: 2,
+        shards,
         replicas: 1,
         exemplars_max: 0,
     };
@@ -89,14 +89,19 @@ fn founded() -> ControlState {
         disk_id: String::new(),
         claimed: None,
     });
-    state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; 2]) });
+    state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
     state
 }
 
 impl ScraperCluster {
     pub(crate) fn start() -> Self {
+        Self::with_shards(2)
+    }
+
+    /// Starts a cluster with this many shards. Only within one shard do scrapes arrive in order.
+    pub(crate) fn with_shards(shards: u32) -> Self {
         let connector = Connector::default();
-        let state = Arc::new(watch::Sender::new(founded()));
+        let state = Arc::new(watch::Sender::new(founded(shards)));
         let (records, recorded) = mpsc::unbounded_channel();
         let (metadata, noted) = mpsc::unbounded_channel();
         let faults = Arc::<ingest::AppendFaults>::default();
