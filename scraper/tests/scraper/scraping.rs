@@ -8,6 +8,7 @@ use config::ScrapeDefaults;
 use model::MetricType;
 use scraper::ScraperConfig;
 use session::WriterConfig;
+use tokio::net::TcpSocket;
 use tonic::Code;
 
 use crate::support::target::{HttpTarget, TargetPage};
@@ -213,10 +214,13 @@ async fn check_failure(bad: TargetPage, more: &str, expected: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_is_not_there_is_down() {
     let cluster = ScraperCluster::start();
-    let target = HttpTarget::start(TargetPage::text("")).await;
-    let config = job("node", &target, "");
-    let address = target.address.clone();
-    drop(target);
+    // Bound and not listening: connections are refused, and no other test gets the port.
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = socket.local_addr().expect("bound");
+    let config = format!(
+        "scrape_configs: [{{job_name: node, scrape_interval: 1s, static_configs: [{{targets: ['{address}']}}]}}]"
+    );
     let running = cluster.scraper("scraper-0", &config).await;
     let up = cluster.find(|record| record.series.starts_with("up{")).await;
     assert_eq!(up.value, 0.0);
