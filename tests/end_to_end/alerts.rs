@@ -98,7 +98,11 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     let more = ["--config.file=prometheus.yml", "--rules.alert.resend-delay=1s"].map(str::to_owned);
     let mut cluster = LocalCluster::start(dir.path(), &more).await;
     let api = cluster.api();
-    let known = api.data("/api/v1/alertmanagers", &[]).await.expect("it answers");
+    let known = until("a querier that has heard of the ruler", async || {
+        let known = api.data("/api/v1/alertmanagers", &[]).await?;
+        if known["activeAlertmanagers"][0].is_object() { Ok(known) } else { Err(known.to_string()) }
+    })
+    .await;
     assert_eq!(known["activeAlertmanagers"][0]["url"], format!("http://{address}/api/v2/alerts"), "{known}");
     until("a level at which the cluster remembers alerts", async || {
         let status = api.data("/api/v1/status/cluster", &[]).await?;
