@@ -122,6 +122,10 @@ async fn heads_that_are_full_take_no_new_series() {
     .await;
     assert!(refusal.contains("take all the memory they may"), "{refusal}");
     remote.write(&of_team("any", 0..100)).await.expect("series that exist go on");
-    let limits = norn.api().data("/api/v1/status/limits", &[]).await.expect("it answers");
+    let limits = until("a querier that has heard of full heads", async || {
+        let limits = norn.api().data("/api/v1/status/limits", &[]).await?;
+        if limits["fullIngesters"][0].is_string() { Ok(limits) } else { Err(limits.to_string()) }
+    })
+    .await;
     assert_eq!(limits["fullIngesters"], serde_json::json!(["standalone"]), "{limits}");
 }
