@@ -169,8 +169,9 @@ def measure(args, clusters, start, writes):
         until_answered(cluster, "the first write", lambda: cluster.ask(0, *writes[0]))
         until_answered(cluster, "the first query", cluster.is_answering)
     written = compare(clusters, [(turn % QUERIER, *request) for turn, request in enumerate(writes)], len(writes))
-    queries = record(args, lambda *request: clusters[0].ask(QUERIER, *request)[1], "query", "", "--at", start + args.minutes * 60,
-                     "--repeat", 1, "--param", "nocache=1")
+    # Both answer, so that both have filled their caches before they are timed.
+    answer = lambda *request: [cluster.ask(QUERIER, *request) for cluster in clusters][0][1]
+    queries = record(args, answer, "query", "", "--at", start + args.minutes * 60, "--repeat", 1, "--param", "nocache=1")
     queries = {request[:3]: request for request in queries}.values()
     asked = compare(clusters, [(QUERIER, *request) for request in queries for _ in range(args.repeat)], args.repeat)
     return [*zip(*written), *zip(*asked)]
