@@ -53,8 +53,6 @@ use crate::unreadable::UnreadableReplicas;
 use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
 
-/// The control group's number; shards count from 1.
-const CONTROL_GROUP: GroupId = GroupId(0);
 /// How often the log's health is checked.
 const HEALTH_ROUND: Duration = Duration::from_millis(500);
 
@@ -112,7 +110,7 @@ impl IngesterRole {
         let machine = Box::new(ControlMachine::new(feed.clone(), alerts.clone(), level));
         // A cluster is founded once, also when the list of first ingesters has grown since by this one.
         let founders = if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) };
-        let control = host.start_group(CONTROL_GROUP, machine, &founders).await?;
+        let control = host.start_group(GroupId::CONTROL, machine, &founders).await?;
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
@@ -330,7 +328,7 @@ impl IngesterRole {
                 if let GroupState::Stopped(reason) = group.status().state {
                     // A group that is stopped on purpose is removed from the list first.
                     let is_kept =
-                        group.id() == CONTROL_GROUP || self.shards.get(ShardId(group.id().0)).is_some();
+                        group.id() == GroupId::CONTROL || self.shards.get(ShardId(group.id().0)).is_some();
                     if is_kept {
                         return format!("group {} stopped: {reason}", group.id());
                     }

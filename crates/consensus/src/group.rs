@@ -22,6 +22,7 @@ use wal::{GroupId, GroupLog, Wal, WalHealth};
 use crate::api::{
     AppliedCommand, FollowerStatus, GroupLeader, GroupState, GroupStatus, NewerFormat, RaftTransport,
 };
+use crate::commits::CommitNotices;
 use crate::contact::{FollowerReports, LeaderContact};
 use crate::error::ConsensusError;
 use crate::machine::{MachineAdapter, MachineHandle};
@@ -49,6 +50,7 @@ pub(crate) struct RunningGroup {
     pub(crate) promises: VotePromises,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) follower_reports: Arc<FollowerReports>,
+    pub(crate) commit_notices: CommitNotices,
     pub(crate) snapshot_receivers: Arc<SnapshotReceivers>,
     /// Node to which this node last transferred its leadership.
     pub(crate) successor: Arc<watch::Sender<Option<NodeId>>>,

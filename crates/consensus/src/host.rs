@@ -22,6 +22,7 @@ use wal::disk::{Disk, LockedDirectory};
 use wal::{GroupId, Wal, WalConfig, WalError, WalHealth, WalStats};
 
 use crate::api::{GroupLeader, MessageStream, RaftTransport, StateMachine};
+use crate::commits::CommitNotices;
 use crate::config::HostConfig;
 use crate::contact::{FollowerReports, LeaderContact};
 use crate::error::ConsensusError;
@@ -155,7 +156,9 @@ impl RaftHost {
         let quorum_guard = Arc::<QuorumGuard>::default();
         let snapshot_receivers = Arc::<SnapshotReceivers>::default();
         let follower_reports = Arc::<FollowerReports>::default();
+        let commit_notices = CommitNotices::new(id);
         let network = GroupNetwork {
+            commit_notices: commit_notices.clone(),
             quorum_guard: Arc::clone(&quorum_guard),
             transport: Arc::clone(&self.transport),
             group: id,
@@ -193,6 +196,7 @@ impl RaftHost {
             promises,
             snapshot_receivers,
             follower_reports,
+            commit_notices,
             successor: Arc::default(),
             log_entries_kept: self.config.log_entries_kept,
             contact: Arc::new(LeaderContact::new(start)),
@@ -270,7 +274,9 @@ impl RaftHost {
             }
             wire::READ_INDEX => {
                 let ((), _) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                Ok(wire::encode(&hosted.group.read_index().await?))
+                let index = hosted.group.read_index().await?;
+                running.commit_notices.await_index(index);
+                Ok(wire::encode(&index))
             }
             wire::SNAPSHOT => {
                 let (part, data) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;

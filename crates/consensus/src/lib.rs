@@ -10,12 +10,13 @@
 //! An acknowledged command ([`RaftGroup::propose`] returned `Ok`) is on the disks of a majority and applied here.
 //!
 //! Read in this order: [`api`], [`config`], [`group`], `members`, `reads`, `clocks`, [`host`]; then `store` (the log),
-//! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `network` and `pipeline` (messages),
+//! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `network`, `pipeline` and `commits` (messages),
 //! `send` and `receive` (snapshot transfer), `runtime` (openraft's timers). [`offline`] repairs groups after the
 //! permanent loss of a quorum.
 
 pub mod api;
 mod clocks;
+mod commits;
 pub mod config;
 #[cfg(test)]
 mod conformance;

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use wal::{ExecutionMode, GroupId};
 
 use crate::api::{RaftTransport, TransportError};
+use crate::commits::CommitNotices;
 use crate::contact::FollowerReports;
 use crate::pipeline::silent;
 use crate::quorum_guard::QuorumGuard;
@@ -51,6 +52,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) snapshot_rate: Arc<SnapshotRateLimit>,
     pub(crate) snapshot_receivers: Arc<SnapshotReceivers>,
     pub(crate) follower_reports: Arc<FollowerReports>,
+    pub(crate) commit_notices: CommitNotices,
 }
 
 /// Client of one replica.

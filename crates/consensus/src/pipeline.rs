@@ -96,6 +96,7 @@ impl PeerClient {
         let vote = first.vote;
         let outgoing = Arc::clone(&window);
         let quorum_guard = Arc::clone(quorum_guard);
+        let requests = self.network.commit_notices.merge(&first, requests);
         let messages = stream::iter([first]).chain(requests).then(move |request| {
             let outgoing = Arc::clone(&outgoing);
             async move {
