@@ -14,6 +14,11 @@ const OBJECT_BYTES: usize = 128;
 /// Decoded size of a number in a list of the JSON form: serde buffers a whole metric, at 32 bytes for each value, before the
 /// number gets its own eight.
 const LIST_VALUE_BYTES: usize = 40;
+/// Decoded size of a field of the JSON form. Serde buffers the fields of a message with a `oneof`, unknown ones too: 64 bytes
+/// with the metric, and again with the point.
+const FIELD_BYTES: usize = 128;
+/// How many fields of an object [`OBJECT_BYTES`] stands for: an attribute has two, and most objects are attributes.
+const OBJECT_FIELDS: u8 = 2;
 /// The field of [`BUCKETS`] that holds the counts.
 const COUNTS_FIELD: u32 = 2;
 /// How much a count of an exponential bucket grows at most when it is decoded: its bytes in the body, at least one, are
@@ -81,7 +86,8 @@ pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
 /// # Errors
 /// A message for the sender when the request is too large.
 pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
-    check(json_messages(text) * OBJECT_BYTES + json_list_values(text) * LIST_VALUE_BYTES)
+    let objects_bytes = json_messages(text) * OBJECT_BYTES + json_further_fields(text) * FIELD_BYTES;
+    check(objects_bytes + json_list_values(text) * LIST_VALUE_BYTES)
 }
 
 /// Counts what may become a message: objects, and lists within lists, since serde reads a struct from a list too.
@@ -98,6 +104,29 @@ fn json_messages(text: &[u8]) -> usize {
         previous = byte;
     }
     messages
+}
+
+/// Counts the fields that objects have beyond their first [`OBJECT_FIELDS`].
+fn json_further_fields(text: &[u8]) -> usize {
+    let mut further = 0;
+    // The number of fields so far of each open object, up to `OBJECT_FIELDS`.
+    let mut open: Vec<u8> = Vec::new();
+    let mut bytes = text.iter();
+    while let Some(&byte) = bytes.next() {
+        match byte {
+            b'{' => open.push(0),
+            b'}' => {
+                open.pop();
+            }
+            b':' => match open.last_mut() {
+                Some(fields) if *fields < OBJECT_FIELDS => *fields += 1,
+                _ => further += 1,
+            },
+            b'"' => skip_string(&mut bytes),
+            _ => {}
+        }
+    }
+    further
 }
 
 /// Counts the items of lists that are neither objects nor lists. Numbers may be written as strings.
@@ -224,6 +253,16 @@ mod tests {
         };
         let bytes = prost::Message::encode_to_vec(&point);
         assert_eq!(weigh(&EXPONENTIAL, &bytes, DEPTH_MAX, 0), Ok(110 * COUNT_GROWTH_BYTES));
+    }
+
+    #[test]
+    fn unknown_json_fields_are_weighed() {
+        assert_eq!(json_further_fields(br#"{"key": "a:b:c", "value": {"stringValue": "}"}}"#), 0);
+        assert_eq!(json_further_fields(br#"{"a": {}, "b": {"c": 1}, "d": {}, "e": 0}"#), 2);
+        // Objects take all of the limit but for the room of 9 further fields.
+        let objects = "{".repeat(DECODED_BYTES_MAX / OBJECT_BYTES - 9);
+        assert!(check_json(format!("{objects}{}", r#""":0,"#.repeat(11)).as_bytes()).is_ok());
+        assert!(check_json(format!("{objects}{}", r#""":0,"#.repeat(12)).as_bytes()).is_err());
     }
 
     #[test]
