@@ -3,6 +3,9 @@
 //! For high-volume messages: remote write and scrape responses. It has no schema; readers ask for field
 //! numbers. Generated code would allocate for each label.
 
+mod shape;
+
+pub use self::shape::FieldShape;
 use crate::varint::unzigzag;
 
 /// The bytes are not a valid message of the expected type.

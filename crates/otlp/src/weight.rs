@@ -3,7 +3,7 @@
 
 use std::mem::size_of;
 
-use model::protobuf::{FieldError, FieldValue, MessageFields};
+use model::protobuf::FieldShape;
 
 use crate::wire;
 
@@ -19,56 +19,51 @@ const LIST_VALUE_BYTES: usize = 40;
 const FIELD_BYTES: usize = 128;
 /// How many fields of an object [`OBJECT_BYTES`] stands for: an attribute has two, and most objects are attributes.
 const OBJECT_FIELDS: u8 = 2;
-/// The field of [`BUCKETS`] that holds the counts.
-const COUNTS_FIELD: u32 = 2;
-/// How much a count of an exponential bucket grows at most when it is decoded: its bytes in the body, at least one, are
-/// in the total already.
-const COUNT_GROWTH_BYTES: usize = size_of::<u64>() - 1;
-/// How deep messages are weighed; the decoder refuses deeper ones.
-const DEPTH_MAX: usize = 100;
 
-/// A message type: its decoded size, and its fields that are messages.
-struct MessageShape {
-    bytes: usize,
-    fields: &'static [(u32, &'static MessageShape)],
-}
-
-static REQUEST: MessageShape = MessageShape { bytes: 0, fields: &[(1, &RESOURCE_METRICS)] };
-static RESOURCE_METRICS: MessageShape = MessageShape {
+static REQUEST: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &RESOURCE_METRICS)] };
+static RESOURCE_METRICS: FieldShape = FieldShape::Message {
     bytes: size_of::<wire::ResourceMetrics>(),
     fields: &[(1, &RESOURCE), (2, &SCOPE_METRICS)],
 };
-static RESOURCE: MessageShape = MessageShape { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
-static SCOPE_METRICS: MessageShape =
-    MessageShape { bytes: size_of::<wire::ScopeMetrics>(), fields: &[(1, &SCOPE), (2, &METRIC)] };
-static SCOPE: MessageShape = MessageShape { bytes: 0, fields: &[(3, &ATTRIBUTE)] };
-static METRIC: MessageShape = MessageShape {
+static RESOURCE: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
+static SCOPE_METRICS: FieldShape =
+    FieldShape::Message { bytes: size_of::<wire::ScopeMetrics>(), fields: &[(1, &SCOPE), (2, &METRIC)] };
+static SCOPE: FieldShape = FieldShape::Message { bytes: 0, fields: &[(3, &ATTRIBUTE)] };
+static METRIC: FieldShape = FieldShape::Message {
     bytes: size_of::<wire::Metric>(),
     fields: &[(5, &NUMBERS), (7, &NUMBERS), (9, &HISTOGRAMS), (10, &EXPONENTIALS), (11, &SUMMARIES)],
 };
-static NUMBERS: MessageShape = MessageShape { bytes: 0, fields: &[(1, &NUMBER)] };
-static NUMBER: MessageShape =
-    MessageShape { bytes: size_of::<wire::NumberDataPoint>(), fields: &[(5, &EXEMPLAR), (7, &ATTRIBUTE)] };
-static HISTOGRAMS: MessageShape = MessageShape { bytes: 0, fields: &[(1, &HISTOGRAM)] };
-static HISTOGRAM: MessageShape =
-    MessageShape { bytes: size_of::<wire::HistogramDataPoint>(), fields: &[(8, &EXEMPLAR), (9, &ATTRIBUTE)] };
-static EXPONENTIALS: MessageShape = MessageShape { bytes: 0, fields: &[(1, &EXPONENTIAL)] };
-static EXPONENTIAL: MessageShape = MessageShape {
+static NUMBERS: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &NUMBER)] };
+static NUMBER: FieldShape = FieldShape::Message {
+    bytes: size_of::<wire::NumberDataPoint>(),
+    fields: &[(5, &EXEMPLAR), (7, &ATTRIBUTE)],
+};
+static HISTOGRAMS: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &HISTOGRAM)] };
+static HISTOGRAM: FieldShape = FieldShape::Message {
+    bytes: size_of::<wire::HistogramDataPoint>(),
+    fields: &[(8, &EXEMPLAR), (9, &ATTRIBUTE)],
+};
+static EXPONENTIALS: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &EXPONENTIAL)] };
+static EXPONENTIAL: FieldShape = FieldShape::Message {
     bytes: size_of::<wire::ExponentialHistogramDataPoint>(),
     fields: &[(1, &ATTRIBUTE), (8, &BUCKETS), (9, &BUCKETS), (11, &EXEMPLAR)],
 };
-static BUCKETS: MessageShape = MessageShape { bytes: 0, fields: &[] };
-static SUMMARIES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &SUMMARY)] };
-static SUMMARY: MessageShape =
-    MessageShape { bytes: size_of::<wire::SummaryDataPoint>(), fields: &[(6, &QUANTILE), (7, &ATTRIBUTE)] };
-static QUANTILE: MessageShape = MessageShape { bytes: size_of::<wire::ValueAtQuantile>(), fields: &[] };
-static EXEMPLAR: MessageShape =
-    MessageShape { bytes: size_of::<wire::Exemplar>(), fields: &[(7, &ATTRIBUTE)] };
-static ATTRIBUTE: MessageShape = MessageShape { bytes: size_of::<wire::KeyValue>(), fields: &[(2, &VALUE)] };
-static VALUE: MessageShape =
-    MessageShape { bytes: size_of::<wire::AnyValue>(), fields: &[(5, &VALUES), (6, &ATTRIBUTES)] };
-static VALUES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &VALUE)] };
-static ATTRIBUTES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
+static BUCKETS: FieldShape = FieldShape::Message { bytes: 0, fields: &[(2, &COUNTS)] };
+static COUNTS: FieldShape = FieldShape::Varints;
+static SUMMARIES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &SUMMARY)] };
+static SUMMARY: FieldShape = FieldShape::Message {
+    bytes: size_of::<wire::SummaryDataPoint>(),
+    fields: &[(6, &QUANTILE), (7, &ATTRIBUTE)],
+};
+static QUANTILE: FieldShape = FieldShape::Message { bytes: size_of::<wire::ValueAtQuantile>(), fields: &[] };
+static EXEMPLAR: FieldShape =
+    FieldShape::Message { bytes: size_of::<wire::Exemplar>(), fields: &[(7, &ATTRIBUTE)] };
+static ATTRIBUTE: FieldShape =
+    FieldShape::Message { bytes: size_of::<wire::KeyValue>(), fields: &[(2, &VALUE)] };
+static VALUE: FieldShape =
+    FieldShape::Message { bytes: size_of::<wire::AnyValue>(), fields: &[(5, &VALUES), (6, &ATTRIBUTES)] };
+static VALUES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &VALUE)] };
+static ATTRIBUTES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
 
 /// Checks that a protobuf request is not too large once decoded.
 ///
@@ -76,7 +71,8 @@ static ATTRIBUTES: MessageShape = MessageShape { bytes: 0, fields: &[(1, &ATTRIB
 /// A message for the sender when the request is too large, or when it cannot be weighed to its end: the decoder skips
 /// groups, which OTLP does not use, and would decode whatever follows them.
 pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
-    let total = weigh(&REQUEST, bytes, DEPTH_MAX, bytes.len())
+    let total = REQUEST
+        .weigh(bytes, DECODED_BYTES_MAX)
         .map_err(|error| format!("not a protobuf of ExportMetricsServiceRequest: {error}"))?;
     check(total)
 }
@@ -170,34 +166,6 @@ fn check(bytes: usize) -> Result<(), String> {
     ))
 }
 
-/// Adds the decoded size of the messages within a message; stops when the total is too large.
-fn weigh(shape: &MessageShape, bytes: &[u8], depth: usize, mut total: usize) -> Result<usize, FieldError> {
-    let mut fields = MessageFields::new("a message", bytes);
-    while let Some((number, value)) = fields.next()? {
-        let inner = shape.fields.iter().find(|(of, _)| *of == number);
-        if let (FieldValue::Bytes(message), Some((_, inner))) = (value, inner)
-            && depth > 0
-        {
-            total = weigh(inner, message, depth - 1, total + inner.bytes)?;
-        }
-        if std::ptr::eq(shape, &BUCKETS) && number == COUNTS_FIELD {
-            total += varints(value) * COUNT_GROWTH_BYTES;
-        }
-        if total > DECODED_BYTES_MAX {
-            break;
-        }
-    }
-    Ok(total)
-}
-
-/// Counts the numbers of a repeated field: one, or packed.
-fn varints(value: FieldValue<'_>) -> usize {
-    match value {
-        FieldValue::Bytes(packed) => packed.iter().filter(|byte| **byte < 0x80).count(),
-        _ => 1,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -252,7 +220,7 @@ mod tests {
             ..Default::default()
         };
         let bytes = prost::Message::encode_to_vec(&point);
-        assert_eq!(weigh(&EXPONENTIAL, &bytes, DEPTH_MAX, 0), Ok(110 * COUNT_GROWTH_BYTES));
+        assert_eq!(EXPONENTIAL.weigh(&bytes, DECODED_BYTES_MAX), Ok(bytes.len() + 110 * 7));
     }
 
     #[test]
