@@ -36,6 +36,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         methods.len()
     );
     std::fs::write(Path::new(&std::env::var("OUT_DIR")?).join("methods.rs"), text)?;
-    tonic_prost_build::configure().bytes(".norn").compile_fds(set)?;
+    tonic_prost_build::configure()
+        .codec_path("crate::codec::WeighedCodec")
+        .bytes(".norn")
+        .compile_fds(set)?;
     Ok(())
 }

@@ -2,6 +2,7 @@
 //!
 //! Wire types are used only here and in the roles: no library crate has them in its public API.
 
+mod codec;
 pub mod connect;
 pub mod convert;
 pub mod error;
@@ -14,6 +15,7 @@ pub mod pack;
 mod rights;
 pub mod tls;
 pub mod turns;
+pub mod weight;
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 

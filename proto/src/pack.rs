@@ -19,8 +19,8 @@ thread_local! {
 }
 
 /// A message that can be compressed.
-pub trait PackableMessage: Message + Default {}
-impl<M: Message + Default> PackableMessage for M {}
+pub trait PackableMessage: Message + Default + 'static {}
+impl<M: Message + Default + 'static> PackableMessage for M {}
 
 /// A compressed message is invalid.
 #[derive(Debug, thiserror::Error)]

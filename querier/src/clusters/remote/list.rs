@@ -1,9 +1,12 @@
 //! Unpacks the lists that another cluster sends: labels, series, metadata, exemplars, rules and targets.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use model::ErrorKind;
 use proto::clusters::Packed;
 use proto::pack::{PackableMessage, UnpackError, unpack_bytes};
+use proto::weight::{WeightError, check_list};
 use service::WorkSize;
 
 /// Maximum size of a list once it is decompressed. Requests for lists have no memory budget, so this is what a store of
@@ -26,17 +29,28 @@ pub(super) async fn unpack_list<M: PackableMessage>(packed: Packed) -> Result<M,
         return Err((ErrorKind::LimitExceeded, text));
     }
     let size = WorkSize::small_if(packed.size.max(packed.zstd.len() as u64) <= INLINE_UNPACK_BYTES_MAX);
-    let unpacked = size.run(move || unpack_bytes(&packed)).await;
-    let unpacked =
-        unpacked.map_err(|error| (ErrorKind::Internal, format!("decompression failed: {error}")))?;
-    let list = unpacked.and_then(|bytes| M::decode(Bytes::from(bytes)).map_err(UnpackError::Message));
-    list.map_err(|error| (ErrorKind::Corrupt, format!("malformed response: {error}")))
+    let list = size.run(move || decode_list::<M>(&packed)).await;
+    list.map_err(|error| (ErrorKind::Internal, format!("decompression failed: {error}")))?
+}
+
+fn decode_list<M: PackableMessage>(packed: &Packed) -> Result<M, (ErrorKind, String)> {
+    let bytes = unpack_bytes(packed).map_err(malformed)?;
+    check_list::<M>(&bytes).map_err(|error| match error {
+        WeightError::TooLarge => (ErrorKind::LimitExceeded, error.to_string()),
+        WeightError::Malformed(_) => malformed(error),
+    })?;
+    M::decode(Bytes::from(bytes)).map_err(|error| malformed(UnpackError::Message(error)))
+}
+
+fn malformed(error: impl Display) -> (ErrorKind, String) {
+    (ErrorKind::Corrupt, format!("malformed response: {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use proto::pack::pack;
+    use proto::pack::{pack, pack_bytes};
+    use proto::scrape::TargetsResponse;
     use proto::store::StringsResponse;
 
     use super::*;
@@ -49,6 +63,13 @@ mod tests {
     fn a_small_list_needs_no_other_thread() {
         // There is no runtime here that could lend one.
         assert_eq!(unpack_list::<StringsResponse>(pack(&list(10))).now_or_never(), Some(Ok(list(10))));
+    }
+
+    #[tokio::test]
+    async fn a_short_list_of_very_many_empty_entries_is_refused() {
+        let packed = pack_bytes(&[0x0a_u8, 0].repeat(2_000_000));
+        let refused = unpack_list::<TargetsResponse>(packed).await;
+        assert_eq!(refused.err().map(|(kind, _)| kind), Some(ErrorKind::LimitExceeded));
     }
 
     #[tokio::test]
