@@ -9,6 +9,7 @@ use proto::thanos::store_client::StoreClient;
 use proto::thanos::{
     LabelMatcher, LabelNamesRequest, LabelValuesRequest, PartialResponseStrategy, SeriesRequest,
 };
+use proto::weight::{LIST_DECODED_BYTES_MAX, WARNING_BYTES, WeightError};
 use storage::{LabelRequest, LabelResponse, StorageError};
 use tonic::Status;
 
@@ -16,12 +17,31 @@ use super::endpoint::StoreEndpoint;
 use super::queried::{QueriedSource, QueriedStores};
 use super::select;
 
+/// Size of a listed series without its labels: its place in the list, and the counts of its shared bytes.
+const SERIES_BYTES: usize = size_of::<LabelSet>() + 2 * size_of::<usize>();
+
 /// One request to one store.
 struct ListCall<'a> {
     source: &'a QueriedSource,
     client: StoreClient<Channel>,
     matchers: Vec<LabelMatcher>,
     range: TimeRange,
+}
+
+/// The size of what one store has streamed for a list: the limit of a message does not bound their number.
+#[derive(Default)]
+struct StreamedSize {
+    bytes: usize,
+}
+
+impl StreamedSize {
+    fn add(&mut self, bytes: usize) -> Result<(), Status> {
+        self.bytes += bytes;
+        if self.bytes > LIST_DECODED_BYTES_MAX {
+            return Err(status(ErrorKind::LimitExceeded, WeightError::TooLarge.to_string()));
+        }
+        Ok(())
+    }
 }
 
 impl ListCall<'_> {
@@ -92,12 +112,14 @@ impl QueriedStores {
             };
             let mut stream = call.client.series(wire).await?.into_inner();
             let mut found = LabelResponse::whole(Vec::new());
+            let mut size = StreamedSize::default();
             let dropped: Vec<&str> = call.replica_labels().iter().map(String::as_str).collect();
             while let Some(message) = stream.message().await? {
                 let series = match message.result {
                     Some(Content::Series(series)) => vec![series],
                     Some(Content::Batch(batch)) => batch.series,
                     Some(Content::Warning(warning)) => {
+                        size.add(WARNING_BYTES + warning.len())?;
                         found.warnings.push(warning);
                         continue;
                     }
@@ -109,6 +131,7 @@ impl QueriedStores {
                     let labels = labels.without(&dropped);
                     let times = self.times(call.source, &labels);
                     if times.is_some_and(|times| !times.intersect(&request.range).is_empty()) {
+                        size.add(SERIES_BYTES + labels.as_bytes().len())?;
                         found.values.push(labels);
                     }
                 }
@@ -158,5 +181,18 @@ impl QueriedStores {
             }
         }
         Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_of_a_stream_share_one_limit() {
+        let mut size = StreamedSize::default();
+        let mut add = |bytes| size.add(bytes).map_err(|refusal| kind_of_status(&refusal));
+        assert_eq!(add(LIST_DECODED_BYTES_MAX), Ok(()));
+        assert_eq!(add(1), Err(ErrorKind::LimitExceeded));
     }
 }
