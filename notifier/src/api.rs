@@ -57,15 +57,19 @@ pub(crate) struct AlertmanagerApi {
 impl AlertmanagerApi {
     /// Returns the present state with its silences. Sorts all alerts and compiles new patterns: not for the async threads.
     fn snapshot(&self) -> (NotifierSnapshot, Arc<SilenceIndex>) {
+        let (view, silences) = self.indexed_view();
+        let setup = Arc::clone(&self.setup.borrow());
+        (NotifierSnapshot::new(view, setup, TimestampMs::now()), silences)
+    }
+
+    /// Returns the present view with its silences. Compiles new patterns: not for the async threads.
+    fn indexed_view(&self) -> (BookView, Arc<SilenceIndex>) {
         let mut kept = self.silences.lock();
         // Read under the lock: an older view would drop patterns that another request has just compiled.
         let view = self.view.borrow().clone();
         let index: &mut Arc<SilenceIndex> = &mut kept;
         Arc::make_mut(index).refresh(&view.state);
-        let silences = Arc::clone(index);
-        drop(kept);
-        let setup = Arc::clone(&self.setup.borrow());
-        (NotifierSnapshot::new(view, setup, TimestampMs::now()), silences)
+        (view, Arc::clone(index))
     }
 }
 

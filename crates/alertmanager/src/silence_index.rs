@@ -1,138 +1,217 @@
-//! Finds the silences that match an alert, without testing each.
+//! Finds the silences that match an alert, without testing each (`lookup`), and limits the tests that remain.
 //!
-//! Most silences name a value of a label, so they are looked up by their rarest one; the others are tested one by one. Patterns are compiled
-//! once and kept.
+//! Patterns are compiled once and kept.
 
-use std::collections::{BTreeMap, HashMap};
+mod lookup;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use config::alertmanager::AlertMatcher;
-use model::{LabelSet, MatchOp, TimestampMs};
+use model::{LabelSet, TimestampMs};
 
-use crate::silence::{SilenceId, StoredSilence};
+use self::lookup::{CompiledSet, SetLookup};
+use crate::silence::{SilenceDraft, SilenceId, SilenceMatcher, StoredSilence};
 use crate::state::AlertmanagerState;
 
-/// One set of matchers of a silence, compiled.
-#[derive(Clone, Debug)]
-struct CompiledSet {
-    matchers: Vec<AlertMatcher>,
-}
+/// The maximum number of matchers of silences that one alert may have to be tested with. Every plan tests every alert.
+const TESTED_MATCHERS_MAX: usize = 2000;
+/// The maximum number of silences that are named for one alert. A plan holds them for all alerts.
+const NAMED_SILENCES_MAX: usize = 100;
+
+/// The sets of matchers of one silence, compiled.
+type CompiledMatchers = Vec<Arc<[AlertMatcher]>>;
 
 /// The silences of a state, ready to be looked up. Clones share the compiled patterns.
 #[derive(Clone, Debug, Default)]
 pub struct SilenceIndex {
-    compiled: BTreeMap<SilenceId, (Arc<StoredSilence>, Vec<CompiledSet>)>,
-    /// By a label that must have a value: the silence, and which of its sets.
-    by_label: HashMap<(String, String), Vec<(SilenceId, usize)>>,
-    others: Vec<(SilenceId, usize)>,
-}
-
-impl CompiledSet {
-    /// Returns the names and values of the labels that an alert must have.
-    fn required_labels(&self) -> impl Iterator<Item = (&str, &str)> {
-        let required =
-            self.matchers.iter().filter(|matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty());
-        required.map(|matcher| (matcher.name.as_str(), matcher.value.as_str()))
-    }
+    /// Sorted by id.
+    compiled: Vec<(Arc<StoredSilence>, CompiledMatchers)>,
+    lookup: Arc<SetLookup>,
 }
 
 impl SilenceIndex {
-    /// Updates the index from a state. Costs little when few of them have changed.
+    /// Updates the index from a state. Costs little when no silence has changed, and compiles only new patterns.
     pub fn refresh(&mut self, state: &AlertmanagerState) {
-        let mut kept = std::mem::take(&mut self.compiled);
-        self.by_label.clear();
-        self.others.clear();
-        for silence in state.silences() {
-            let sets = match kept.remove(&silence.id) {
-                Some((known, sets)) if known.draft.matcher_sets == silence.draft.matcher_sets => sets,
-                _ => silence.draft.matcher_sets.iter().filter_map(|set| compile(set)).collect(),
-            };
-            self.compiled.insert(silence.id, (Arc::clone(silence), sets));
-        }
-        // Thousands of silences may share their first matcher, such as the alert's name, and differ in another.
-        let mut uses: HashMap<(&str, &str), usize> = HashMap::new();
-        for label in self.compiled.values().flat_map(|(_, sets)| sets).flat_map(CompiledSet::required_labels)
+        if self.compiled.iter().map(|(silence, _)| Arc::as_ptr(silence)).eq(state.silences().map(Arc::as_ptr))
         {
-            *uses.entry(label).or_default() += 1;
+            return;
         }
-        for (id, (_, sets)) in &self.compiled {
-            for (index, set) in sets.iter().enumerate() {
-                match set.required_labels().min_by_key(|label| uses[label]) {
-                    Some((name, value)) => {
-                        let label = (name.to_owned(), value.to_owned());
-                        self.by_label.entry(label).or_default().push((*id, index));
-                    }
-                    None => self.others.push((*id, index)),
-                }
-            }
+        let mut kept: HashMap<SilenceId, (Arc<StoredSilence>, CompiledMatchers)> =
+            self.compiled.drain(..).map(|entry| (entry.0.id, entry)).collect();
+        let mut sets = Vec::new();
+        for silence in state.silences() {
+            let matchers = match kept.remove(&silence.id) {
+                Some((known, matchers)) if known.draft.matcher_sets == silence.draft.matcher_sets => matchers,
+                _ => compile(&silence.draft),
+            };
+            sets.extend(sets_of(silence.id, &silence.draft, &matchers));
+            self.compiled.push((Arc::clone(silence), matchers));
         }
+        self.lookup = Arc::new(SetLookup::new(sets));
     }
 
-    /// Returns the silences that hide an alert at a time, sorted.
+    /// Returns the silences that hide an alert at a time, sorted; at most 100 of them.
     pub fn silenced_by(&self, labels: &LabelSet, at: TimestampMs) -> Vec<SilenceId> {
         if self.compiled.is_empty() {
             return Vec::new();
         }
-        let named =
-            labels.iter().filter_map(|(name, value)| self.by_label.get(&(name.to_owned(), value.to_owned())));
-        let matches = |(id, set): &&(SilenceId, usize)| {
-            self.compiled.get(id).is_some_and(|(silence, sets)| {
-                silence.draft.starts_at <= at
-                    && at < silence.draft.ends_at
-                    && AlertMatcher::all_match(&sets[*set].matchers, labels)
-            })
-        };
-        let mut found: Vec<SilenceId> =
-            named.flatten().chain(&self.others).filter(matches).map(|(id, _)| *id).collect();
+        let candidates = self.lookup.candidates(labels, at);
+        let matching =
+            candidates.filter(|set| set.starts_at <= at && AlertMatcher::all_match(&set.matchers, labels));
+        let mut found: Vec<SilenceId> = matching.map(|set| set.id).take(NAMED_SILENCES_MAX).collect();
         found.sort_unstable();
         found.dedup();
         found
     }
+
+    /// Checks that a silence would not make alerts too slow to test. It gets `new_id`, and replaces the `edited` one.
+    /// Costs as much as a refresh after a change.
+    ///
+    /// # Errors
+    /// A message for its author, if it raises the number of matchers that one alert is tested with beyond the limit.
+    pub fn check_room(
+        &self,
+        edited: Option<SilenceId>,
+        new_id: SilenceId,
+        draft: &SilenceDraft,
+        now: TimestampMs,
+    ) -> Result<(), String> {
+        // A repeated request finds its own silence.
+        let others = self.lookup.sets().iter().filter(|set| set.id != new_id && Some(set.id) != edited);
+        let sets: Vec<CompiledSet> = others.cloned().chain(sets_of(new_id, draft, &compile(draft))).collect();
+        let tested = SetLookup::new(sets).tested_matchers_max(now);
+        if tested <= TESTED_MATCHERS_MAX || tested <= self.lookup.tested_matchers_max(now) {
+            return Ok(());
+        }
+        Err(format!(
+            "an alert would be tested with up to {tested} matchers of silences (limit: {TESTED_MATCHERS_MAX}): \
+             expire silences, or add a matcher with a value that few other silences have"
+        ))
+    }
 }
 
-/// Compiles a set. One whose pattern this release cannot read matches nothing, so that no notification is lost.
-fn compile(set: &[crate::silence::SilenceMatcher]) -> Option<CompiledSet> {
-    let compile = |matcher: &crate::silence::SilenceMatcher| {
+/// Compiles the sets. One whose pattern this release cannot read matches nothing, so that no notification is lost.
+fn compile(draft: &SilenceDraft) -> CompiledMatchers {
+    let one = |matcher: &SilenceMatcher| {
         AlertMatcher::new(matcher.op, matcher.name.as_str(), matcher.value.as_str()).ok()
     };
-    set.iter().map(compile).collect::<Option<Vec<_>>>().map(|matchers| CompiledSet { matchers })
+    let sets = draft.matcher_sets.iter();
+    sets.filter_map(|set| set.iter().map(one).collect::<Option<Arc<[AlertMatcher]>>>()).collect()
+}
+
+fn sets_of(id: SilenceId, draft: &SilenceDraft, compiled: &[Arc<[AlertMatcher]>]) -> Vec<CompiledSet> {
+    let set = |matchers: &Arc<[AlertMatcher]>| CompiledSet {
+        id,
+        starts_at: draft.starts_at,
+        ends_at: draft.ends_at,
+        matchers: Arc::clone(matchers),
+    };
+    compiled.iter().map(set).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use model::MatchOp::{self, Equal, NotEqual, NotRegex, Regex};
+
     use super::*;
     use crate::command::AlertmanagerCommand;
-    use crate::silence::{SilenceDraft, SilenceMatcher};
 
-    #[test]
-    fn many_silences_share_their_first_matcher() {
-        let id = |number: u128| SilenceId(number.to_be_bytes());
-        let equal = |name: &str, value: &str| SilenceMatcher {
+    const NOW: TimestampMs = TimestampMs(5);
+    const END: TimestampMs = TimestampMs(10);
+
+    fn id(number: usize) -> SilenceId {
+        SilenceId((number as u128).to_be_bytes())
+    }
+
+    fn draft(matchers: &[(&str, MatchOp, &str)]) -> SilenceDraft {
+        let matcher = |&(name, op, value): &(&str, MatchOp, &str)| SilenceMatcher {
             name: name.to_owned(),
-            op: MatchOp::Equal,
+            op,
             value: value.to_owned(),
         };
+        SilenceDraft {
+            matcher_sets: vec![matchers.iter().map(matcher).collect()],
+            starts_at: TimestampMs(0),
+            ends_at: END,
+            created_by: String::new(),
+            comment: String::new(),
+            annotations: BTreeMap::new(),
+        }
+    }
+
+    /// Returns an index of silences whose ids count from 0.
+    fn index_of(drafts: impl IntoIterator<Item = SilenceDraft>) -> SilenceIndex {
         let mut state = AlertmanagerState::default();
-        for number in 0..5000_u128 {
-            let draft = SilenceDraft {
-                matcher_sets: vec![vec![equal("alertname", "Down"), equal("instance", &number.to_string())]],
-                starts_at: TimestampMs(0),
-                ends_at: TimestampMs(10),
-                created_by: String::new(),
-                comment: String::new(),
-                annotations: BTreeMap::new(),
-            };
+        for (number, draft) in drafts.into_iter().enumerate() {
             let silence = StoredSilence { id: id(number), draft, updated_at: TimestampMs(0) };
             state.apply(AlertmanagerCommand::Restore(silence)).expect("there is room");
         }
         let mut index = SilenceIndex::default();
         index.refresh(&state);
-        for number in 0..5000_u128 {
+        index
+    }
+
+    #[test]
+    fn many_silences_share_their_first_matcher() {
+        let silence = |number: usize| {
+            draft(&[("alertname", Equal, "Down"), ("instance", Equal, number.to_string().as_str())])
+        };
+        let index = index_of((0..5000).map(silence));
+        for number in 0..5000_usize {
             let instance = number.to_string();
             for (name, expected) in [("Down", vec![id(number)]), ("Slow", Vec::new())] {
                 let labels = LabelSet::from_pairs([("alertname", name), ("instance", instance.as_str())]);
-                assert_eq!(index.silenced_by(&labels, TimestampMs(5)), expected);
+                assert_eq!(index.silenced_by(&labels, NOW), expected);
             }
         }
+    }
+
+    #[test]
+    fn the_index_finds_what_testing_each_silence_finds() {
+        let mut matchers = Vec::new();
+        for op in [Equal, NotEqual, Regex, NotRegex] {
+            for value in
+                ["", "web", "web|db", "web|", "web.*", "w.+", "(?i)web.*", "é.*", ".*b", "web[0-9]{2}"]
+            {
+                matchers.push(AlertMatcher::new(op, "a", value).expect("a pattern"));
+            }
+        }
+        let index =
+            index_of(matchers.iter().map(|matcher| draft(&[("a", matcher.op, matcher.value.as_str())])));
+        for value in ["", "w", "web", "WEB", "web12", "db", "é", "aéé"] {
+            let labels = LabelSet::from_pairs([("a", value)]);
+            let expected: Vec<SilenceId> =
+                (0..matchers.len()).filter(|number| matchers[*number].matches(value)).map(id).collect();
+            assert_eq!(index.silenced_by(&labels, NOW), expected, "{value}");
+            assert!(index.silenced_by(&labels, END).is_empty(), "{value}");
+        }
+    }
+
+    #[test]
+    fn usual_patterns_are_looked_up() {
+        let patterns =
+            (100..200).flat_map(|number| [format!("web{number}.*"), format!("a{number}|b{number}")]);
+        let index = index_of(patterns.map(|pattern| draft(&[("instance", Regex, pattern.as_str())])));
+        // One prefix and one whole value.
+        assert_eq!(index.lookup.tested_matchers_max(NOW), 2);
+    }
+
+    #[test]
+    fn silences_that_every_alert_is_tested_with_are_limited() {
+        let broad = draft(&[("a", NotEqual, "x")]);
+        let index = index_of(vec![broad.clone(); TESTED_MATCHERS_MAX]);
+        let new_id = id(TESTED_MATCHERS_MAX);
+        let refusal = index.check_room(None, new_id, &broad, NOW).expect_err("there is no room");
+        assert!(refusal.contains("up to 2001 matchers"), "{refusal}");
+        assert_eq!(index.check_room(Some(id(0)), new_id, &broad, NOW), Ok(()));
+        assert_eq!(index.check_room(None, id(0), &broad, NOW), Ok(()));
+        let later = SilenceDraft { ends_at: TimestampMs(20), ..broad };
+        assert_eq!(index.check_room(None, new_id, &later, END), Ok(()));
+
+        let named: Vec<SilenceId> = (0..NAMED_SILENCES_MAX).map(id).collect();
+        assert_eq!(index.silenced_by(&LabelSet::empty(), NOW), named);
     }
 }

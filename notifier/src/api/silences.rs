@@ -81,6 +81,14 @@ pub(super) async fn post(
         id => Some(id.parse().map_err(|_| not_found())?),
     };
     let new_id = given_id.unwrap_or_else(|| SilenceId::from_random(Uuid::new_v4().into_bytes()));
+    // Not checked by the state: replicas of different releases must apply the same commands.
+    let checking = Arc::clone(&api);
+    let checked = service::blocking(move || {
+        let (_, silences) = checking.indexed_view();
+        silences.check_room(edited, new_id, &draft, now).map(|()| draft)
+    });
+    let draft =
+        checked.await?.map_err(|fault| ApiFault::content(format!("Failed to create silence: {fault}")))?;
     match api.book.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
         CommandResult::Silence(id) => Ok(answer(&json!({ "silenceID": id.to_string() }))),
         CommandResult::Done => Ok(answer(&json!({ "silenceID": new_id.to_string() }))),

@@ -53,6 +53,11 @@ impl AlertMatcher {
         Ok(Self { name: name.into(), op, value, pattern })
     }
 
+    /// Returns the compiled pattern of `=~` and `!~`.
+    pub fn pattern(&self) -> Option<&Regexp> {
+        self.pattern.as_ref()
+    }
+
     /// Returns about how many bytes the compiled pattern takes; 0 without one.
     pub fn pattern_size_bytes(&self) -> usize {
         self.pattern.as_ref().map_or(0, Regexp::size_bytes)
