@@ -129,7 +129,7 @@ pub fn build<S: SeriesInput>(
 }
 
 /// Builds the block that [`build`] does, in anonymous files of a directory: besides `series.parquet`, memory
-/// holds about 150 bytes per series and each label string once.
+/// holds about 50 bytes per series, 4 per label, and each label string once.
 ///
 /// # Errors
 /// Fails like [`build`].
@@ -155,14 +155,13 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
-    let EncodedSeries { mut table, mut facts, mut values, values_bytes } =
+    let EncodedSeries { mut table, facts, mut values, values_bytes } =
         EncodedSeries::encode(spec, series, values)?;
     let sort_labels = table.sort_labels();
     let (rows, twins) = table.rows(&sort_labels);
     if let Some((twin, _)) = twins {
         return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()));
     }
-    facts = rows.iter().map(|row| facts[*row as usize]).collect();
     let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
     rows.iter().for_each(|row| hash.push(&table.label_set(*row as usize)));
@@ -184,6 +183,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
         return Err(not_spooled(error));
     }
     let (sink, written) = written?;
+    drop(values);
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
     let (meta, series_bytes) = seal(spec, &identity, &table, order, &facts, &written)?;
     Ok((meta, series_bytes, sink))

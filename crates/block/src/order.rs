@@ -24,14 +24,17 @@ pub(crate) struct LabelCell {
     pub(crate) value: u32,
 }
 
-/// The labels of many series with every text numbered: eight bytes per label, and each text once.
+/// The labels of many series with every text numbered: four bytes per label, and each text once.
 pub(crate) struct LabelTable {
     /// Label names, ascending.
     pub(crate) names: Vec<Box<str>>,
     /// Values of each name, ascending.
     pub(crate) values: Vec<Vec<Box<str>>>,
+    /// Each different label, ascending.
+    pairs: Vec<LabelCell>,
     starts: Vec<usize>,
-    cells: Vec<LabelCell>,
+    /// Positions in `pairs`.
+    cells: Vec<u32>,
 }
 
 /// Texts in the order of their first appearance.
@@ -70,15 +73,18 @@ impl TextInterner {
 /// Gathers the labels of series, one after the other, for a [`LabelTable`].
 pub(crate) struct LabelTableBuilder {
     names: TextInterner,
-    /// The values of each label name.
-    values: Vec<TextInterner>,
+    /// The values of each label name, and the position of each in `pairs`.
+    values: Vec<(TextInterner, Vec<u32>)>,
+    /// Each different label, in the order of its first appearance.
+    pairs: Vec<LabelCell>,
     starts: Vec<usize>,
-    cells: Vec<LabelCell>,
+    cells: Vec<u32>,
 }
 
 impl Default for LabelTableBuilder {
     fn default() -> Self {
-        Self { names: TextInterner::default(), values: Vec::new(), starts: vec![0], cells: Vec::new() }
+        let names = TextInterner::default();
+        Self { names, values: Vec::new(), pairs: Vec::new(), starts: vec![0], cells: Vec::new() }
     }
 }
 
@@ -88,20 +94,26 @@ impl LabelTableBuilder {
         for (name, value) in labels {
             let name = self.names.number(name);
             if name as usize == self.values.len() {
-                self.values.push(TextInterner::default());
+                self.values.push(Default::default());
             }
-            let value = self.values[name as usize].number(value);
-            self.cells.push(LabelCell { name, value });
+            let (values, pairs) = &mut self.values[name as usize];
+            let value = values.number(value);
+            if value as usize == pairs.len() {
+                pairs.push(
+                    u32::try_from(self.pairs.len()).expect("2^32 different labels do not fit in memory"),
+                );
+                self.pairs.push(LabelCell { name, value });
+            }
+            self.cells.push(pairs[value as usize]);
         }
         self.starts.push(self.cells.len());
     }
 
     /// Returns whether the labels of a series, by its number, are these.
     pub(crate) fn are_labels_of(&self, series: usize, labels: &LabelSet) -> bool {
-        let text = |cell: &LabelCell| {
-            let name = cell.name as usize;
-            let values = &self.values[cell.name as usize].texts;
-            (&*self.names.texts[name], &*values[cell.value as usize])
+        let text = |pair: &u32| {
+            let LabelCell { name, value } = self.pairs[*pair as usize];
+            (&*self.names.texts[name as usize], &*self.values[name as usize].0.texts[value as usize])
         };
         self.cells[self.starts[series]..self.starts[series + 1]].iter().map(text).eq(labels.iter())
     }
@@ -113,20 +125,19 @@ impl LabelTableBuilder {
 
     /// Sorts all strings and returns the table.
     pub(crate) fn finish(self) -> LabelTable {
-        let Self { names, values, starts, mut cells } = self;
+        let Self { names, values, mut pairs, starts, cells } = self;
         let (sorted_names, name_ranks) = names.sorted();
         let mut sorted_values = vec![Vec::new(); sorted_names.len()];
-        let mut value_ranks = Vec::with_capacity(values.len());
-        for (number, interner) in values.into_iter().enumerate() {
+        for (name, (interner, positions)) in name_ranks.into_iter().zip(values) {
             let (texts, ranks) = interner.sorted();
-            sorted_values[name_ranks[number] as usize] = texts;
-            value_ranks.push(ranks);
+            sorted_values[name as usize] = texts;
+            for (pair, value) in positions.into_iter().zip(ranks) {
+                pairs[pair as usize] = LabelCell { name, value };
+            }
         }
-        for cell in &mut cells {
-            cell.value = value_ranks[cell.name as usize][cell.value as usize];
-            cell.name = name_ranks[cell.name as usize];
-        }
-        LabelTable { names: sorted_names, values: sorted_values, starts, cells }
+        let mut table = LabelTable { names: sorted_names, values: sorted_values, pairs, starts, cells };
+        table.renumber(&(0..table.names.len() as u32).collect::<Vec<_>>());
+        table
     }
 }
 
@@ -140,8 +151,8 @@ impl LabelTable {
 
     /// Returns the label set of one series.
     pub(crate) fn label_set(&self, series: usize) -> LabelSet {
-        let text = |cell: &LabelCell| (&*self.names[cell.name as usize], self.value(*cell));
-        LabelSet::from_sorted(self.cells(series).iter().map(text)).expect("it was a label set")
+        let text = |cell: LabelCell| (&*self.names[cell.name as usize], self.value(cell));
+        LabelSet::from_sorted(self.cells(series).map(text)).expect("it was a label set")
     }
 
     /// Returns the value of a label.
@@ -155,15 +166,26 @@ impl LabelTable {
     }
 
     /// Returns the labels of one series, by name.
-    pub(crate) fn cells(&self, series: usize) -> &[LabelCell] {
+    pub(crate) fn cells(&self, series: usize) -> impl Iterator<Item = LabelCell> {
+        self.pairs_of(series).iter().map(|pair| self.pairs[*pair as usize])
+    }
+
+    /// Returns the position of a series' value of a label.
+    pub(crate) fn value_of(&self, series: usize, name: u32) -> Option<u32> {
+        let own = self.pairs_of(series);
+        let at = own.binary_search_by_key(&name, |pair| self.pairs[*pair as usize].name).ok()?;
+        Some(self.pairs[own[at] as usize].value)
+    }
+
+    fn pairs_of(&self, series: usize) -> &[u32] {
         &self.cells[self.starts[series]..self.starts[series + 1]]
     }
 
     /// Returns how many series have each label name.
     pub(crate) fn frequencies(&self) -> Vec<usize> {
         let mut frequencies = vec![0; self.names.len()];
-        for cell in &self.cells {
-            frequencies[cell.name as usize] += 1;
+        for pair in &self.cells {
+            frequencies[self.pairs[*pair as usize].name as usize] += 1;
         }
         frequencies
     }
@@ -179,10 +201,9 @@ impl LabelTable {
         let mut metrics_of_name = vec![0usize; self.names.len()];
         let mut metrics = HashSet::new();
         for series in 0..self.len() {
-            let cells = self.cells(series);
-            let metric = cells.iter().find(|cell| Some(cell.name) == metric_name).map(|cell| cell.value);
+            let metric = metric_name.and_then(|name| self.value_of(series, name));
             metrics.insert(metric);
-            for cell in cells {
+            for cell in self.cells(series) {
                 if seen.insert((cell.name, metric)) {
                     metrics_of_name[cell.name as usize] += 1;
                 }
@@ -210,39 +231,34 @@ impl LabelTable {
     /// Returns the series in row order, and the positions of two series with the same labels, if there are any.
     /// It reorders the table's cells in place to compare them, and restores them before it returns.
     pub(crate) fn rows(&mut self, sort_labels: &[u32]) -> (Vec<u32>, Option<(u32, u32)>) {
-        let mut rank_of_name = vec![0u32; self.names.len()];
-        for (rank, name) in sort_labels.iter().enumerate() {
-            rank_of_name[*name as usize] = rank as u32;
-        }
-        self.rename(&rank_of_name);
+        // Where two rows first differ, the one that lacks the label comes first: it has a later name there, or ends.
+        // So later names get lower numbers, and rows compare from their highest number down.
+        self.renumber(&sort_labels.iter().rev().copied().collect::<Vec<_>>());
         let mut rows: Vec<u32> = (0..self.len() as u32).collect();
-        let key = |series: u32| self.cells(series as usize);
-        rows.sort_unstable_by(|a, b| compare(key(*a), key(*b)).then(a.cmp(b)));
-        let twins = rows.windows(2).find(|pair| key(pair[0]) == key(pair[1])).map(|pair| (pair[0], pair[1]));
-        self.rename(sort_labels);
+        let key = |series: u32| self.pairs_of(series as usize).iter().rev();
+        rows.sort_unstable_by(|a, b| key(*a).cmp(key(*b)).then(a.cmp(b)));
+        let twins = rows.windows(2).find(|pair| key(pair[0]).eq(key(pair[1]))).map(|pair| (pair[0], pair[1]));
+        self.renumber(&(0..self.names.len() as u32).collect::<Vec<_>>());
         (rows, twins)
     }
 
-    /// Renumbers the names, and sorts the cells of each series by the new numbers.
-    fn rename(&mut self, numbers: &[u32]) {
-        for cell in &mut self.cells {
-            cell.name = numbers[cell.name as usize];
+    /// Orders the pairs by name, in the order given, and then by value; and sorts the cells of each series.
+    fn renumber(&mut self, names: &[u32]) {
+        let mut firsts = vec![0; self.names.len()];
+        let mut pairs = Vec::with_capacity(self.pairs.len());
+        for &name in names {
+            firsts[name as usize] = pairs.len() as u32;
+            pairs.extend((0..self.values[name as usize].len() as u32).map(|value| LabelCell { name, value }));
         }
+        for pair in &mut self.cells {
+            let LabelCell { name, value } = self.pairs[*pair as usize];
+            *pair = firsts[name as usize] + value;
+        }
+        self.pairs = pairs;
         for bounds in self.starts.windows(2) {
-            self.cells[bounds[0]..bounds[1]].sort_unstable_by_key(|cell| cell.name);
+            self.cells[bounds[0]..bounds[1]].sort_unstable();
         }
     }
-}
-
-/// Compares two rows by their labels in sort order; the row that lacks the label where they first differ comes first.
-fn compare(a: &[LabelCell], b: &[LabelCell]) -> std::cmp::Ordering {
-    for (a, b) in a.iter().zip(b) {
-        let order = b.name.cmp(&a.name).then(a.value.cmp(&b.value));
-        if order.is_ne() {
-            return order;
-        }
-    }
-    a.len().cmp(&b.len())
 }
 
 #[cfg(test)]

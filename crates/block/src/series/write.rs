@@ -77,7 +77,7 @@ impl LabelColumns {
     }
 }
 
-/// Returns the file's bytes and how many of them at its end are page index and footer.
+/// Returns the file's bytes and how many of them at its end are page index and footer. `facts` are in the order of the table.
 ///
 /// # Errors
 /// A message when the library refuses.
@@ -203,24 +203,21 @@ fn write_columns<W: std::io::Write + Send>(
             .map(|value| ByteArray::from(Bytes::copy_from_slice(value.as_bytes())))
             .collect();
         write_optional(group, rows, |series| {
-            let cells = table.cells(series as usize);
-            let cell = cells.binary_search_by_key(name, |cell| cell.name).ok()?;
-            Some(values[cells[cell].value as usize].clone())
+            Some(values[table.value_of(series as usize, *name)? as usize].clone())
         })?;
     }
     if columns.has_rest() {
         write_optional(group, rows, |series| {
-            let rest =
-                table.cells(series as usize).iter().filter(|cell| !columns.has_column[cell.name as usize]);
-            let texts = rest.map(|cell| (&*table.names[cell.name as usize], table.value(*cell)));
+            let rest = table.cells(series as usize).filter(|cell| !columns.has_column[cell.name as usize]);
+            let texts = rest.map(|cell| (&*table.names[cell.name as usize], table.value(cell)));
             let rest = LabelSet::from_sorted(texts).expect("a subset of a label set");
             (!rest.is_empty()).then(|| ByteArray::from(Bytes::copy_from_slice(rest.as_bytes())))
         })?;
     }
-    write_required::<Int32Type, _>(group, facts, |row| row.kinds)?;
-    write_required::<Int64Type, _>(group, facts, |row| row.first_ms.0)?;
-    write_required::<Int64Type, _>(group, facts, |row| row.last_ms.0)?;
-    write_required::<Int32Type, _>(group, facts, |row| row.samples)
+    write_required::<Int32Type, _>(group, rows, facts, |row| row.kinds)?;
+    write_required::<Int64Type, _>(group, rows, facts, |row| row.first_ms.0)?;
+    write_required::<Int64Type, _>(group, rows, facts, |row| row.last_ms.0)?;
+    write_required::<Int32Type, _>(group, rows, facts, |row| row.samples)
 }
 
 fn next_column_missing() -> parquet::errors::ParquetError {
@@ -244,12 +241,13 @@ fn write_optional<W: std::io::Write + Send>(
 
 fn write_required<T: DataType, W: std::io::Write + Send>(
     group: &mut SerializedRowGroupWriter<'_, W>,
+    rows: &[u32],
     facts: &[SeriesRow],
     value_of: impl Fn(&SeriesRow) -> T::T,
 ) -> parquet::errors::Result<()> {
     let mut column = group.next_column()?.ok_or_else(next_column_missing)?;
-    for batch in facts.chunks(BATCH_ROWS) {
-        let values: Vec<T::T> = batch.iter().map(&value_of).collect();
+    for batch in rows.chunks(BATCH_ROWS) {
+        let values: Vec<T::T> = batch.iter().map(|series| value_of(&facts[*series as usize])).collect();
         column.typed::<T>().write_batch(&values, None, None)?;
     }
     column.close()
