@@ -12,14 +12,18 @@ pub(crate) const PEEKED_BITS: u32 = 57;
 ///
 /// The last bits wait in a word until it is full, so that most appends do not touch the heap: with a million series the
 /// cost of an append is the cache lines it misses.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct BitWriter {
     /// Whole words, highest byte first.
     bytes: Vec<u8>,
-    /// The low `waiting_len` bits come next.
+    /// The bits below its highest one come next. A field for their number would take a word in every series.
     waiting: u64,
-    /// How many bits of the word are filled; below 64.
-    waiting_len: u8,
+}
+
+impl Default for BitWriter {
+    fn default() -> Self {
+        Self { bytes: Vec::new(), waiting: 1 }
+    }
 }
 
 impl BitWriter {
@@ -30,22 +34,25 @@ impl BitWriter {
         let mut last = [0; 8];
         last[..rest.len()].copy_from_slice(rest);
         let waiting = u64::from_be_bytes(last).unbounded_shr(64 - waiting_len);
-        Self { bytes: words.to_vec(), waiting, waiting_len: waiting_len as u8 }
+        Self { bytes: words.to_vec(), waiting: 1 << waiting_len | waiting }
+    }
+
+    /// Returns how many bits wait; below 64.
+    fn waiting_len(&self) -> u32 {
+        63 - self.waiting.leading_zeros()
     }
 
     /// Appends the low `count` bits of `value`, `count` from 1 to 64.
     pub(crate) fn push(&mut self, value: u64, count: u32) {
         let value = value & (u64::MAX >> (64 - count));
-        let room = 64 - u32::from(self.waiting_len);
+        let room = 64 - self.waiting_len();
         if count < room {
             self.waiting = self.waiting << count | value;
-            self.waiting_len += count as u8;
             return;
         }
         let rest = count - room;
         self.push_word(self.waiting.unbounded_shl(room) | (value >> rest));
-        self.waiting = value & ((1 << rest) - 1);
-        self.waiting_len = rest as u8;
+        self.waiting = 1 << rest | value & ((1 << rest) - 1);
     }
 
     fn push_word(&mut self, word: u64) {
@@ -58,14 +65,14 @@ impl BitWriter {
 
     /// Returns how many bytes [`BitWriter::write_to`] appends.
     pub(crate) fn len_bytes(&self) -> usize {
-        self.bytes.len() + usize::from(self.waiting_len).div_ceil(8)
+        self.bytes.len() + self.waiting_len().div_ceil(8) as usize
     }
 
     /// Appends all bits to a buffer, padded with zeros to a byte.
     pub(crate) fn write_to(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.bytes);
-        let last = self.waiting.unbounded_shl(64 - u32::from(self.waiting_len)).to_be_bytes();
-        out.extend_from_slice(&last[..usize::from(self.waiting_len).div_ceil(8)]);
+        let last = self.waiting.unbounded_shl(64 - self.waiting_len()).to_be_bytes();
+        out.extend_from_slice(&last[..self.waiting_len().div_ceil(8) as usize]);
     }
 
     /// Reads the first and the last byte; the processor fetches their neighbours by itself.

@@ -6,10 +6,10 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use chunk::{ChunkError, encode_run, runs};
 use model::{SampleValue, Samples, TimestampMs};
 
+use crate::chunk_table::{ChunkTable, SealedChunk};
 use crate::spool::{ChunkSpool, SpoolPlace};
 
 /// Maximum number of samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
@@ -23,49 +23,7 @@ const LENGTH_MAX: usize = (1 << 24) - 1;
 
 /// The sealed chunks of one series. Each must be released to the spool, as [`ChunkLog::drop_before`] does.
 #[derive(Debug, Default)]
-pub(crate) struct ChunkLog(Vec<SealedChunk>);
-
-/// One chunk of a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SealedChunk {
-    pub(crate) start_ms: TimestampMs,
-    /// From the first sample to the last.
-    span_ms: u32,
-    place: SpoolPlace,
-    /// Length in bytes, and the number of samples in the lowest 8 bits.
-    size: u32,
-}
-
-impl SealedChunk {
-    /// Returns the last sample's time.
-    pub(crate) fn end_ms(&self) -> TimestampMs {
-        self.start_ms + i64::from(self.span_ms)
-    }
-
-    pub(crate) fn samples(&self) -> u32 {
-        self.size & 0xff
-    }
-
-    /// Returns the number of its segment, where it begins there, and its length.
-    pub(crate) fn extent(&self) -> (u32, Range<usize>) {
-        let offset = self.place.offset as usize;
-        (self.place.segment, offset..offset + self.length())
-    }
-
-    fn length(&self) -> usize {
-        (self.size >> 8) as usize
-    }
-
-    /// Returns the chunk itself.
-    pub(crate) fn data<'a>(&self, spool: &'a ChunkSpool) -> &'a [u8] {
-        spool.bytes(self.place, self.length())
-    }
-
-    /// Returns the chunk itself, to keep; `None` while it must be copied.
-    pub(crate) fn shared(&self, spool: &ChunkSpool) -> Option<Bytes> {
-        spool.shared(self.place, self.length())
-    }
-}
+pub(crate) struct ChunkLog(ChunkTable);
 
 /// The bytes of sealed chunks, and the buffers to encode and decode them.
 #[derive(Debug)]
@@ -109,71 +67,66 @@ impl DecodeBuffer {
 impl ChunkLog {
     /// Seals samples and appends them, in chunks of at most [`CHUNK_SAMPLES`]. They must be later than all before.
     pub(crate) fn push(&mut self, samples: &Samples, spool: &mut ChunkSpool) {
-        for run in runs(samples) {
-            for from in run.clone().step_by(CHUNK_SAMPLES) {
-                self.push_run(samples, from..run.end.min(from + CHUNK_SAMPLES), spool);
-            }
-        }
+        self.0.splice(self.len()..self.len(), &seal(samples, spool));
     }
 
-    /// Seals one run; in halves, should it be too long for a [`SealedChunk`] in time or in bytes.
-    fn push_run(&mut self, samples: &Samples, run: Range<usize>, spool: &mut ChunkSpool) {
-        let span_ms = samples.timestamps[run.end - 1].0.abs_diff(samples.timestamps[run.start].0);
-        let fits = u32::try_from(span_ms).is_ok();
-        let chunk = fits.then(|| encode_run(samples, run.clone())).filter(|c| c.data.len() <= LENGTH_MAX);
-        match chunk {
-            Some(chunk) => {
-                let place = spool.put(&chunk.data);
-                let length = chunk.data.len() as u32;
-                let span_ms = span_ms as u32;
-                let size = length << 8 | chunk.samples;
-                self.0.reserve_exact(1);
-                self.0.push(SealedChunk { start_ms: chunk.start_ms, span_ms, place, size });
-            }
-            None => {
-                assert!(run.len() > 1, "one sample is shorter than a chunk may be");
-                let middle = run.start + run.len() / 2;
-                self.push_run(samples, run.start..middle, spool);
-                self.push_run(samples, middle..run.end, spool);
-            }
-        }
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = SealedChunk> {
+        self.0.iter_from(0)
     }
 
-    pub(crate) fn chunks(&self) -> &[SealedChunk] {
-        &self.0
+    /// Iterates over the chunks that do not end before a time.
+    pub(crate) fn chunks_from(&self, from_ms: TimestampMs) -> impl Iterator<Item = SealedChunk> {
+        self.0.iter_from(self.count_before(from_ms))
+    }
+
+    fn count_before(&self, end_ms: TimestampMs) -> usize {
+        self.0.partition_point(|chunk| chunk.end_ms() < end_ms)
+    }
+
+    pub(crate) fn last(&self) -> Option<SealedChunk> {
+        self.0.get(self.len().checked_sub(1)?)
     }
 
     pub(crate) fn samples(&self) -> u64 {
-        self.0.iter().map(|chunk| u64::from(chunk.samples())).sum()
+        self.chunks().map(|chunk| u64::from(chunk.samples())).sum()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 
     pub(crate) fn first_ms(&self) -> Option<TimestampMs> {
-        self.0.first().map(|chunk| chunk.start_ms)
+        self.0.get(0).map(|chunk| chunk.start_ms)
     }
 
     /// Returns where the first chunk begins that does not end before a time.
     pub(crate) fn first_ms_from(&self, from_ms: TimestampMs) -> Option<TimestampMs> {
-        self.0.get(self.0.partition_point(|chunk| chunk.end_ms() < from_ms)).map(|chunk| chunk.start_ms)
+        self.chunks_from(from_ms).next().map(|chunk| chunk.start_ms)
     }
 
     /// Returns the chunk whose span holds a time.
     pub(crate) fn find(&self, time_ms: TimestampMs) -> Option<SealedChunk> {
-        let at = self.0.partition_point(|chunk| chunk.end_ms() < time_ms);
-        self.0.get(at).copied().filter(|chunk| chunk.start_ms <= time_ms)
+        self.chunks_from(time_ms).next().filter(|chunk| chunk.start_ms <= time_ms)
     }
 
     /// Drops the chunks that end before a time; returns how many samples they held.
     pub(crate) fn drop_before(&mut self, end_ms: TimestampMs, spool: &mut ChunkSpool) -> u64 {
-        let count = self.0.partition_point(|chunk| chunk.end_ms() < end_ms);
-        if count == 0 {
-            return 0;
+        let count = self.count_before(end_ms);
+        if count == 0 { 0 } else { self.replace(0..count, &[], spool) }
+    }
+
+    /// Replaces chunks, and releases their bytes; returns how many samples they held.
+    fn replace(&mut self, range: Range<usize>, chunks: &[SealedChunk], spool: &mut ChunkSpool) -> u64 {
+        let mut samples = 0;
+        for chunk in self.0.iter_from(range.start).take(range.len()) {
+            spool.release(chunk.place);
+            samples += u64::from(chunk.samples());
         }
-        let samples = self.0.drain(..count).map(|chunk| release(&chunk, spool)).sum();
-        self.0.shrink_to_fit();
+        self.0.splice(range, chunks);
         samples
     }
 
@@ -184,12 +137,12 @@ impl ChunkLog {
         let times = &samples.timestamps;
         let Some(first_ms) = times.first() else { return };
         let Some(last_ms) = times.last() else { return };
-        let before = self.0.partition_point(|chunk| chunk.end_ms() < *first_ms);
+        let before = self.count_before(*first_ms);
         let after = self.0.partition_point(|chunk| chunk.start_ms <= *last_ms);
-        let has_room = |chunk: &SealedChunk| chunk.samples() as usize + times.len() <= CHUNK_SAMPLES;
-        let from = if before > 0 && has_room(&self.0[before - 1]) { before - 1 } else { before };
+        let has_room = |chunk: SealedChunk| chunk.samples() as usize + times.len() <= CHUNK_SAMPLES;
+        let from = before.checked_sub(1).filter(|at| self.0.get(*at).is_some_and(has_room)).unwrap_or(before);
         let mut all = samples.clone();
-        for chunk in &self.0[from..after] {
+        for chunk in self.0.iter_from(from).take(after - from) {
             let opened = chunk::decode(chunk.data(spool), &mut all);
             opened.expect("chunks are checked when they enter the head");
         }
@@ -197,17 +150,12 @@ impl ChunkLog {
         order.sort_unstable_by_key(|at| all.timestamps[*at]);
         let mut merged = Samples::default();
         merged.extend_from(&all, order.into_iter());
-        let mut sealed = Self::default();
-        sealed.push(&merged, spool);
-        for chunk in self.0.splice(from..after, sealed.0) {
-            release(&chunk, spool);
-        }
-        self.0.shrink_to_fit();
+        self.replace(from..after, &seal(&merged, spool), spool);
     }
 
     /// Appends the table that [`rows`] reads.
     pub(crate) fn write_table(&self, out: &mut Vec<u8>) {
-        for chunk in &self.0 {
+        for chunk in self.chunks() {
             out.extend_from_slice(&chunk.start_ms.0.to_le_bytes());
             for field in [chunk.span_ms, chunk.size, chunk.place.segment, chunk.place.offset] {
                 out.extend_from_slice(&field.to_le_bytes());
@@ -226,19 +174,46 @@ impl ChunkLog {
             is_true.then(|| spool.restore_chunk(row.place, row.length()))??;
             chunks.push(row);
         }
-        Some(Self(chunks))
+        let mut log = Self::default();
+        log.0.splice(0..0, &chunks);
+        Some(log)
     }
 
     /// Returns how much heap memory it holds, without the chunks themselves.
     pub(crate) fn size_bytes(&self) -> usize {
-        self.0.capacity() * size_of::<SealedChunk>()
+        self.0.size_bytes()
     }
 }
 
-/// Releases a chunk's bytes; returns how many samples it held.
-fn release(chunk: &SealedChunk, spool: &mut ChunkSpool) -> u64 {
-    spool.release(chunk.place);
-    u64::from(chunk.samples())
+/// Encodes samples into the spool, in chunks of at most [`CHUNK_SAMPLES`].
+fn seal(samples: &Samples, spool: &mut ChunkSpool) -> Vec<SealedChunk> {
+    let mut chunks = Vec::new();
+    for run in runs(samples) {
+        for from in run.clone().step_by(CHUNK_SAMPLES) {
+            seal_run(samples, from..run.end.min(from + CHUNK_SAMPLES), spool, &mut chunks);
+        }
+    }
+    chunks
+}
+
+/// Seals one run; in halves, should it be too long for a [`SealedChunk`] in time or in bytes.
+fn seal_run(samples: &Samples, run: Range<usize>, spool: &mut ChunkSpool, out: &mut Vec<SealedChunk>) {
+    let span_ms = samples.timestamps[run.end - 1].0.abs_diff(samples.timestamps[run.start].0);
+    let fits = u32::try_from(span_ms).is_ok();
+    let chunk = fits.then(|| encode_run(samples, run.clone())).filter(|c| c.data.len() <= LENGTH_MAX);
+    match chunk {
+        Some(chunk) => {
+            let place = spool.put(&chunk.data);
+            let size = (chunk.data.len() as u32) << 8 | chunk.samples;
+            out.push(SealedChunk { start_ms: chunk.start_ms, span_ms: span_ms as u32, place, size });
+        }
+        None => {
+            assert!(run.len() > 1, "one sample is shorter than a chunk may be");
+            let middle = run.start + run.len() / 2;
+            seal_run(samples, run.start..middle, spool, out);
+            seal_run(samples, middle..run.end, spool, out);
+        }
+    }
 }
 
 /// Reads a table that [`ChunkLog::write_table`] wrote; `None` when it ends within a row, or when a time overflows.
@@ -331,7 +306,7 @@ mod tests {
     }
 
     fn sizes(log: &ChunkLog) -> Vec<u32> {
-        log.chunks().iter().map(SealedChunk::samples).collect()
+        log.chunks().map(|chunk| chunk.samples()).collect()
     }
 
     #[test]
@@ -357,7 +332,7 @@ mod tests {
         assert_eq!(times(&log, &mut store), expected);
         let mut small = log_of(&[10, 20], &mut store);
         small.insert(&floats(&[30, 40]), &mut store.spool);
-        assert_eq!((times(&small, &mut store), small.chunks().len()), (vec![10, 20, 30, 40], 1));
+        assert_eq!((times(&small, &mut store), small.len()), (vec![10, 20, 30, 40], 1));
     }
 
     #[test]

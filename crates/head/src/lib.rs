@@ -21,6 +21,7 @@ mod bases;
 mod blocks;
 mod cardinality;
 mod chunk_log;
+mod chunk_table;
 mod error;
 mod exemplars;
 mod freeze;

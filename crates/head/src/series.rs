@@ -12,7 +12,8 @@ use bytes::Bytes;
 use chunk::{EncodedChunk, OpenChunk, OpenRun};
 use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
-use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore, SealedChunk};
+use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore};
+use crate::chunk_table::SealedChunk;
 use crate::late::LateSamples;
 use crate::schedule::FirstChunk;
 use crate::spool::ChunkSpool;
@@ -129,11 +130,11 @@ impl MemSeries {
         self.sealed.samples() + self.open.len() as u64 + late
     }
 
-    /// Returns how many chunks it has. Linear in their number.
+    /// Returns how many chunks it has.
     pub(crate) fn chunks(&self) -> u64 {
         let late = self.late.as_ref();
-        let late = late.map_or(0, |late| late.log().chunks().len() + usize::from(!late.waiting().is_empty()));
-        (self.sealed.chunks().len() + usize::from(!self.open.is_empty()) + late) as u64
+        let late = late.map_or(0, |late| late.log().len() + usize::from(!late.waiting().is_empty()));
+        (self.sealed.len() + usize::from(!self.open.is_empty()) + late) as u64
     }
 
     /// Appends a sample later than the newest.
@@ -215,7 +216,7 @@ impl MemSeries {
 
     /// Loads into the processor's cache what a copy of its newest chunks reads.
     pub(crate) fn prefetch(&self) {
-        std::hint::black_box(self.sealed.chunks().last().map(|chunk| chunk.start_ms));
+        std::hint::black_box(self.sealed.last().map(|chunk| chunk.start_ms));
         if let OpenRun::Floats(open) = &self.open {
             open.prefetch();
         }
@@ -255,9 +256,10 @@ impl MemSeries {
         let start_ms = range.start;
         let end_ms = range.end;
         let late = self.late.as_deref();
-        let sealed = self.sealed.chunks().iter().chain(late.into_iter().flat_map(|late| late.log().chunks()));
-        for chunk in sealed.filter(|chunk| chunk.start_ms <= end_ms && chunk.end_ms() >= start_ms) {
-            out.push_sealed(chunk, spool);
+        for log in std::iter::once(&self.sealed).chain(late.map(LateSamples::log)) {
+            for chunk in log.chunks_from(start_ms).take_while(|chunk| chunk.start_ms <= end_ms) {
+                out.push_sealed(&chunk, spool);
+            }
         }
         if let Some(late) = late {
             let waiting = late.waiting();

@@ -19,6 +19,8 @@ struct SlotEntry {
     series: Option<MemSeries>,
 }
 
+const _: () = assert!(size_of::<SlotEntry>() <= 128, "a slot is two cache lines");
+
 /// The series of a head, by slot and by ref.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesSlots {

@@ -16,7 +16,8 @@ use super::frame::{FrameKind, FrameReader};
 use super::read::read_segment;
 use super::slot::{PairTable, SeriesRecord};
 use crate::HeadError;
-use crate::chunk_log::{self, SealedChunk};
+use crate::chunk_log;
+use crate::chunk_table::SealedChunk;
 use crate::spool::SealedFile;
 
 /// The digest of a head.

@@ -213,8 +213,8 @@ fn read_chunks(record: &SeriesRecord<'_>, series: &mut MemSeries, spool: &mut Ch
     let waiting = chunk_log::read_samples(record.waiting)?;
     let late = LateSamples::restore(waiting, ChunkLog::restore(record.late, spool)?)?;
     let newest_ms = open.last_ms();
-    let in_order = sealed.chunks().iter().all(|chunk| Some(chunk.end_ms()) < open.first_ms())
-        && late.log().chunks().iter().all(|chunk| Some(chunk.end_ms()) < newest_ms)
+    let in_order = sealed.chunks().all(|chunk| Some(chunk.end_ms()) < open.first_ms())
+        && late.log().chunks().all(|chunk| Some(chunk.end_ms()) < newest_ms)
         && late.waiting().timestamps.last().is_none_or(|last_ms| Some(*last_ms) < newest_ms);
     series.restore(open, sealed, (!late.is_empty()).then_some(late));
     in_order.then_some(())
