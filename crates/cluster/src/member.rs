@@ -95,7 +95,7 @@ pub struct ClusterMember {
     /// Whether its replicas move to other nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
-    /// Whether its heads have reached their memory limit.
+    /// Whether its heads have reached their memory limit; `false` once its membership has expired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub heads_full: bool,
 }

@@ -126,6 +126,20 @@ fn who_left_for_good_is_told_so_and_never_comes_back_under_its_id() {
 }
 
 #[test]
+fn a_dead_ingester_does_not_keep_its_shards_closed() {
+    let mut state = founded();
+    let (node, epoch) = joined(state.apply(join("i", MemberRole::Ingester, "d1")));
+    state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]]) });
+    let full = ControlCommand::ReportHeads { node, epoch, full: true };
+    assert_eq!(state.apply(full.clone()), ControlResponse::Done);
+    assert!(state.shard_limits(ShardId(1)).is_full);
+    state.apply(ControlCommand::Expire { node, epoch });
+    assert!(matches!(state.apply(full), ControlResponse::Refused(StateError::Fenced(_))));
+    assert!(!state.shard_limits(ShardId(1)).is_full);
+    assert!(!state.members[&node].heads_full, "the page does not name it");
+}
+
+#[test]
 fn leases_end_with_their_membership_and_fence_their_holder() {
     let mut state = founded();
     let (a, a_epoch) = joined(state.apply(join("c0", MemberRole::Compactor, "")));

@@ -106,6 +106,8 @@ impl ControlState {
     pub(super) fn expire(&mut self, node: NodeId, epoch: Epoch) -> Result<ControlResponse, StateError> {
         if let Some(member) = self.members.get_mut(&node).filter(|member| member.epoch == epoch) {
             member.live = false;
+            // It cannot report that it has room again, and would keep its shards closed.
+            member.heads_full = false;
             self.take_rights(node);
         }
         Ok(ControlResponse::Done)
