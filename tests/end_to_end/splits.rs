@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 
 use serde_json::Value;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, ResultSample, free_ports, now_ms, series, until};
+use crate::harness::{
+    ApiClient, NornProcess, RemoteWriter, ResultSample, WrittenSeries, free_ports, now_ms, series, until,
+};
 
 const SERIES: usize = 100;
 /// More than half of the series, so that there is one split.
@@ -86,4 +89,48 @@ async fn a_split_under_load_never_shows() {
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     compare(&norn.api(), &times_ms).await.expect("it answers");
+}
+
+/// Writes steady series after ever new ones of the same team, until the shard that a split adds has published a block.
+async fn check_steady_series_continue(config: &str, new_per_write: usize, reason: &str) {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), config).expect("a file");
+    let flags = ["--config.file=norn.yml", "--storage.block-duration=10s"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let of_team = |name: &str, numbers: Range<usize>, time_ms: i64| -> Vec<WrittenSeries> {
+        let one =
+            |number: usize| series(name, &[("i", &number.to_string()), ("team", "a")], vec![(time_ms, 1.0)]);
+        numbers.map(one).collect()
+    };
+    let mut time_ms = now_ms();
+    remote.write(&of_team("steady", 0..SERIES, time_ms)).await.expect("there is room");
+    let mut sent = 0;
+    let mut was_refused = false;
+    until("a refusal, and a block of the new shard", async || {
+        // Small steps, so that a slow machine skips no window.
+        time_ms = now_ms().clamp(time_ms + 1, time_ms + 1000);
+        sent += new_per_write;
+        let written = remote.write(&of_team("exploding", sent - new_per_write..sent, time_ms)).await;
+        was_refused |= written.is_err_and(|refusal| refusal.contains(reason));
+        remote.write(&of_team("steady", 0..SERIES, time_ms)).await.expect("existing series continue");
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        let shards = status["shards"].as_array().ok_or("no shards")?;
+        let published = shards.iter().filter(|shard| shard["publishedUntil"].is_i64()).count();
+        if was_refused && published > 1 { Ok(()) } else { Err(format!("refused: {was_refused}, {shards:?}")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn existing_series_of_a_team_at_its_limit_continue() {
+    let config = "norn: {cluster: {split_series: 190}, limits: {label: team, series: 200}}\n";
+    check_steady_series_continue(config, 400, "has 200 series, its limit").await;
+}
+
+#[tokio::test]
+async fn existing_series_continue_while_heads_are_full() {
+    let config = "norn: {cluster: {split_series: 3000}, storage: {heads_memory: 2MB}}\n";
+    check_steady_series_continue(config, 1000, "take all the memory they may").await;
 }

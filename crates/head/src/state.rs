@@ -172,7 +172,7 @@ impl HeadState {
         }
         let mut refusals = SeriesRefusals::default();
         let declare =
-            |(index, labels)| self.declare(labels).inspect_err(|kind| refusals.add(index, *kind)).ok();
+            |(index, labels)| self.declare(labels, batch).inspect_err(|kind| refusals.add(index, *kind)).ok();
         let declared_refs = (0..).zip(batch.declared()).map(declare).collect();
         (BatchOutcome { declared_refs, ..BatchOutcome::default() }, refusals)
     }
@@ -187,7 +187,7 @@ impl HeadState {
     }
 
     /// Returns the ref of a label set; adds the series if it is new and no limit refuses it.
-    fn declare(&mut self, labels: &LabelSet) -> Result<SeriesRef, RefusalKind> {
+    fn declare(&mut self, labels: &LabelSet, batch: &AppendBatch) -> Result<SeriesRef, RefusalKind> {
         let hash = labels.stable_hash();
         if let Some(slot) = self.find(hash, labels) {
             return Ok(self.slots.series_ref(slot).expect("the table holds slots of series"));
@@ -195,7 +195,10 @@ impl HeadState {
         if self.index.all().len() >= self.config.series_max {
             return Err(RefusalKind::OverLimit);
         }
-        self.limits.check(&self.index, labels)?;
+        // A batch without samples declares series that a split has moved here: they are not new.
+        if !batch.samples().is_empty() {
+            self.limits.check(&self.index, labels)?;
+        }
         let pairs = self.index.intern(labels);
         let slot = self.slots.insert(MemSeries::new(hash, pairs));
         let series = self.slots.series_ref(slot).expect("it was just put there");

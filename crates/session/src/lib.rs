@@ -22,6 +22,7 @@ mod known;
 mod leaders;
 mod leases;
 mod membership;
+mod moved;
 mod notifications;
 mod parts;
 mod pins;

@@ -24,6 +24,7 @@ use crate::append_stream::AppendStream;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 use crate::membership::ClusterSession;
+use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
 use crate::push::PushedSeriesPlaces;
 use crate::refusals::summarize;
@@ -169,6 +170,7 @@ impl ShardWriter {
         let mut exemplars: Vec<&HandleExemplar> =
             parts.iter().flat_map(|part| &part.data.exemplars).collect();
         let mut metadata: Vec<&MetricMetadata> = parts.iter().flat_map(|part| &part.data.metadata).collect();
+        self.declare_moved(shard, newest, &samples, deadline).await?;
         let mut total = AppendOutcome::default();
         // The second round sends labels for references that the shard had dropped; a third round would mean a bug in
         // the shard.
@@ -182,9 +184,7 @@ impl ShardWriter {
                     return Ok(ShardAppend::Misplaced);
                 }
             };
-            for (handle, reference) in declared.iter().zip(&outcome.declared_refs) {
-                handle.set_place(reference.map(|reference| (shard, reference)));
-            }
+            set_places(shard, &declared, &outcome);
             let unknown: Vec<&HandleSample> =
                 outcome.unknown_samples.iter().filter_map(|at| samples.get(*at as usize).copied()).collect();
             total.merge(summarize(&outcome, &samples, refusals));
@@ -201,6 +201,34 @@ impl ShardWriter {
             (samples, metadata) = (unknown, Vec::new());
         }
         Err(StorageError::new(ErrorKind::Internal, format!("shard {shard} does not accept declared series")))
+    }
+
+    /// Adds the series that a split has moved to their new shard, regardless of its limits. See [`crate::moved`].
+    async fn declare_moved(
+        &self,
+        shard: ShardId,
+        newest: ShardId,
+        samples: &[&HandleSample],
+        deadline: Instant,
+    ) -> Result<(), StorageError> {
+        let moved = {
+            let state = self.session.state();
+            let Some(settings) = &state.settings else { return Ok(()) };
+            moved_series(&state.shard_map, settings.block_duration_ms, shard, samples)
+        };
+        if moved.is_empty() {
+            return Ok(());
+        }
+        let mut builder = BatchBuilder::new();
+        for series in &moved {
+            builder.declare(&series.labels());
+        }
+        let batch = builder.finish();
+        // A batch without samples is never misplaced.
+        if let BatchAnswer::Taken(outcome, _) = self.send(shard, newest, batch, deadline).await? {
+            set_places(shard, &moved, &outcome);
+        }
+        Ok(())
     }
 
     /// Waits until this process knows that a shard has begun.
@@ -377,6 +405,13 @@ fn judge(shard: ShardId, failure: Failure) -> SendAttempt {
             }
         }
         kind => LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {}", failure.message))),
+    }
+}
+
+/// Remembers where a shard stores the series that a batch declared.
+fn set_places(shard: ShardId, declared: &[SeriesHandle], outcome: &BatchOutcome) {
+    for (handle, reference) in declared.iter().zip(&outcome.declared_refs) {
+        handle.set_place(reference.map(|reference| (shard, reference)));
     }
 }
 

@@ -433,4 +433,30 @@ mod tests {
             assert_eq!(append_of_team(log, "b", "z"), None, "others do not notice");
         }
     }
+
+    #[test]
+    fn series_that_a_split_moves_pass_limits_until_the_head_is_at_its_maximum() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config =
+            HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 20, exemplars_max: 0 };
+        let external = ExternalLabels::default();
+        let machine =
+            ShardMachine::new(config, ClusterLevel::NEWEST, 1000, dir.path().to_owned(), external).0;
+        let mut log = TestLog(machine, 0);
+        let limits =
+            SeriesLimits { label: "team".to_owned(), series: 1, total: 1, ..SeriesLimits::default() };
+        let limits = ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, is_full: true };
+        log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
+        assert_eq!(append_of_team(&mut log, "a", "moved_0"), Some(batch::RefusalKind::HeadsFull));
+        let mut builder = BatchBuilder::new();
+        for number in 0..21 {
+            builder
+                .declare(&LabelSet::from_pairs([("__name__", &*format!("moved_{number}")), ("team", "a")]));
+        }
+        let batches = vec![builder.finish()];
+        log.apply(&ShardCommand::Append { stamp_ms: TimestampMs(0), batches, newest: ShardId(1) });
+        assert_eq!(append_of_team(&mut log, "a", "moved_0"), None);
+        assert_eq!(append_of_team(&mut log, "a", "moved_19"), None);
+        assert_eq!(append_of_team(&mut log, "a", "moved_20"), Some(batch::RefusalKind::OverLimit));
+    }
 }
