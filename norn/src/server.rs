@@ -49,7 +49,8 @@ impl ServerAddress {
     /// One line that names the flag to correct.
     pub(crate) fn new(url: &str, http: &HttpFlags) -> Result<Self, FatalError> {
         let client = HttpClientSettings::new(&read_http_config(http.http_config_file.as_deref())?);
-        Self::with_client(url, client).map_err(|reason| FatalError::usage(format!("--url {url}: {reason}")))
+        Self::with_client(url, client)
+            .map_err(|reason| FatalError::usage(format!("--url {}: {reason}", without_user(url))))
     }
 
     /// Creates the address from a URL and a client.
@@ -124,6 +125,13 @@ pub(crate) fn read_http_config(file: Option<&Path>) -> Result<HttpClient, FatalE
     config::parse_http_client(&text, sources).map_err(|error| fault(&error))
 }
 
+/// Hides user and password of an invalid URL. Its parts are unknown, so all between the scheme and the last `@` is hidden.
+fn without_user(url: &str) -> String {
+    let Some((user, place)) = url.rsplit_once('@') else { return url.to_owned() };
+    let scheme = user.find("://").map_or("", |end| &user[..end + 3]);
+    format!("{scheme}<secret>@{place}")
+}
+
 /// Returns the reason in a response: the error in Prometheus's envelope, or the start of the body.
 fn reason(body: &[u8]) -> String {
     let envelope: Option<serde_json::Value> = serde_json::from_slice(body).ok();
@@ -161,6 +169,19 @@ mod tests {
             "--url host:9090: URL scheme must be 'http' or 'https'"
         );
         assert!(server("http://").is_err());
+    }
+
+    #[test]
+    fn an_invalid_url_is_named_without_its_password() {
+        for (url, named) in [
+            ("ftp://me:MARKER@host", "--url ftp://<secret>@host: "),
+            ("me:MARKER@host:9090", "--url <secret>@host:9090: "),
+            ("http://me:MARKER@host:port", "--url http://<secret>@host:port: "),
+            ("http://me:MARKER/MARKER@host", "--url http://<secret>@host: "),
+        ] {
+            let fault = server(url).expect_err(url).to_string();
+            assert!(fault.starts_with(named) && !fault.contains("MARKER"), "{fault}");
+        }
     }
 
     #[test]

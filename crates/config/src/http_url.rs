@@ -93,6 +93,12 @@ impl HttpUrl {
         if address.is_empty() {
             return Err("host is missing in URL".to_owned());
         }
+        // Such a character in a password ends the address early, and the errors below would quote the password.
+        if target.contains('@') && split_address(address).is_err() {
+            return Err(
+                "URL has no valid address; in a password write /, ? and # as %2F, %3F and %23".to_owned()
+            );
+        }
         if !address.bytes().all(|b| b.is_ascii_graphic()) {
             return Err(format!("{} is not an address, expected host or host:port", quote(address)));
         }

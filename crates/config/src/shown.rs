@@ -6,7 +6,9 @@ use std::ops::Range;
 use granit_parser::{Event, Parser};
 
 /// The keys whose values are secret, including everything nested in them.
-const SECRETS: [&str; 13] = [
+const SECRETS: [&str; 16] = [
+    "application_credential_secret",
+    "auth_token",
     "bearer_token",
     "client_certificate_key",
     "client_secret",
@@ -19,6 +21,7 @@ const SECRETS: [&str; 13] = [
     "sas_token",
     "secret_key",
     "secrets",
+    "session_token",
     "token",
 ];
 /// Below these, the keys are labels, or the names of labels.
@@ -135,7 +138,7 @@ fn ended(around: &mut [OpenCollection]) {
 }
 
 /// Returns the position of the password in a URL, if it has one.
-fn password(url: &str) -> Option<Range<usize>> {
+pub(crate) fn password(url: &str) -> Option<Range<usize>> {
     let start = url.find("://")? + 3;
     let authority = url[start..].split(['/', '?', '#']).next()?;
     let user = &authority[..authority.rfind('@')?];
@@ -238,5 +241,35 @@ remote_write:
         assert_eq!(shown.jobs.keys().collect::<Vec<_>>(), ["other", "with ü"]);
         assert_eq!(shown.jobs["other"], "authorization:\n  credentials: |\n    <secret>\njob_name: other\n");
         assert!(shown.jobs["with ü"].starts_with("job_name: \"with ü\"\nbasic_auth:\n  username: norn\n"));
+    }
+
+    #[test]
+    fn no_key_shows_its_secret() {
+        let text = "
+scrape_configs:
+  - job_name: a
+    bearer_token: MARKER
+    basic_auth: {password: MARKER}
+    authorization: {credentials: MARKER}
+    oauth2: {client_secret: MARKER, client_certificate_key: MARKER, token_url: 'http://u:MARKER@a'}
+    tls_config: {key: MARKER}
+    proxy_url: http://u:MARKER@a
+    proxy_connect_header: {a: [MARKER]}
+    http_headers: {a: {secrets: [MARKER]}}
+    azure_sd_configs: [{client_secret: MARKER}]
+    consul_sd_configs: [{token: MARKER, password: MARKER}]
+    ec2_sd_configs: [{secret_key: MARKER}]
+    marathon_sd_configs: [{auth_token: MARKER, servers: ['http://u:MARKER@a']}]
+    openstack_sd_configs: [{password: MARKER, application_credential_secret: MARKER}]
+remote_write: [{headers: {a: MARKER}}]
+remote_read: [{headers: {a: MARKER}}]
+tracing: {headers: {a: MARKER}}
+norn:
+  objstore:
+    config: {secret_key: MARKER, session_token: MARKER, sse_config: {encryption_key: MARKER}}
+";
+        let shown = RedactedConfig::new(text);
+        assert_eq!(shown.yaml, text.replace("MARKER", HIDDEN));
+        assert!(!shown.jobs["a"].contains("MARKER"), "{}", shown.jobs["a"]);
     }
 }

@@ -11,22 +11,35 @@ use std::collections::BTreeMap;
 use self::keys::{ShownKey, ShownValue};
 use self::yaml::YamlOutput;
 use super::{AlertMatcher, YamlTree, intervals, parse_matchers};
+use crate::shown::password;
 
 /// What is shown in place of secrets, as Alertmanager does.
 const HIDDEN: &str = "<secret>";
+/// What is shown in place of the password in a URL, as Go does: `amtool` would refuse a URL with [`HIDDEN`] in it.
+const HIDDEN_IN_URL: &str = "xxxxx";
 /// Keys within `http_config` and `tls_config` whose values are secret.
-const SECRETS: [&str; 7] =
-    ["bearer_token", "client_secret", "credentials", "key", "password", "proxy_connect_header", "secrets"];
+const SECRETS: [&str; 8] = [
+    "bearer_token",
+    "client_certificate_key",
+    "client_secret",
+    "credentials",
+    "key",
+    "password",
+    "proxy_connect_header",
+    "secrets",
+];
 
 type Values = BTreeMap<String, YamlTree>;
 
 /// Returns a valid file with all defaults and without secrets.
 pub(super) fn with_defaults(file: &YamlTree) -> String {
+    let mut file = file.clone();
+    hide_url_passwords(&mut file, "");
     let none = Values::new();
-    let global = child(file, "global").unwrap_or(&none);
+    let global = child(&file, "global").unwrap_or(&none);
     let mut shown = String::new();
     ShownSection { global, receiver: "" }
-        .node(entries(file).unwrap_or(&none), keys::FILE)
+        .node(entries(&file).unwrap_or(&none), keys::FILE)
         .write(0, &mut shown);
     shown
 }
@@ -141,6 +154,20 @@ fn hidden(values: &Values) -> Values {
         (key.clone(), shown)
     };
     values.iter().map(hide).collect()
+}
+
+/// Hides the passwords of URLs at any depth in the value of a key.
+fn hide_url_passwords(value: &mut YamlTree, key: &str) {
+    match value {
+        YamlTree::Text(url) if key.ends_with("url") => {
+            if let Some(range) = password(url) {
+                url.replace_range(range, HIDDEN_IN_URL);
+            }
+        }
+        YamlTree::List(items) => items.iter_mut().for_each(|item| hide_url_passwords(item, key)),
+        YamlTree::Map(entries) => entries.iter_mut().for_each(|(key, value)| hide_url_passwords(value, key)),
+        _ => {}
+    }
 }
 
 /// Returns months by their numbers.

@@ -33,6 +33,49 @@ fn what_is_shown_reads_again() {
 }
 
 #[test]
+fn no_key_shows_its_secret() {
+    // Not a valid file: many of these keys exclude one another.
+    let text = "
+global:
+  http_config:
+    bearer_token: MARKER
+    basic_auth: {password: MARKER}
+    authorization: {credentials: MARKER}
+    oauth2: {client_secret: MARKER, client_certificate_key: MARKER, token_url: 'http://u:MARKER@a'}
+    tls_config: {key: MARKER}
+    proxy_url: http://u:MARKER@proxy
+    proxy_connect_header: {a: [MARKER]}
+    http_headers: {a: {secrets: [MARKER]}}
+  smtp_auth_password: MARKER
+  smtp_auth_secret: MARKER
+  smtp_tls_config: {key: MARKER}
+  slack_api_url: MARKER
+  slack_app_token: MARKER
+  opsgenie_api_key: MARKER
+  telegram_bot_token: MARKER
+  pagerduty_url: http://u:MARKER@a
+  wechat_api_secret: MARKER
+  victorops_api_key: MARKER
+  rocketchat_token: MARKER
+  rocketchat_token_id: MARKER
+  mattermost_webhook_url: MARKER
+receivers:
+  - name: a
+    discord_configs: [{webhook_url: MARKER}]
+    email_configs: [{auth_password: MARKER, auth_secret: MARKER, tls_config: {key: MARKER}}]
+    msteams_configs: [{webhook_url: MARKER}]
+    msteamsv2_configs: [{webhook_url: MARKER}]
+    opsgenie_configs: [{api_key: MARKER, api_url: 'http://u:MARKER@a'}]
+    pagerduty_configs: [{service_key: MARKER, routing_key: MARKER}]
+    slack_configs: [{api_url: MARKER, app_token: MARKER}]
+    telegram_configs: [{bot_token: MARKER}]
+    webhook_configs: [{url: MARKER, http_config: {oauth2: {proxy_url: 'http://u:MARKER@a'}}}]
+";
+    let visible = super::shown::with_defaults(&YamlTree::from_yaml(text).expect("YAML"));
+    assert!(!visible.contains("MARKER") && visible.contains("http://u:xxxxx@proxy"), "{visible}");
+}
+
+#[test]
 fn all_faults_are_found_at_once() {
     let error = read(
         "
