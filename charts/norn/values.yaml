@@ -97,7 +97,8 @@ enforcedTargetLimit: 0
 # -- Namespaces whose Secrets those resources may name
 secretNamespaces: []
 
-# -- Namespaces whose resources may name files of the scraper, such as the token of its account [default: that of the release]
+# -- Namespaces whose resources may name files of the scraper, such as the token of its account, and use its cloud identity
+# [default: that of the release]
 fileNamespaces: []
 
 # The key by which Norn's processes know one another, and commands like norn drain. It is made at the first installation.

@@ -32,7 +32,7 @@ pub struct OperatorConfig {
     pub rules: ResourceSelection,
     /// The default role for finding the endpoints of a `ServiceMonitor`: `endpoints` or `endpointslice`.
     pub endpoints_role: KubernetesRole,
-    /// Namespaces whose resources may name files of this process; `None` for only the process's own namespace.
+    /// Namespaces whose resources may name files of this process and use its cloud identity; `None` for only its own.
     pub file_namespaces: Option<Vec<String>>,
     /// Limits and labels that resources cannot override.
     pub enforced: EnforcedLimits,

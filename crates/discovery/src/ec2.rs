@@ -67,6 +67,8 @@ impl Ec2Finder {
             return Err("EC2 SD configuration requires a region".to_owned());
         };
         if let Some((access, secret)) = &self.instances.keys {
+            // The environment's session token belongs to the process's own keys, and must not be sent with these.
+            builder = AmazonS3Builder::new().with_bucket_name("none");
             builder = builder.with_access_key_id(access).with_secret_access_key(secret.expose());
         } else if let Some((access, secret)) =
             setting("aws_access_key_id").zip(setting("aws_secret_access_key"))

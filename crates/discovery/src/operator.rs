@@ -7,11 +7,12 @@
 //!    (`keys`, `secrets`). The result is validated like a configuration file.
 //! 3. An invalid resource is skipped without affecting others: an event on it says why, and a metric counts it.
 //!
-//! 4. Only resources of some namespaces may name files of this process (`files`).
+//! 4. Only resources of some namespaces may name files of this process (`files`) or use its cloud identity (`identity`).
 //!
 //! Not here: sharding. Scrapers share targets by themselves, and rulers the groups of rules.
 
 mod files;
+mod identity;
 mod keys;
 mod resources;
 mod secrets;
@@ -101,7 +102,9 @@ impl OperatorFollower {
                 for job in &mut jobs {
                     translate::enforce_namespace(job, resource, &enforced.namespace_label);
                 }
-                jobs_of(jobs, &global.borrow(), &server, &enforced)
+                let translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
+                identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
+                Ok(translated)
             })
         };
         let with_unread = |translate: TranslateResource<_>| -> TranslateResource<Arc<ScrapeConfig>> {

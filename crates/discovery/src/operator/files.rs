@@ -36,6 +36,8 @@ fn first_file(job: &Value) -> Option<&str> {
     match job {
         Value::Array(items) => items.iter().find_map(first_file),
         Value::Object(entries) => entries.iter().find_map(|(key, value)| match value {
+            // A header may have any name, including that of a free map.
+            Value::Object(headers) if key == "http_headers" => headers.values().find_map(first_file),
             _ if FREE_MAPS.contains(&key.as_str()) => None,
             value if names_file(key, value) => Some(key.as_str()),
             value => first_file(value),
@@ -75,6 +77,8 @@ mod tests {
             (json!({"tls_config": {"ca_file": "/c"}}), Some("ca_file")),
             (json!({"file_sd_configs": [{"files": ["/x.json"]}]}), Some("files")),
             (json!({"http_headers": {"x": {"files": ["/x"]}}}), Some("files")),
+            (json!({"http_headers": {"labels": {"files": ["/x"]}}}), Some("files")),
+            (json!({"http_sd_configs": [{"http_headers": {"params": {"files": ["/x"]}}}]}), Some("files")),
             (
                 json!({"http_sd_configs": [{"url": "http://a", "authorization": {"credentials_file": "/t"}}]}),
                 Some("credentials_file"),

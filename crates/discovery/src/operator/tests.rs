@@ -207,6 +207,63 @@ async fn files_of_the_scraper_are_for_namespaces_that_may_name_them() {
     }
 }
 
+/// The follower only translates: no discovery of these resources is started.
+#[tokio::test]
+async fn the_scraper_s_identity_is_for_namespaces_that_may_name_files() {
+    let api = KubeApi::start().await.expect("a free port");
+    for namespace in ["own", "other"] {
+        api.put("namespaces", json!({"metadata": {"name": namespace}}));
+    }
+    let ec2 = |section: Value| json!({"ec2SDConfigs": [section]});
+    let azure = |method: &str| {
+        let section = json!({
+            "authenticationMethod": method, "subscriptionID": "s", "tenantID": "t", "clientID": "c", "clientSecret": "x",
+        });
+        json!({"azureSDConfigs": [section]})
+    };
+    let identity = "would use the scraper's cloud identity";
+    let refused = [
+        ("azure-machine", azure("ManagedIdentity"), identity),
+        ("azure-sdk", azure("SDK"), identity),
+        ("azure-workload", azure("WorkloadIdentity"), identity),
+        ("ec2-profile", ec2(json!({"accessKey": "a", "secretKey": "s", "profile": "p"})), identity),
+        ("ec2-role", ec2(json!({"roleARN": "r"})), identity),
+        ("gce", json!({"gceSDConfigs": [{"project": "p", "zone": "z"}]}), identity),
+        (
+            "kubernetes-proxy",
+            json!({"kubernetesSDConfigs": [{"role": "Pod", "proxyUrl": api.url()}]}),
+            "api_server",
+        ),
+    ];
+    for (name, spec, _) in &refused {
+        api.put("scrapeconfigs", resource("other", name, spec.clone()));
+    }
+    let kubernetes = json!({"kubernetesSDConfigs": [{"role": "Pod", "apiServer": api.url()}]});
+    api.put("scrapeconfigs", resource("other", "a", kubernetes));
+    api.put("scrapeconfigs", resource("other", "b", azure("OAuth")));
+    api.put("scrapeconfigs", resource("other", "c", ec2(json!({"accessKey": "a", "secretKey": "s"}))));
+    api.put("scrapeconfigs", resource("own", "d", ec2(json!({"region": "r"}))));
+    let scrape_configs = selection(Some(json!({})), Some(json!({})));
+    let jobs =
+        jobs_until(OperatorConfig { scrape_configs, ..operator_config(&api) }, |jobs| !jobs.is_empty()).await;
+    let names: Vec<&str> = jobs.iter().map(|job| job.job_name.trim_start_matches("scrapeConfig/")).collect();
+    let told: Vec<String> = api.created().iter().map(|event| event["message"].to_string()).collect();
+    assert_eq!(names, ["other/a", "other/b", "other/c", "own/d"], "{told:?}");
+    for (name, _, reason) in refused {
+        assert!(
+            told.iter().any(|message| message.contains(name) && message.contains(reason)),
+            "{name}: {told:?}"
+        );
+    }
+    let DiscoveryConfig::Kubernetes(objects) = &jobs[0].discoveries[0] else { panic!("another discovery") };
+    let url = HttpUrl::parse(&api.url()).expect("a URL");
+    assert_eq!(
+        objects.server,
+        KubernetesServer::Url { url, http: HttpClient::default() },
+        "no token is sent"
+    );
+}
+
 #[tokio::test]
 async fn rules_are_read_as_files() {
     let api = KubeApi::start().await.expect("a free port");
