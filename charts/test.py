@@ -16,7 +16,27 @@ VERSIONS = ["1.33", "1.35", "1.37"]
 FOREIGN = {"ServiceMonitor", "PrometheusRule", "HTTPRoute", "Issuer", "Certificate"}
 ROLES = {"ingester", "querier", "gateway", "scraper", "compactor", "ruler", "alertmanager"}
 BUCKET = {"objectStore": {"bucket": "blocks"}}
-SECRET_KEYS = re.compile(r"(?m)^[ -]*(password|credentials|bearer_token|client_secret|secret_key|access_key): *\S")
+SECRET_KEYS = re.compile(r"(?m)^[ -]*(password|credentials|bearer_token|client_secret|client_certificate_key|secret_key|access_key|token"
+                         r"|session_token|auth_token|application_credential_secret|secrets):\s*\S|PRIVATE KEY|://[^/?#:\s]*:[^/?#\s]+@")
+# Secrets among the settings of any HTTP client, and of discoveries, with what the refusal must say.
+CLIENT_SECRETS = [
+    ({"basic_auth": {"password": "MARKER"}}, "password_file"),
+    ({"authorization": {"credentials": "MARKER"}}, "credentials_file"),
+    ({"bearer_token": "MARKER"}, "bearer_token_file"),
+    ({"oauth2": {"client_secret": "MARKER"}}, "client_secret_file"),
+    ({"oauth2": {"client_certificate_key": "MARKER"}}, "client_certificate_key_file"),
+    ({"tls_config": {"key": "MARKER"}}, "key_file"),
+    ({"http_headers": {"X-Key": {"secrets": ["MARKER"]}}}, "files: ["),
+    ({"proxy_url": "http://me:MARKER@proxy"}, "proxy_url has a password"),
+    ({"proxy_connect_header": {"Proxy-Authorization": ["MARKER"]}}, "extraEnv"),
+]
+DISCOVERY_SECRETS = [
+    ({"consul_sd_configs": [{"token": "MARKER"}]}, "token is a secret"),
+    ({"ec2_sd_configs": [{"secret_key": "MARKER"}]}, "extraEnv"),
+    ({"marathon_sd_configs": [{"auth_token": "MARKER"}]}, "auth_token_file"),
+    ({"marathon_sd_configs": [{"servers": ["https://me:MARKER@a"]}]}, "servers has a password"),
+    ({"openstack_sd_configs": [{"application_credential_secret": "MARKER"}]}, "extraEnv"),
+]
 # Which values are refused, and what the message must say.
 REFUSED = [
     ({}, "objectStore.bucket is missing"),
@@ -28,7 +48,8 @@ REFUSED = [
     ({**BUCKET, "gateway": {"cacheSize": "10GB"}}, "gateway.cacheSize"),
     ({**BUCKET, "alertmanager": {"config": {"route": {}}, "existingSecret": "s"}}, "exclude one another"),
     ({**BUCKET, "prometheusConfig": {"remote_write": [{"url": "http://a", "basic_auth": {"password": "x"}}]}}, "password_file"),
-    ({**BUCKET, "web": {"configSecret": "a", "client": {"basic_auth": {"password": "x"}}}}, "password_file"),
+    *(({**BUCKET, "web": {"configSecret": "a", "client": client}}, message) for client, message in CLIENT_SECRETS),
+    *(({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message) for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS),
 ]
 
 
@@ -155,6 +176,8 @@ def main():
         except helm_python.HelmError as error:
             if message not in str(error):
                 found.append(f"{given}: {error} does not say {message!r}")
+            if "MARKER" in str(error):
+                found.append(f"{given}: {error} repeats the secret")
     version = re.search(r'(?m)^version = "(.+)"', (TREE / "Cargo.toml").read_text())[1]
     if yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] != version:
         found.append(f"Chart.yaml: appVersion is not {version}, as in Cargo.toml")

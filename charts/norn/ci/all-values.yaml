@@ -14,6 +14,10 @@ prometheusConfig:
     - job_name: with-password
       basic_auth: {username: u, password_file: /etc/norn/secrets/scrape/password}
       static_configs: [{targets: ["127.0.0.1:1"]}]
+    - job_name: only-looks-secret
+      authorization: {credentials_file: /etc/norn/secrets/scrape/token}
+      params: {key: [a]}
+      static_configs: [{targets: ["127.0.0.1:1"], labels: {key: a, source: "http://a:1/b@c"}}]
 ruleFiles:
   team.yml:
     groups: [{name: team, rules: [{record: "job:up:sum", expr: "sum by (job) (up)"}]}]

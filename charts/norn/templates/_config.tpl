@@ -121,12 +121,29 @@ prefix: {{ . | quote }}
 {{- end }}
 {{- end }}
 
+{{/* Fails if there is a secret anywhere in a value. Takes value and its path; and secret and file, which say where it belongs. */}}
+{{- define "norn.refuseSecrets" -}}
+{{- $key := splitList "." .path | last -}}
+{{- $fault := printf "%s is a secret, which would end in a ConfigMap: put it into %s, and" .path .secret -}}
+{{- if not .value -}}
+{{- else if or (has $key (list "password" "credentials" "bearer_token" "client_secret" "client_certificate_key" "auth_token")) (hasSuffix ".tls_config.key" .path) -}}
+{{- fail (printf "%s write %s_file: %s" $fault $key .file) -}}
+{{- else if regexMatch `\.http_headers\..+\.secrets$` .path -}}
+{{- fail (printf "%s write files: [%s]" $fault .file) -}}
+{{- else if has (lower $key) (list "secret_key" "session_token" "token" "api_key" "application_credential_secret" "authorization" "proxy-authorization") | and (not (kindIs "map" .value)) -}}
+{{- fail (printf "%s use a key that names a file, or a variable in extraEnv" $fault) -}}
+{{- else if kindIs "map" .value -}}
+{{- range $name, $value := .value }}{{ include "norn.refuseSecrets" (dict "value" $value "path" (printf "%s.%s" $.path $name) "secret" $.secret "file" $.file) }}{{ end -}}
+{{- else if kindIs "slice" .value -}}
+{{- range .value }}{{ include "norn.refuseSecrets" (dict "value" . "path" $.path "secret" $.secret "file" $.file) }}{{ end -}}
+{{- else if and (ne $key "regex") (regexMatch `^\w+://[^/?#:]*:[^/?#]+@` (toString .value)) -}}
+{{- fail (printf "%s has a password, which would end in a ConfigMap: put it into %s, and use basic_auth with password_file: %s, or proxy_from_environment" .path .secret .file) -}}
+{{- end -}}
+{{- end }}
+
 {{/* http-client.yml: how pods ask one another. */}}
 {{- define "norn.httpClient" -}}
-{{- with regexFind "(?m)^[ -]*(password|credentials|bearer_token|client_secret|key): *[^ ]" (toYaml .Values.web.client) | trim -}}
-{{- $key := regexFind "[a-z_]+" . }}
-{{- fail (printf "web.client has a %s, which would end in a ConfigMap: put it into the Secret of web.configSecret, and write %s_file: /etc/norn/web/KEY" $key $key) }}
-{{- end -}}
+{{- include "norn.refuseSecrets" (dict "value" .Values.web.client "path" "web.client" "secret" "the Secret of web.configSecret" "file" "/etc/norn/web/KEY") -}}
 {{- toYaml .Values.web.client }}
 {{- end }}
 
@@ -137,11 +154,7 @@ prefix: {{ . | quote }}
 {{/* prometheus.yml: what is scraped without further ado, and what the user says. */}}
 {{- define "norn.prometheus" -}}
 {{- $user := deepCopy .Values.prometheusConfig -}}
-{{- $secret := regexFind "(?m)^[ -]*(password|credentials|bearer_token|client_secret|secret_key|token|api_key): *[^ ]" (toYaml $user) | trim -}}
-{{- with $secret }}
-{{- $key := regexFind "[a-z_]+" . }}
-{{- fail (printf "prometheusConfig has a %s, which would end in a ConfigMap: put it into a Secret, name that under secrets, and write %s_file: /etc/norn/secrets/SECRET/KEY" $key $key) }}
-{{- end -}}
+{{- include "norn.refuseSecrets" (dict "value" $user "path" "prometheusConfig" "secret" "a Secret, name that under secrets" "file" "/etc/norn/secrets/SECRET/KEY") -}}
 {{- $named := list -}}
 {{- range $user.scrape_configs }}{{ $named = append $named .job_name }}{{ end -}}
 {{- $jobs := list -}}
