@@ -48,6 +48,8 @@ REFUSED = [
     ({**BUCKET, "gateway": {"cacheSize": "10GB"}}, "gateway.cacheSize"),
     ({**BUCKET, "alertmanager": {"config": {"route": {}}, "existingSecret": "s"}}, "exclude one another"),
     ({**BUCKET, "prometheusConfig": {"remote_write": [{"url": "http://a", "basic_auth": {"password": "x"}}]}}, "password_file"),
+    ({**BUCKET, "adminApi": {"enabled": True}}, "adminApi.webConfigSecret is missing"),
+    ({**BUCKET, "web": {"roleSecrets": {"queriers": "a"}}}, "queriers"),
     *(({**BUCKET, "web": {"configSecret": "a", "client": client}}, message) for client, message in CLIENT_SECRETS),
     *(({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message) for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS),
 ]
@@ -62,11 +64,11 @@ def merged(*layers):
     return out
 
 
-def render(values, name="norn"):
+def render(values, name="norn", suffix=".yaml"):
     with helm_python.Chart.load(str(CHART)) as chart:
         chart.validate_schema(values)
         files = chart.render(values, name=name, namespace="monitoring")
-    return {path: text for path, text in sorted(files.items()) if path.endswith(".yaml")}
+    return {path: text for path, text in sorted(files.items()) if path.endswith(suffix)}
 
 
 def objects(files):
@@ -141,6 +143,42 @@ def faults(files):
             yield f"Service {service['metadata']['name']}: no pod has {sorted(wanted - ports)}"
 
 
+def mounted(pod, container, flag):
+    """Returns the volume that has the file of a flag, and the file's name."""
+    path = pathlib.PurePosixPath(next(arg for arg in container["args"] if arg.startswith(flag + "=")).split("=")[1])
+    name = next(mount["name"] for mount in container["volumeMounts"] if mount["mountPath"] == str(path.parent))
+    return next(volume for volume in pod["spec"]["volumes"] if volume["name"] == name), path.name
+
+
+def user_faults(values):
+    """Readers, writers and admins have users of their own, and nothing leads to the admin API."""
+    everything = objects(render(values))
+    files = {name: text for one in everything if one["kind"] == "ConfigMap" for name, text in one["data"].items()}
+    pods = [one["spec"]["template"] for one in everything if one["kind"] in ("Deployment", "StatefulSet")]
+    admins = []
+    for pod, container in ((pod, container) for pod in pods for container in pod["spec"]["containers"]):
+        role = container["name"]
+        if "--web.enable-admin-api" in container["args"]:
+            role = "admin"
+            admins.append((pod["metadata"]["labels"], container["ports"][0]))
+        wanted = {"admin": "norn-admins", "querier": "norn-readers"}.get(role, "norn-web")
+        if mounted(pod, container, "--web.config.file")[0]["secret"]["secretName"] != wanted:
+            yield f"{role}: does not have the users of {wanted}"
+        if role == "querier" and yaml.safe_load(files[mounted(pod, container, "--http.config.file")[1]]).keys() != {"tls_config"}:
+            yield "querier: does not forward pushes by TLS with the sender's credentials"
+    if len(admins) != 1:
+        yield f"{len(admins)} containers have the admin API"
+    for (labels, port), one in ((admin, one) for admin in admins for one in everything):
+        if one["kind"] == "Service" and covers(one["spec"]["selector"], labels):
+            if any(given["targetPort"] in port.values() for given in one["spec"]["ports"]):
+                yield f"Service {one['metadata']['name']}: leads to the admin API"
+        if one["kind"] == "NetworkPolicy" and any({"port": port["containerPort"]} in rule.get("ports", []) for rule in one["spec"]["ingress"]):
+            yield "the NetworkPolicy opens the admin API"
+    notes = "".join(render(values, suffix="NOTES.txt").values())
+    if "http://" in notes or "https://norn.monitoring:9090" not in notes or "port-forward deployment/norn-admin 9090:9160" not in notes:
+        yield f"the notes give other addresses: {notes}"
+
+
 def configuration_faults(files, norn):
     """Has the program read what its pods will."""
     with tempfile.TemporaryDirectory() as directory:
@@ -160,6 +198,7 @@ def main():
     values = {"as it stands": BUCKET, "with an Alertmanager": {**BUCKET, "alertmanager": {"existingSecret": "own"}}}
     others = {"served": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
     values["beside other clusters"] = {**BUCKET, "otherClusters": others}
+    values["with users for some roles"] = {**BUCKET, "web": {"roleSecrets": {"ingester": "a"}}, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:
         values[file.name] = merged(BUCKET, yaml.safe_load(file.read_text()))
     for place, given in values.items():
@@ -169,6 +208,8 @@ def main():
             found.append(f"{place}: two renderings differ")
         if norn:
             found += [f"{place}: {fault}" for fault in configuration_faults(files, norn)]
+    for separate in (True, False):
+        found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "separateRoles": separate})]
     for given, message in REFUSED:
         try:
             render(given)

@@ -181,6 +181,14 @@ web:
   configSecret: ""
   # -- How Norn's pods ask one another then: basic_auth with a password_file; tls_config where web.yml has TLS
   client: {}
+  # -- Secrets with another web.yml by role, such as {querier: norn-readers}; mounted as /etc/norn/own-web. TLS is on in all or in none
+  roleSecrets: {}
+
+# One more querier, with the API that deletes series. It has no Service and no Ingress: kubectl port-forward reaches it.
+adminApi:
+  enabled: false
+  # -- Secret with the web.yml of its users; mounted as /etc/norn/own-web
+  webConfigSecret: ""
 
 # Queries over many clusters.
 otherClusters:

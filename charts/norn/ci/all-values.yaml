@@ -54,6 +54,8 @@ web:
   client:
     basic_auth: {username: norn, password_file: /etc/norn/web/password}
     tls_config: {ca_file: /etc/norn/web/ca.crt, server_name: norn}
+  roleSecrets: {querier: norn-readers}
+adminApi: {enabled: true, webConfigSecret: norn-admins}
 recovery: {takeOverBucket: true}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: '{{ include "norn.fullname" . }}-extra'}, data: {a: b}}

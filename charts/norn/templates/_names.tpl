@@ -86,6 +86,15 @@ default
 {{- end }}
 {{- end }}
 
+{{/* The Secret with the web.yml of a container, where that is not web.configSecret. Takes root, component and role. */}}
+{{- define "norn.ownWebSecret" -}}
+{{- if eq .component "admin" -}}
+{{ required "adminApi.webConfigSecret is missing: name a Secret whose web.yml has the users who may delete series" .root.Values.adminApi.webConfigSecret }}
+{{- else -}}
+{{ get .root.Values.web.roleSecrets .role }}
+{{- end }}
+{{- end }}
+
 {{/* The Secret with the cluster key. */}}
 {{- define "norn.keySecret" -}}
 {{ default (printf "%s-cluster-key" (include "norn.fullname" .)) .Values.clusterKey.existingSecret }}

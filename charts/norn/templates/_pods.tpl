@@ -2,14 +2,18 @@
 
 {{/* The port of a role's HTTP server; gRPC is five higher. They differ, so that roles fit into one pod. */}}
 {{- define "norn.port" -}}
-{{ get (dict "ingester" 9090 "querier" 9100 "gateway" 9110 "scraper" 9120 "compactor" 9130 "ruler" 9140 "alertmanager" 9150) . }}
+{{ get (dict "ingester" 9090 "querier" 9100 "gateway" 9110 "scraper" 9120 "compactor" 9130 "ruler" 9140 "alertmanager" 9150 "admin" 9160) . }}
 {{- end }}
 
-{{/* A container. Takes root and role. */}}
+{{/* A container. Takes root, component and role. */}}
 {{- define "norn.container" -}}
 {{- $values := .root.Values -}}
 {{- $role := index $values .role -}}
-{{- $port := include "norn.port" .role | int -}}
+{{- $isAdmin := eq .component "admin" -}}
+{{- /* The NetworkPolicy does not open the admin querier's port, and by its name no Service or scrape job finds it. */ -}}
+{{- $port := include "norn.port" ($isAdmin | ternary "admin" .role) | int -}}
+{{- $portName := $isAdmin | ternary "admin" (printf "http-%s" .role) -}}
+{{- $ownWeb := include "norn.ownWebSecret" . -}}
 {{- $isCalled := not (has .role (list "compactor" "alertmanager")) -}}
 {{- $name := include "norn.fullname" .root -}}
 name: {{ .role }}
@@ -42,11 +46,14 @@ args:
   - --web.external-url={{ include "norn.scheme" .root }}://{{ default $name $values.service.name }}.{{ .root.Release.Namespace }}:{{ $values.service.port }}
   - --web.route-prefix=/
   {{- end }}
-  {{- if $values.web.configSecret }}
-  - --web.config.file=/etc/norn/web/web.yml
-  {{- if eq .role "querier" }}
-  - --http.config.file=/etc/norn/config/http-client.yml
+  {{- if or $ownWeb $values.web.configSecret }}
+  - --web.config.file=/etc/norn/{{ if $ownWeb }}own-{{ end }}web/web.yml
   {{- end }}
+  {{- if and $values.web.configSecret (eq .role "querier") }}
+  - --http.config.file=/etc/norn/config/{{ if $values.web.roleSecrets }}forward{{ else }}http{{ end }}-client.yml
+  {{- end }}
+  {{- if $isAdmin }}
+  - --web.enable-admin-api
   {{- end }}
   {{- range $flag, $value := $role.extraArgs }}
   - --{{ $flag }}{{ if not (kindIs "invalid" $value) }}={{ $value }}{{ end }}
@@ -68,7 +75,7 @@ envFrom:
 {{- end }}
 {{- end }}
 ports:
-  - {name: http-{{ .role }}, containerPort: {{ $port }}}
+  - {name: {{ $portName }}, containerPort: {{ $port }}}
   {{- if $isCalled }}
   - {name: grpc-{{ .role }}, containerPort: {{ add $port 5 }}}
   {{- end }}
@@ -93,12 +100,12 @@ startupProbe:
   timeoutSeconds: 5
   failureThreshold: 1000000
 livenessProbe:
-  httpGet: {path: /-/healthy, port: http-{{ .role }}, scheme: {{ include "norn.scheme" .root | upper }}}
+  httpGet: {path: /-/healthy, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
 readinessProbe:
-  httpGet: {path: /-/ready, port: http-{{ .role }}, scheme: {{ include "norn.scheme" .root | upper }}}
+  httpGet: {path: /-/ready, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
   periodSeconds: 5
   timeoutSeconds: 3
   failureThreshold: 3
@@ -122,6 +129,9 @@ volumeMounts:
   {{- if $values.web.configSecret }}
   - {name: web, mountPath: /etc/norn/web, readOnly: true}
   {{- end }}
+  {{- if $ownWeb }}
+  - {name: web-{{ .role }}, mountPath: /etc/norn/own-web, readOnly: true}
+  {{- end }}
   {{- if has .role (list "ingester" "gateway" "compactor") }}
   - {name: {{ .role }}, mountPath: /data}
   {{- end }}
@@ -138,11 +148,11 @@ volumeMounts:
   {{- end }}
 {{- end }}
 
-{{/* A pod template. Takes root, component (the role whose values hold for the pod) and roles. */}}
+{{/* A pod template. Takes root, component (the role whose values hold for the pod, or admin: a querier) and roles. */}}
 {{- define "norn.pod" -}}
 {{- $root := .root -}}
 {{- $values := .root.Values -}}
-{{- $role := index $values .component -}}
+{{- $role := index $values (eq .component "admin" | ternary "querier" .component) -}}
 {{- $name := include "norn.fullname" .root -}}
 metadata:
   labels:
@@ -193,7 +203,7 @@ spec:
     {{- end }}
   containers:
     {{- range .roles }}
-    - {{- include "norn.container" (dict "root" $root "role" .) | nindent 6 }}
+    - {{- include "norn.container" (dict "root" $root "component" $.component "role" .) | nindent 6 }}
     {{- end }}
   volumes:
     - {name: config, configMap: {name: {{ $name }}}}
@@ -206,6 +216,11 @@ spec:
     {{- end }}
     {{- with $values.web.configSecret }}
     - {name: web, secret: {secretName: {{ . }}}}
+    {{- end }}
+    {{- range $one := .roles }}
+    {{- with include "norn.ownWebSecret" (dict "root" $root "component" $.component "role" $one) }}
+    - {name: web-{{ $one }}, secret: {secretName: {{ . }}}}
+    {{- end }}
     {{- end }}
     {{- if and (has "gateway" .roles) (ne .component "gateway") }}
     - {name: gateway, emptyDir: {sizeLimit: {{ $values.gateway.cacheSize }}}}

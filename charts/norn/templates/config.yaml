@@ -10,6 +10,11 @@ data:
   {{- if .Values.web.configSecret }}
   http-client.yml: |
     {{- include "norn.httpClient" . | nindent 4 }}
+  {{- if .Values.web.roleSecrets }}
+  # Without credentials, so that queriers forward the sender's: with the pods' own, every reader could write.
+  forward-client.yml: |
+    {{- omit .Values.web.client "basic_auth" "authorization" "bearer_token_file" "oauth2" | toYaml | nindent 4 }}
+  {{- end }}
   {{- end }}
 ---
 apiVersion: v1

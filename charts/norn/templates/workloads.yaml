@@ -1,8 +1,12 @@
 {{- $name := include "norn.fullname" . }}
 {{- $all := include "norn.roles" . | fromJsonArray }}
 {{- if lt (int .Values.ingester.replicas) 3 }}{{ fail (printf "ingester.replicas is %v: a cluster needs 3, so that it survives the loss of one" .Values.ingester.replicas) }}{{ end }}
-{{- range $component := .Values.separateRoles | ternary $all (list "ingester") }}
+{{- $components := .Values.separateRoles | ternary $all (list "ingester") }}
+{{- if .Values.adminApi.enabled }}{{ $components = append $components "admin" }}{{ end }}
+{{- range $component := $components }}
 {{- $values := index $.Values $component }}
+{{- $roles := $.Values.separateRoles | ternary (list $component) $all }}
+{{- if eq $component "admin" }}{{ $values = dict "replicas" 1 }}{{ $roles = list "querier" }}{{ end }}
 {{- $isSet := has $component (list "ingester" "gateway") }}
 ---
 apiVersion: apps/v1
@@ -17,7 +21,7 @@ spec:
       {{- include "norn.selector" $ | nindent 6 }}
       app.kubernetes.io/component: {{ $component }}
   template:
-    {{- include "norn.pod" (dict "root" $ "component" $component "roles" ($.Values.separateRoles | ternary (list $component) $all)) | nindent 4 }}
+    {{- include "norn.pod" (dict "root" $ "component" $component "roles" $roles) | nindent 4 }}
   {{- if $isSet }}
   {{- $claim := dict "size" $values.cacheSize }}
   {{- if eq $component "ingester" }}{{ $claim = $values.persistentVolume }}{{ end }}
