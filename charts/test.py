@@ -191,6 +191,16 @@ def configuration_faults(files, norn):
                 yield f"{name}: {checked.stderr.strip() or checked.stdout.strip()}"
 
 
+def clusters_port_faults():
+    """The port for other clusters is open to the peers that the values list, and to everybody without any."""
+    for peers in ([], [{"ipBlock": {"cidr": "10.1.0.0/16"}}]):
+        files = render({**BUCKET, "otherClusters": {"served": True}, "networkPolicy": {"clustersFrom": peers}})
+        rules = [rule for one in objects(files) if one["kind"] == "NetworkPolicy" for rule in one["spec"]["ingress"]]
+        admitted = [rule.get("from", []) for rule in rules if {"port": 9096} in rule.get("ports", [])]
+        if admitted != [peers]:
+            yield f"port 9096 admits {admitted}, not {peers}"
+
+
 def main():
     norn = sys.argv[1] if len(sys.argv) > 1 else None
     found = []
@@ -210,6 +220,7 @@ def main():
             found += [f"{place}: {fault}" for fault in configuration_faults(files, norn)]
     for separate in (True, False):
         found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "separateRoles": separate})]
+    found += clusters_port_faults()
     for given, message in REFUSED:
         try:
             render(given)

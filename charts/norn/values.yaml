@@ -233,6 +233,8 @@ networkPolicy:
   enabled: true
   # -- Further callers of gRPC, such as OpenTelemetry collectors that send to port 9095: a list of NetworkPolicyPeer
   grpcFrom: []
+  # -- Who may call port 9096 of otherClusters.served, besides those of grpcFrom: a list of NetworkPolicyPeer [default: everybody]
+  clustersFrom: []
 
 # What other systems are given to watch Norn.
 metaMonitoring:

@@ -21,6 +21,7 @@ mod access;
 mod admin;
 mod check;
 mod cli;
+mod clusters_port;
 mod contact;
 mod data_dir;
 mod export;

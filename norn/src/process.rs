@@ -19,9 +19,7 @@ use block::{ObjectBucket, ObjectStoreConfig};
 use cluster::MemberRole;
 use object_store::ObjectStore;
 use proto::guard::CallGuard;
-use proto::tls::Acceptor;
 use service::ServiceContext;
-use service::files::FollowedValue;
 use service::http::HttpSite;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,12 +28,13 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 
 use crate::cli::LogFlags;
+use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
 use crate::fault::FatalError;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
 use crate::web_access::WebAccess;
-use crate::{access, guard, listen, reload, roles};
+use crate::{guard, listen, reload, roles};
 
 /// How long the workers have to end after a signal.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
@@ -76,12 +75,12 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         Some(grpc) => Some(listen::bind(&grpc.address, grpc.setting).await?),
         None => None,
     };
-    let clusters = listen_for_clusters(&settings, &context).await?;
     let http_address = settings.node.advertised(address_of(&http)?);
     let grpc_address =
         grpc.as_ref().map(address_of).transpose()?.map(|bound| settings.node.advertised(bound));
     let _held = hold_data_dir(&settings)?;
     let web_access = WebAccess::open(&settings.access, &context)?;
+    let clusters = ClustersPort::bind(&settings, &web_access.access, &context).await?;
     settings.features.report();
     settings::report(&settings.config);
     if settings.scrapes_itself {
@@ -147,28 +146,10 @@ async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
     }
 }
 
-/// The listener for the queriers of other clusters.
-struct ClustersListener {
-    socket: TcpListener,
-    tls: Option<Arc<FollowedValue<Acceptor>>>,
-}
-
-async fn listen_for_clusters(
-    settings: &ProcessSettings,
-    context: &ServiceContext,
-) -> Result<Option<ClustersListener>, FatalError> {
-    let Some(address) = settings.cluster_listen_address() else { return Ok(None) };
-    let socket = listen::bind(address, "norn.global.listen_address").await?;
-    let tls = access::for_other_clusters(&settings.config.norn, context)?;
-    Ok(Some(ClustersListener { socket, tls }))
-}
-
 /// Serves the queriers of other clusters where there is a socket for them.
-fn answer_clusters(context: &ServiceContext, listener: Option<ClustersListener>, routes: Option<Routes>) {
-    if let (Some(ClustersListener { socket, tls }), Some(routes)) = (listener, routes) {
-        let shutdown = context.shutdown().cancelled_owned();
-        let serve = proto::connect::serve_public(socket, routes, tls, shutdown);
-        context.spawn("server for other clusters", serve);
+fn answer_clusters(context: &ServiceContext, port: Option<ClustersPort>, routes: Option<Routes>) {
+    if let (Some(port), Some(routes)) = (port, routes) {
+        port.serve(routes, context);
     }
 }
 

@@ -35,7 +35,7 @@ fn with_keys(file: &Path) -> Connector {
 }
 
 /// Calls a method without a message, and returns the code of a refusal; `Ok` when there is an answer.
-async fn call(mut channel: Channel, path: &str) -> Code {
+pub(crate) async fn call(mut channel: Channel, path: &str) -> Code {
     let request = Request::post(path).header("content-type", "application/grpc").header("te", "trailers");
     let request = request.body(Body::empty()).expect("a request");
     poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await.expect("it listens");

@@ -41,6 +41,7 @@ mod notifications;
 mod oversized;
 mod ownership;
 mod page;
+mod public_ports;
 mod pushdown;
 mod pushes;
 mod reads;

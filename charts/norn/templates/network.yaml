@@ -17,9 +17,14 @@ spec:
         - {port: {{ include "norn.port" . }}}
         {{- end }}
         - {port: 4317}
-        {{- if .Values.otherClusters.served }}
+    {{- if .Values.otherClusters.served }}
+    - ports:
         - {port: 9096}
-        {{- end }}
+      {{- with .Values.networkPolicy.clustersFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     - from:
         - podSelector:
             matchLabels:

@@ -20,6 +20,8 @@ pub struct GlobalConfig {
     pub listen_address: Option<String>,
     /// TLS settings of that listener; `None` for plain connections.
     pub tls: Option<ListenerTls>,
+    /// Whether that listener may answer unknown callers although HTTP asks for a password or a certificate.
+    pub allows_unauthenticated: bool,
     /// The clusters that are read, names unique.
     pub clusters: Vec<RemoteCluster>,
     /// Patterns of files with further clusters, made absolute; read by [`parse_clusters`].
@@ -121,6 +123,7 @@ pub(super) fn build(
     GlobalConfig {
         listen_address,
         tls,
+        allows_unauthenticated: raw.allow_unauthenticated.unwrap_or(false),
         clusters,
         cluster_files: rules::patterns(raw.cluster_files, base_dir),
         thanos: thanos(raw.thanos, names, &place.key("thanos"), base_dir, faults),

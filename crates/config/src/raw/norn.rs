@@ -30,6 +30,7 @@ section! {
     GlobalQueries {
         listen_address: SpannedText,
         tls: ListenerTls,
+        allow_unauthenticated: bool,
         clusters: Vec<Option<RemoteCluster>>,
         cluster_files: Vec<SpannedText>,
         thanos: Vec<Option<ThanosSource>>,

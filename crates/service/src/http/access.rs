@@ -108,6 +108,11 @@ impl HttpAccess {
         Self { rules: Some(rules), token: token.map(Arc::from), passwords: Arc::default() }
     }
 
+    /// Returns whether clients need a password or a certificate at this moment.
+    pub fn needs_credentials(&self) -> bool {
+        self.rules().is_some_and(|rules| rules.needs_certificate || !rules.users.is_empty())
+    }
+
     /// Returns the rules; `None` if access is open.
     pub(super) fn rules(&self) -> Option<Arc<AccessRules>> {
         self.rules.as_ref().map(|rules| rules.get())
@@ -223,6 +228,15 @@ mod tests {
             let found = access.admit(&rules(demands), &headers, has_certificate, Some(route)).await;
             let found = found.map_err(|response| response.status().as_u16());
             assert_eq!(found, expected, "{demands}: {authorization} {has_certificate} {route}");
+        }
+    }
+
+    #[test]
+    fn only_users_and_certificates_are_credentials() {
+        assert!(!HttpAccess::default().needs_credentials());
+        for (demands, expected) in [("", false), ("limit", false), ("users", true), ("certificate", true)] {
+            let followed = FollowedValue::new("test", move |_| Ok(rules(demands))).unwrap();
+            assert_eq!(HttpAccess::new(Arc::new(followed), None).needs_credentials(), expected, "{demands}");
         }
     }
 
