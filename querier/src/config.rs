@@ -36,6 +36,18 @@ pub struct QuerierConfig {
     pub global: GlobalQueries,
     /// The client that forwards pushes to ingesters; it uses HTTPS if it has any TLS setting.
     pub push_client: HttpClient,
+    /// Whose credentials a forwarded write carries.
+    pub write_credentials: WriteCredentials,
+}
+
+/// Whose `Authorization` header a forwarded write carries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WriteCredentials {
+    /// The sender's, or none: the receiver decides who may write.
+    #[default]
+    Sender,
+    /// The querier's. Only for a querier that admits the same callers as the receivers.
+    Querier,
 }
 
 /// Whether the endpoints that change stored data are enabled.
@@ -63,6 +75,7 @@ impl Default for QuerierConfig {
             remote_reads: Arc::default(),
             global: GlobalQueries::default(),
             push_client: HttpClient::default(),
+            write_credentials: WriteCredentials::Sender,
         }
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! A request is read in full and sent to one member, in this querier's zone if there is one. If that member does not answer in
 //! time, or is unavailable, another is asked as well, and the first good answer wins: sending the same samples, alerts or
-//! silence twice changes nothing. The sender's credentials are forwarded, unless the querier has its own. Not here: parsing and
-//! handling the requests.
+//! silence twice changes nothing. A write carries the sender's credentials, so that a user who may only read cannot write through
+//! a querier; a read carries the querier's, if it has any. Not here: parsing and handling the requests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use axum::routing::{any, get, post, put};
 use axum::{Json, Router};
 use cluster::{ControlState, MemberRole};
 use config::http_client::TlsClient;
-use config::{HttpClient, HttpUrl, UrlScheme};
+use config::{HttpUrl, UrlScheme};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderName,
-    RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE,
+    RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::{HeaderValue, Method, StatusCode};
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
@@ -33,6 +33,8 @@ use session::{ClusterSession, NOTIFIER_LEASE};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
+
+use crate::config::{QuerierConfig, WriteCredentials};
 
 /// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
@@ -58,32 +60,33 @@ static HOP_BY_HOP_HEADERS: [HeaderName; 7] =
 /// Identifies a new silence, so that sending it again creates no duplicate.
 static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The response headers that are passed back to the sender.
-static FORWARDED_HEADERS: [HeaderName; 6] = [
+static FORWARDED_HEADERS: [HeaderName; 7] = [
     CACHE_CONTROL,
     CONTENT_TYPE,
     RETRY_AFTER,
+    WWW_AUTHENTICATE,
     HeaderName::from_static("x-prometheus-remote-write-samples-written"),
     HeaderName::from_static("x-prometheus-remote-write-histograms-written"),
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
 /// Returns the routes that forward pushes to ingesters.
-pub(crate) fn routes(session: Arc<ClusterSession>, client: &HttpClient) -> Router {
+pub(crate) fn routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> Router {
     let change = put(push).post(push).delete(push);
     Router::new()
         .route("/api/v1/write", post(push))
         .route("/api/v1/otlp/v1/metrics", post(push))
         .route("/api/v1/metrics", get(push))
         .route("/metrics/{*group}", change)
-        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Ingester, client)))
+        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Ingester, config)))
 }
 
 /// Returns the routes of Alertmanager's API, which notifiers answer.
-pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, client: &HttpClient) -> Router {
+pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> Router {
     Router::new()
         .route("/api/v2/", any(ask_alertmanager))
         .route("/api/v2/{*rest}", any(ask_alertmanager))
-        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, client)))
+        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, config)))
 }
 
 struct PushForwarder {
@@ -93,6 +96,7 @@ struct PushForwarder {
     /// Whether a member with that role has been seen since this process started.
     was_seen: AtomicBool,
     client: Arc<HttpClientSettings>,
+    write_credentials: WriteCredentials,
     scheme: UrlScheme,
     /// Counts requests, for round-robin.
     next: AtomicUsize,
@@ -145,12 +149,14 @@ async fn ask_alertmanager(State(forward): State<Arc<PushForwarder>>, mut request
 }
 
 impl PushForwarder {
-    fn new(session: Arc<ClusterSession>, role: MemberRole, client: &HttpClient) -> Self {
+    fn new(session: Arc<ClusterSession>, role: MemberRole, config: &QuerierConfig) -> Self {
+        let client = &config.push_client;
         Self {
             session,
             role,
             was_seen: AtomicBool::new(false),
             client: HttpClientSettings::new(client),
+            write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
             next: AtomicUsize::new(0),
             room: Semaphore::new(BODIES_BYTES_MAX),
@@ -215,8 +221,12 @@ impl PushForwarder {
             headers: &push.headers,
             body: push.body.clone(),
         };
-        let answer =
-            connection.send(request).await.map_err(|error| self.failed(address, error.to_string()))?;
+        let answer = if push.method.is_safe() || self.write_credentials == WriteCredentials::Querier {
+            connection.send(request).await
+        } else {
+            connection.relay(request).await
+        };
+        let answer = answer.map_err(|error| self.failed(address, error.to_string()))?;
         let status = answer.status();
         let reported = FORWARDED_HEADERS.iter().filter_map(|name| {
             let value = answer.header(name);
@@ -304,7 +314,7 @@ mod tests {
         PushForwarder::new(
             ClusterSession::new(config, Connector::default()),
             MemberRole::Ingester,
-            &HttpClient::default(),
+            &QuerierConfig::default(),
         )
     }
 

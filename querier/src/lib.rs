@@ -57,7 +57,7 @@ mod thanos_stores;
 mod view;
 
 pub use clusters::{ClusterStanding, GlobalQueries};
-pub use config::{AdminApi, QuerierConfig};
+pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;
 pub use overview::cluster_status;
 pub use query_log::QueryLog;

@@ -137,12 +137,12 @@ impl QuerierRole {
 
     /// Returns the routes that forward pushes to ingesters. Not for a process that runs an ingester.
     pub fn push_routes(&self) -> Router {
-        forward::routes(Arc::clone(&self.session), &self.config.push_client)
+        forward::routes(Arc::clone(&self.session), &self.config)
     }
 
     /// Returns the routes that forward Alertmanager's API to notifiers. Not for a process that runs a notifier.
     pub fn alertmanager_routes(&self) -> Router {
-        forward::alertmanager_routes(Arc::clone(&self.session), &self.config.push_client)
+        forward::alertmanager_routes(Arc::clone(&self.session), &self.config)
     }
 
     /// Returns the service by which other roles query.

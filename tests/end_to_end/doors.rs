@@ -9,14 +9,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Certificate, Client, Method};
 use serde_json::{Value, json};
 use tests::pki::TestAuthority;
 
 use crate::differential::{BINARY, data};
 use crate::grafana;
-use crate::harness::{ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{
+    ApiClient, BinaryRelease, LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
+};
 use crate::notifications::AmtoolClient;
 use crate::real_programs::RunningProgram;
 use routes::{ROUTES, RouteRule};
@@ -28,8 +30,12 @@ const CLOSED: &str = "\
 tls_server_config: {cert_file: server.pem, key_file: server.key}
 basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//EmViS}
 ";
+/// The password `secret`, hashed.
+const HASH: &str = "$2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//EmViS";
 /// `me:secret`, in base 64.
 const CREDENTIALS: &str = "Basic bWU6c2VjcmV0";
+/// `reader:secret`, in base 64.
+const READER: &str = "Basic cmVhZGVyOnNlY3JldA==";
 /// How clients say it in YAML.
 const CLIENT: &str = "basic_auth: {username: me, password: secret}, tls_config: {ca_file: authority.pem}";
 
@@ -114,7 +120,7 @@ async fn every_route_of_every_role_asks_who_calls() {
         format!("--web.config.file={}", file(FILE)),
         format!("--alertmanager.config-file={}", file("alertmanager.yml")),
     ];
-    let cluster = LocalCluster::start(dir.path(), &flags).await;
+    let mut cluster = LocalCluster::start(dir.path(), &flags).await;
     // Connections are kept: there are thousands of requests.
     let certificate = Certificate::from_pem(authority.pem().as_bytes()).expect("PEM");
     let stranger = Client::builder().tls_certs_only([certificate]).build().expect("a client");
@@ -168,6 +174,43 @@ async fn every_route_of_every_role_asks_who_calls() {
         }
     })
     .await;
+    check_that_readers_cannot_write(&mut cluster, dir.path()).await;
+}
+
+/// Adds a querier that has a user more than the others, and a password that they accept.
+async fn check_that_readers_cannot_write(cluster: &mut LocalCluster, dir: &Path) {
+    let users = format!("basic_auth_users: {{me: {HASH}, reader: {HASH}}}\n");
+    fs::write(dir.join("readers.yml"), users).expect("a file");
+    fs::write(dir.join("http-client.yml"), format!("{{{CLIENT}}}\n")).expect("a file");
+    fs::write(dir.join("prometheus.yml"), "global: {}\n").expect("a file");
+    let flags = ["--web.config.file=readers.yml", "--http.config.file=http-client.yml"].map(str::to_owned);
+    let address = cluster.add_with("querier-1", "querier", BinaryRelease::Today, &flags).await;
+    let client = Client::new();
+    let ask = async |credentials: &'static str, method: Method, path: &str| {
+        let request = client.request(method, format!("http://{address}{path}"));
+        request.header(AUTHORIZATION, credentials).send().await.expect("an answer")
+    };
+    for path in ["/api/v1/metrics", "/api/v2/silences"] {
+        until("a forwarded read", async || match ask(READER, Method::GET, path).await.status().as_u16() {
+            200 => Ok(()),
+            status => Err(format!("{path}: {status}")),
+        })
+        .await;
+    }
+    for (method, path) in [
+        (Method::POST, "/api/v1/write"),
+        (Method::POST, "/api/v1/otlp/v1/metrics"),
+        (Method::PUT, "/metrics/job/a"),
+        (Method::DELETE, "/metrics/job/a"),
+        (Method::POST, "/api/v2/alerts"),
+        (Method::POST, "/api/v2/silences"),
+        (Method::DELETE, "/api/v2/silence/a"),
+    ] {
+        let refusal = ask(READER, method.clone(), path).await;
+        assert_eq!(refusal.status(), 401, "{method} {path}");
+        assert_eq!(refusal.headers()[WWW_AUTHENTICATE], "Basic", "{method} {path}");
+    }
+    assert_eq!(ask(CREDENTIALS, Method::DELETE, "/metrics/job/a").await.status(), 202);
 }
 
 #[tokio::test]

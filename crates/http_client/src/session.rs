@@ -63,9 +63,27 @@ impl HttpSession {
     /// # Errors
     /// When there is no response; an error status counts as a response.
     pub async fn send(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
+        let authorization = credentials::authorization(&self.client).await?;
+        self.send_with(request, authorization).await
+    }
+
+    /// Sends a request on behalf of someone else: as [`send`](Self::send), but never with the configuration's `Authorization`.
+    ///
+    /// # Errors
+    /// As [`send`](Self::send).
+    pub async fn relay(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
+        self.send_with(request, None).await
+    }
+
+    /// Sends a request; `authorization` replaces that of the request.
+    async fn send_with(
+        &mut self,
+        request: HttpRequestHead<'_>,
+        authorization: Option<HeaderValue>,
+    ) -> Result<HttpResponse, HttpClientError> {
         let mut own_headers = request.headers.clone();
         own_headers.extend(credentials::further(&self.client).await?);
-        if let Some(authorization) = credentials::authorization(&self.client).await? {
+        if let Some(authorization) = authorization {
             own_headers.insert(AUTHORIZATION, authorization);
         }
         let mut headers = &own_headers;

@@ -373,7 +373,8 @@ pub(crate) struct RoleFlags {
     pub(crate) objstore_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) process: ProcessFlags,
-    /// Querier: how ingesters are asked to take what is pushed, in the format of promtool's file; with tls_config by HTTPS
+    /// Querier: how ingesters are asked to take what is pushed, in the format of promtool's file; with tls_config by HTTPS.
+    /// Writes keep the sender's password
     #[arg(long = "http.config.file", value_name = "FILE")]
     pub(crate) http_config_file: Option<PathBuf>,
     /// Set by `norn cluster`: a file with the job that scrapes the cluster itself

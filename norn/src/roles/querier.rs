@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, QuerierRole};
+use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, QuerierRole, WriteCredentials};
 use api::{External, ProcessStatus, QueryLimits};
 use cluster::MemberRole;
 use model::TimestampMs;
@@ -50,6 +50,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             patience: query.cluster_patience,
         },
         push_client: settings.http_client.clone(),
+        write_credentials: write_credentials(settings),
         ..QuerierConfig::default()
     };
     let querier = QuerierRole::build(config, builder.context, session).await;
@@ -67,6 +68,12 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     };
     let clusters = Some(querier.cluster_routes());
     Ok(BuiltRole { http, grpc: querier.grpc_routes(), clusters, role: Box::new(querier), ingester: None })
+}
+
+/// The processes of `norn cluster` share one web configuration, and the token stands in for the client certificate that its
+/// querier does not have. Everywhere else the receiver's users may differ from the querier's.
+fn write_credentials(settings: &ProcessSettings) -> WriteCredentials {
+    if settings.access.token_file.is_some() { WriteCredentials::Querier } else { WriteCredentials::Sender }
 }
 
 /// Returns the engine settings for all queries of this process.
