@@ -19,7 +19,7 @@ use crate::rights::may_call;
 
 /// The header with the cluster key.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("norn-key");
-/// Open to all callers: exporters of OpenTelemetry are not members.
+/// Open to all callers, unless [`CallGuard::close_to_exporters`] was called: exporters of OpenTelemetry are not members.
 const PUBLIC: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/";
 /// Refused calls are logged at most this often.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
@@ -82,6 +82,7 @@ impl CallGuard {
     }
 
     /// Requires the key from metric exporters, too: otherwise they could bypass the authentication of the HTTP servers.
+    /// A process without a key refuses them all.
     pub fn close_to_exporters(&self) {
         self.is_closed_to_exporters.store(true, Ordering::Relaxed);
     }
@@ -103,8 +104,15 @@ impl CallGuard {
             return Err(Status::permission_denied(format!("{who} may not call {path}")));
         }
         let keyless = Ok(GrpcCaller { has_key: false, role });
-        let is_public = path.starts_with(PUBLIC) && !self.is_closed_to_exporters.load(Ordering::Relaxed);
-        if role.is_none() && is_public {
+        let is_export = path.starts_with(PUBLIC);
+        if is_export && self.is_closed_to_exporters.load(Ordering::Relaxed) {
+            // Members never export, so the patience for members without a key does not apply.
+            if self.credentials.keys.is_none() || !request.headers().contains_key(KEY) {
+                return Err(Status::unauthenticated(
+                    "OpenTelemetry's gRPC knows no users, so --web.config.file closes it: send metrics over HTTP",
+                ));
+            }
+        } else if is_export && role.is_none() {
             self.send_exporters_away();
             return keyless;
         }

@@ -1,4 +1,5 @@
 //! Who is answered by a gRPC server with certificates: members of the cluster, each to what belongs to its role.
+//! And when exporters of OpenTelemetry, which are no members, are answered.
 
 use std::future::poll_fn;
 use std::path::{Path, PathBuf};
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use http::Request;
 use proto::connect::{CallCredentials, Connector, serve};
 use proto::guard::{CallGuard, KeylessCalls};
+use proto::key::ClusterKeys;
 use proto::tls::{ClusterTls, TlsFiles};
 use tests::pki::TestAuthority;
 use tokio::net::TcpListener;
@@ -17,6 +19,7 @@ use tonic::service::Routes;
 
 const STATUS: &str = "/norn.control.v1.Control/Status";
 const RAFT: &str = "/norn.raft.v1.Raft/Call";
+const EXPORT: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
 fn files(directory: &Path, name: &str, cluster: &str) -> TlsFiles {
     TlsFiles {
@@ -34,9 +37,13 @@ fn credentials(files: TlsFiles) -> CallCredentials {
 
 /// Serves no method at all, and returns where.
 async fn start(credentials: CallCredentials) -> String {
+    start_behind(CallGuard::new(credentials)).await
+}
+
+/// As [`start`], with a guard that still answers members without a key.
+async fn start_behind(guard: Arc<CallGuard>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    let guard = CallGuard::new(credentials);
     guard.treat_keyless(KeylessCalls::Answered);
     tokio::spawn(serve(listener, Routes::default(), guard, std::future::pending()));
     address
@@ -113,4 +120,30 @@ async fn certificates_come_and_are_replaced_while_processes_run() {
     assert_eq!(call(old, &address, STATUS).await, None);
     let new = credentials(files(dir.path(), "ingester", "a"));
     assert_eq!(call(new, &address, STATUS).await, Some(Code::Unimplemented));
+}
+
+#[tokio::test]
+async fn a_server_that_is_closed_to_exporters_answers_them_only_with_its_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let with_key = |key: &str| {
+        let file = dir.path().join(key);
+        std::fs::write(&file, key).expect("a file");
+        CallCredentials { keys: Some(Arc::new(ClusterKeys::open(&file).expect("a key"))), tls: None }
+    };
+    let member = with_key("0123456789abcdef");
+    let stranger = with_key("fedcba9876543210");
+    let keyless = CallCredentials::default();
+    for (server, caller, path, expected, why) in [
+        (&member, &member, EXPORT, Code::Unimplemented, "it has the key"),
+        (&member, &stranger, EXPORT, Code::Unauthenticated, "it has another key"),
+        (&member, &keyless, EXPORT, Code::Unauthenticated, "it has no key"),
+        (&member, &keyless, STATUS, Code::Unimplemented, "members have time to get the key"),
+        (&keyless, &keyless, EXPORT, Code::Unauthenticated, "there is no key"),
+        (&keyless, &stranger, EXPORT, Code::Unauthenticated, "no key is the right one"),
+    ] {
+        let guard = CallGuard::new(server.clone());
+        guard.close_to_exporters();
+        let address = start_behind(guard).await;
+        assert_eq!(call(caller.clone(), &address, path).await, Some(expected), "{why}");
+    }
 }
