@@ -6,6 +6,7 @@ mod routes;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -174,7 +175,45 @@ async fn every_route_of_every_role_asks_who_calls() {
         }
     })
     .await;
+    check_commands(&url, dir.path());
+    check_that_other_sites_cannot_write(&cluster, &stranger).await;
     check_that_readers_cannot_write(&mut cluster, dir.path()).await;
+}
+
+/// Runs the commands that ask over HTTP, with and without a password, against a server that has the series `pushed`.
+fn check_commands(url: &str, dir: &Path) {
+    fs::write(dir.join("known.yml"), format!("{{{CLIENT}}}\n")).expect("a file");
+    fs::write(dir.join("stranger.yml"), "tls_config: {ca_file: authority.pem}\n").expect("a file");
+    let run = |arguments: &[&str], file: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+        command.args(arguments).arg(format!("--url={url}"));
+        command.arg(format!("--http.config.file={}", dir.join(file).display()));
+        let output = command.output().expect("the binary starts");
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    };
+    let start = format!("--start={}", now_ms() / 1000 - 3600);
+    let query = ["query", "pushed", "--output=json"];
+    let export = ["export", "openmetrics", "--match=pushed", &start];
+    for (arguments, expected) in [(query.as_slice(), "\"7\""), (export.as_slice(), " 7")] {
+        let text = run(arguments, "known.yml").expect("a user is answered");
+        assert!(text.contains("pushed") && text.contains(expected), "{arguments:?}: {text}");
+        let refusal = run(arguments, "stranger.yml").expect_err("a stranger is refused");
+        assert!(refusal.contains("401 Unauthorized"), "{arguments:?}: {refusal}");
+    }
+    assert_eq!(run(&["check", "ready"], "known.yml"), Ok("Norn is Ready.\n".to_owned()));
+    assert_eq!(run(&["check", "ready"], "stranger.yml"), Ok("OK\n".to_owned()));
+}
+
+/// Deletes a pushed group as the browser of a user does, for a page of Norn and for one of another site.
+async fn check_that_other_sites_cannot_write(cluster: &LocalCluster, client: &Client) {
+    for name in ["querier", "ingester-0"] {
+        for (site, expected) in [("same-origin", 202), ("cross-site", 403)] {
+            let request = client.delete(format!("https://{}/metrics/job/a", cluster.node(name).http));
+            let request = request.header(AUTHORIZATION, CREDENTIALS).header("sec-fetch-site", site);
+            assert_eq!(request.send().await.expect("an answer").status().as_u16(), expected, "{name} {site}");
+        }
+    }
 }
 
 /// Adds a querier that has a user more than the others, and a password that they accept.

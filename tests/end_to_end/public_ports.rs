@@ -1,9 +1,11 @@
 //! The gRPC ports for callers from outside the cluster are no way around the users of `--web.config.file`.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
+use otlp::wire::metrics_service_client::MetricsServiceClient;
 use proto::connect::Connector;
 use proto::foreign::{self, Pings};
 use proto::thanos::LabelNamesRequest;
@@ -14,6 +16,7 @@ use tonic::Code;
 
 use crate::closed_doors::call;
 use crate::harness::{NornProcess, free_ports, until};
+use crate::pushes::exported;
 
 /// One user and no TLS, so that the harness can ask for readiness.
 const USERS: &str = "basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//EmViS}\n";
@@ -109,4 +112,43 @@ async fn with_a_client_ca_the_port_for_other_clusters_answers_only_callers_with_
     until("an answer with a certificate", async || read(&address, Some(known.clone())).await).await;
     assert!(read(&address, Some(anonymous)).await.is_err(), "TLS without a certificate");
     assert!(read(&address, None).await.is_err(), "no TLS");
+}
+
+/// Sends metrics as an exporter of OpenTelemetry does.
+async fn export(address: &str) -> Result<(), Code> {
+    let channel = Connector::default().channel(address).expect("an address");
+    MetricsServiceClient::new(channel).export(exported()).await.map(drop).map_err(|status| status.code())
+}
+
+#[tokio::test]
+async fn exporters_have_a_port_of_their_own_and_a_warning_on_the_old_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(3);
+    let old = format!("127.0.0.1:{}", port + 1);
+    let own = format!("127.0.0.1:{}", port + 2);
+    let grpc_flag = format!("--grpc.listen-address={old}");
+    let otlp_flag = format!("--otlp.listen-address={own}");
+    let norn = NornProcess::standalone(dir.path(), port, &[&grpc_flag, &otlp_flag]).await;
+    let warnings = || norn.log_text().matches("OpenTelemetry metrics sent to the cluster port").count();
+    assert_eq!(export(&own).await, Ok(()));
+    let found = norn.api().instant("http_requests_total{job=\"demo/shop\"}", None).await.expect("an answer");
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert_eq!(warnings(), 0);
+    assert_eq!(export(&old).await, Ok(()));
+    until("the warning", async || if warnings() == 1 { Ok(()) } else { Err(norn.log_text()) }).await;
+}
+
+#[tokio::test]
+async fn a_web_configuration_closes_both_ports_to_exporters() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("web.yml"), USERS).expect("a file");
+    // The process could not start if it tried to listen here.
+    let held = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = free_ports(2);
+    let old = format!("127.0.0.1:{}", port + 1);
+    let grpc_flag = format!("--grpc.listen-address={old}");
+    let otlp_flag = format!("--otlp.listen-address={}", held.local_addr().expect("bound"));
+    let flags = ["--web.config.file=web.yml", &grpc_flag, &otlp_flag];
+    let _norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    assert_eq!(export(&old).await, Err(Code::Unauthenticated));
 }
