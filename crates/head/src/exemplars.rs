@@ -6,7 +6,7 @@
 //!
 //! Not here: blocks. An exemplar is gone once it is evicted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use model::{Exemplar, LabelSet, SeriesExemplars, TimeRange};
 
@@ -30,6 +30,7 @@ pub struct ExemplarStats {
 /// One entry of the ring.
 #[derive(Clone, Debug)]
 struct ExemplarSlot {
+    /// Shares its bytes with the key in `by_series`: labels may be far longer than an exemplar.
     series: LabelSet,
     exemplar: Exemplar,
     /// The position of the next exemplar of the same series.
@@ -69,13 +70,22 @@ pub(crate) struct ExemplarStore {
     by_series: HashMap<LabelSet, ExemplarChain>,
     appended: u64,
     out_of_order: u64,
+    size_bytes: usize,
+}
+
+fn exemplar_bytes(exemplar: &Exemplar) -> usize {
+    size_of::<ExemplarSlot>() + exemplar.labels.as_bytes().len()
+}
+
+fn series_bytes(series: &LabelSet) -> usize {
+    size_of::<(LabelSet, ExemplarChain)>() + series.as_bytes().len()
 }
 
 impl ExemplarStore {
     /// Creates a ring for at most `max` exemplars; 0 keeps none.
     pub(crate) fn new(max: u32) -> Self {
         let ring = ExemplarRing { places: SharedBlocks::new(), at: 0 };
-        Self { max, ring, by_series: HashMap::new(), appended: 0, out_of_order: 0 }
+        Self { max, ring, by_series: HashMap::new(), appended: 0, out_of_order: 0, size_bytes: 0 }
     }
 
     /// Stores an exemplar, unless its labels are too long, it is there already, or its series has a later one.
@@ -98,11 +108,13 @@ impl ExemplarStore {
             }
         }
         self.appended += 1;
-        self.put(ExemplarSlot { series: series.clone(), exemplar: exemplar.clone(), next: None });
+        self.put(series, exemplar.clone());
     }
 
-    fn put(&mut self, place: ExemplarSlot) {
-        let series = place.series.clone();
+    fn put(&mut self, series: &LabelSet, exemplar: Exemplar) {
+        let series = self.by_series.get_key_value(series).map_or(series, |(known, _)| known).clone();
+        self.size_bytes += exemplar_bytes(&exemplar);
+        let place = ExemplarSlot { series: series.clone(), exemplar, next: None };
         let at = self.ring.at;
         if (at as usize) < self.ring.places.len() {
             self.forget(at);
@@ -117,6 +129,7 @@ impl ExemplarStore {
                 self.ring.places.get_mut(before as usize).next = Some(at);
             }
             None => {
+                self.size_bytes += series_bytes(&series);
                 self.by_series.insert(series, ExemplarChain { oldest: at, newest: at });
             }
         }
@@ -124,9 +137,12 @@ impl ExemplarStore {
 
     /// Unlinks the exemplar at a position from its series. It is the oldest of all, and so of its series.
     fn forget(&mut self, at: u32) {
-        let ExemplarSlot { series, next, .. } = self.ring.places.get(at as usize).expect("the ring is full");
+        let ExemplarSlot { series, exemplar, next } =
+            self.ring.places.get(at as usize).expect("the ring is full");
+        self.size_bytes -= exemplar_bytes(exemplar);
         match *next {
             None => {
+                self.size_bytes -= series_bytes(series);
                 self.by_series.remove(series);
             }
             Some(next) => {
@@ -160,8 +176,23 @@ impl ExemplarStore {
     /// Appends an exemplar from a snapshot.
     pub(crate) fn restore(&mut self, series: LabelSet, exemplar: Exemplar) {
         if self.max > 0 {
-            self.put(ExemplarSlot { series, exemplar, next: None });
+            self.put(&series, exemplar);
         }
+    }
+
+    /// Returns a copy without the exemplars of some series. Linear.
+    pub(crate) fn without(&self, dropped: &HashSet<&LabelSet>) -> Self {
+        let mut kept =
+            Self { appended: self.appended, out_of_order: self.out_of_order, ..Self::new(self.max) };
+        for (series, exemplar) in self.ring.iter().filter(|(series, _)| !dropped.contains(series)) {
+            kept.put(series, exemplar.clone());
+        }
+        kept
+    }
+
+    /// Returns roughly how much memory it takes.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     pub(crate) fn stats(&self) -> ExemplarStats {
@@ -257,6 +288,17 @@ mod tests {
     }
 
     #[test]
+    fn exemplars_of_a_series_share_its_labels() {
+        let mut ring = ExemplarStore::new(10);
+        ring.push(&series("up"), &exemplar("t", 1.0, 1));
+        ring.push(&series("up"), &exemplar("t", 1.0, 2));
+        ring.restore(series("up"), exemplar("t", 1.0, 3));
+        let key = ring.series().next().expect("it has exemplars").as_bytes();
+        let shared = ring.ring().iter().filter(|(labels, _)| std::ptr::eq(labels.as_bytes(), key));
+        assert_eq!(shared.count(), 3);
+    }
+
+    #[test]
     fn a_ring_of_none_takes_none() {
         let mut ring = ExemplarStore::new(0);
         ring.push(&series("up"), &exemplar("a", 1.0, 10));
@@ -289,6 +331,7 @@ mod tests {
             let mut restored = ExemplarStore::new(max);
             ring.ring().iter().for_each(|(series, exemplar)| restored.restore(series.clone(), exemplar.clone()));
             prop_assert_eq!(shown(&restored, TimeRange::ALL), shown(&ring, TimeRange::ALL));
+            prop_assert_eq!(restored.size_bytes(), ring.size_bytes());
         }
     }
 }

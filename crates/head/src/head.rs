@@ -147,8 +147,12 @@ impl Head {
 
     /// Limits the series that are added from now on. Deterministic. Not part of a snapshot: set them again after
     /// restoring one.
+    ///
+    /// A full head also takes no metadata, and drops excess metadata and the exemplars of series that have left.
     pub fn set_limits(&self, limits: HeadLimits) {
-        self.state.write().limits = limits;
+        let mut state = self.state.write();
+        state.limits = limits;
+        state.shed_if_full();
     }
 
     /// Returns the exemplar counts since this head was created.
@@ -198,12 +202,13 @@ impl Head {
         }
     }
 
-    /// Returns the memory use of its series, without the free slots of removed series. Constant time.
+    /// Returns the memory use of its series, exemplars and metadata, without the free slots of removed series. Constant time.
     pub fn held_bytes(&self) -> u64 {
         let state = self.state.read();
         let series = state.slots.series_bytes(state.index.all().len());
         let chunks = state.chunk_bytes + state.store.spool.memory_bytes() + state.tombstones.size_bytes();
-        (series + chunks + state.index.size_bytes()) as u64
+        let extras = state.exemplars.size_bytes() + state.metadata.size_bytes();
+        (series + chunks + extras + state.index.size_bytes()) as u64
     }
 
     /// Returns statistics of its content. Constant time.

@@ -20,6 +20,9 @@ const REPORTS: [&str; 5] = [
     "scrape_series_added",
 ];
 
+/// How much metadata a full head keeps: that of more than 15,000 ordinary families.
+pub(crate) const FULL_METADATA_BYTES_MAX: usize = 8 << 20;
+
 /// Limits of one head; 0 is none. All replicas of a shard must have the same, from the same log index on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeadLimits {
@@ -31,7 +34,7 @@ pub struct HeadLimits {
     pub overrides: BTreeMap<String, u64>,
     /// How many series there may be.
     pub total_max: u64,
-    /// Whether no series is added at all.
+    /// Whether the memory for heads is used up.
     pub is_full: bool,
 }
 

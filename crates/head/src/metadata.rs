@@ -3,6 +3,7 @@
 //! Targets may disagree, so a family may have several entries; the oldest makes room for new ones. Families beyond the limit
 //! and texts that are too long are ignored: metadata is a help to people, and no sample depends on it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use model::MetricMetadata;
@@ -13,11 +14,20 @@ const FAMILIES_MAX: usize = 65_536;
 const FAMILY_ENTRIES_MAX: usize = 4;
 /// The longest entry that is remembered, its texts together. With the limits above, hostile input can take 1 GiB.
 const ENTRY_BYTES_MAX: usize = 4096;
+/// The memory of an entry besides its texts. Not taken from `size_of`, since replicas of different builds must drop the
+/// same families.
+const ENTRY_OVERHEAD_BYTES: usize = 320;
 
 /// The metadata of metric families. Its content is a function of the batches applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MetadataTable {
     families: BTreeMap<Box<str>, Vec<MetricMetadata>>,
+    size_bytes: usize,
+}
+
+/// Returns roughly how much memory an entry takes; the name of its family is also a key.
+fn held_bytes(entry: &MetricMetadata) -> usize {
+    ENTRY_OVERHEAD_BYTES + 2 * entry.family.len() + entry.help.len() + entry.unit.len()
 }
 
 impl MetadataTable {
@@ -35,9 +45,31 @@ impl MetadataTable {
         }
         let entries = self.families.entry(metadata.family.as_str().into()).or_default();
         if entries.len() >= FAMILY_ENTRIES_MAX {
-            entries.remove(0);
+            self.size_bytes -= held_bytes(&entries.remove(0));
         }
         entries.push(metadata.clone());
+        self.size_bytes += held_bytes(metadata);
+    }
+
+    /// Drops the largest families until the rest takes at most `bytes_max`.
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
+        let mut largest_first: Vec<(Reverse<usize>, Box<str>)> = Vec::new();
+        for (family, entries) in &self.families {
+            largest_first.push((Reverse(entries.iter().map(held_bytes).sum()), family.clone()));
+        }
+        largest_first.sort_unstable();
+        for (Reverse(bytes), family) in largest_first {
+            if self.size_bytes <= bytes_max {
+                break;
+            }
+            self.families.remove(&family);
+            self.size_bytes -= bytes;
+        }
+    }
+
+    /// Returns roughly how much memory it takes.
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     /// Returns the entries of one family, or of all, families in order.
@@ -77,6 +109,7 @@ mod tests {
         assert_eq!(help, ["2", "3", "4", "5"]);
         assert_eq!(table.get(None).len(), 4, "a text that is too long is ignored");
         assert!(table.get(Some("down")).is_empty());
+        assert_eq!(table.size_bytes(), 4 * held_bytes(&entry("up", "1")));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! No clock, no randomness and no map order affects it: two states that went through the same calls in the same order
 //! are equal in everything that can be observed, also when one of them was restored from a snapshot in between.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use batch::{
@@ -18,7 +19,7 @@ use crate::exemplars::ExemplarStore;
 use crate::freeze::FreezeState;
 use crate::index::HeadIndex;
 use crate::label_table::LabelTable;
-use crate::limits::{HeadLimits, SeriesRefusals};
+use crate::limits::{FULL_METADATA_BYTES_MAX, HeadLimits, SeriesRefusals};
 use crate::metadata::MetadataTable;
 use crate::schedule::{ChunkSchedule, FirstChunk};
 use crate::series::MemSeries;
@@ -166,7 +167,7 @@ impl HeadState {
     /// Adds a batch's declared series and its metadata. Also returns why some series were not added.
     pub(crate) fn declare_all(&mut self, batch: &AppendBatch) -> (BatchOutcome, SeriesRefusals) {
         for metadata in batch.metadata() {
-            if !self.metadata.ignores(metadata) {
+            if !self.limits.is_full && !self.metadata.ignores(metadata) {
                 Arc::make_mut(&mut self.metadata).insert(metadata);
             }
         }
@@ -401,6 +402,28 @@ impl HeadState {
             self.oldest_ms = self.oldest_ms.min(first_ms.unwrap_or(TimestampMs::MAX));
         }
         self.remove(&dead);
+        self.shed_if_full();
+    }
+
+    /// Drops what no publication frees, and what could therefore keep a head full forever: excess metadata, and the
+    /// exemplars of series that have left.
+    ///
+    /// A full head gains neither between two calls, so the extra call after a restore changes nothing.
+    pub(crate) fn shed_if_full(&mut self) {
+        if !self.limits.is_full {
+            return;
+        }
+        if self.metadata.size_bytes() > FULL_METADATA_BYTES_MAX {
+            Arc::make_mut(&mut self.metadata).shrink_to(FULL_METADATA_BYTES_MAX);
+        }
+        let left: HashSet<&LabelSet> = self
+            .exemplars
+            .series()
+            .filter(|labels| self.find(labels.stable_hash(), labels).is_none())
+            .collect();
+        if !left.is_empty() {
+            self.exemplars = self.exemplars.without(&left);
+        }
     }
 
     fn remove(&mut self, dead: &RoaringBitmap) {
