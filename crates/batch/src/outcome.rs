@@ -25,7 +25,7 @@ pub enum RefusalKind {
     OverLabelLimit,
     /// The series is new and the cluster is at its series limit.
     OverTotal,
-    /// The series is new and the memory for heads is full.
+    /// The memory for heads is full, and the series is new or the sample is a histogram much wider than its last.
     HeadsFull,
 }
 
@@ -81,7 +81,7 @@ pub struct BatchOutcome {
     pub too_old: u64,
     /// Refused as [`RefusalKind::TooNew`].
     pub too_new: u64,
-    /// Samples of new series beyond any limit of series.
+    /// Samples of new series beyond any limit of series, and histograms too wide for full heads.
     pub over_limit: u64,
     /// The ref of each declared series, in order; `None` where a limit refused the series.
     pub declared_refs: Vec<Option<SeriesRef>>,

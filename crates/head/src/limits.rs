@@ -1,14 +1,18 @@
 //! Limits on new series in a head: in total, and per value of one label.
 //!
-//! Limits apply only to new series: existing series keep accepting samples, however the limits change.
+//! Existing series keep accepting samples, however the limits change. The one exception is a histogram that would make a
+//! series of a full head much larger.
+//!
+//! Every decision follows from the limits and from what a snapshot holds, so all replicas decide alike.
 
 use std::collections::BTreeMap;
 
 use batch::RefusalKind;
-use model::LabelSet;
 use model::labels::METRIC_NAME;
+use model::{FloatHistogram, LabelSet, SampleValue};
 
 use crate::index::HeadIndex;
+use crate::series::MemSeries;
 
 /// Metrics that the scraper itself writes for each target. A team at its limit must still see whether its targets are
 /// up, new ones too.
@@ -22,6 +26,10 @@ const REPORTS: [&str; 5] = [
 
 /// How much metadata a full head keeps: that of more than 15,000 ordinary families.
 pub(crate) const FULL_METADATA_BYTES_MAX: usize = 8 << 20;
+/// Up to this [`width`] a full head takes any histogram. OpenTelemetry's have at most 160 buckets on each side by default.
+const FULL_HISTOGRAM_WIDTH_MAX: usize = 512;
+/// A wider one may be this many times as wide as the newest sample of its series: histograms gain buckets gradually.
+const FULL_HISTOGRAM_GROWTH_MAX: usize = 2;
 
 /// Limits of one head; 0 is none. All replicas of a shard must have the same, from the same log index on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +70,25 @@ impl HeadLimits {
         }
         Ok(())
     }
+
+    /// Returns whether a histogram would take too much new memory in an existing series.
+    pub(crate) fn refuses_histogram(&self, series: &MemSeries, histogram: &FloatHistogram) -> bool {
+        if !self.is_full || width(histogram) <= FULL_HISTOGRAM_WIDTH_MAX {
+            return false;
+        }
+        match series.open().last_value() {
+            Some(SampleValue::Histogram(newest)) => {
+                width(histogram) > FULL_HISTOGRAM_GROWTH_MAX * width(&newest)
+            }
+            Some(SampleValue::Float(_)) | None => true,
+        }
+    }
+}
+
+/// Counts the buckets, spans and custom bounds of a histogram: each takes memory.
+fn width(histogram: &FloatHistogram) -> usize {
+    let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
+    histogram.buckets_len() + spans + histogram.custom_bounds.len()
 }
 
 /// Why series of a batch were not added, by their index among the batch's declared series.

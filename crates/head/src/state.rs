@@ -75,6 +75,7 @@ enum SampleVerdict {
 /// A sample to append: a float, or any kind. Floats have a separate code path that ignores other kinds.
 trait IncomingSample {
     fn is_same(&self, known: &SampleValue) -> bool;
+    fn is_too_wide(&self, series: &MemSeries, limits: &HeadLimits) -> bool;
     fn append(
         self,
         time_ms: TimestampMs,
@@ -88,6 +89,10 @@ trait IncomingSample {
 impl IncomingSample for f64 {
     fn is_same(&self, known: &SampleValue) -> bool {
         SampleValue::Float(*self).is_same(known)
+    }
+
+    fn is_too_wide(&self, _: &MemSeries, _: &HeadLimits) -> bool {
+        false
     }
 
     fn append(
@@ -122,6 +127,10 @@ impl AnySample {
 impl IncomingSample for AnySample {
     fn is_same(&self, known: &SampleValue) -> bool {
         self.value.is_same(known)
+    }
+
+    fn is_too_wide(&self, series: &MemSeries, limits: &HeadLimits) -> bool {
+        matches!(&self.value, SampleValue::Histogram(histogram) if limits.refuses_histogram(series, histogram))
     }
 
     fn append(
@@ -313,6 +322,9 @@ impl HeadState {
         }
         if is_late && time_ms < self.newest_ms.saturating_sub(window_ms) {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
+        }
+        if sample.is_too_wide(series, &self.limits) {
+            return Some(SampleVerdict::Refused(RefusalKind::HeadsFull));
         }
         for freeze in &mut self.freezes {
             freeze.keep(series_ref.0 as u32, (series_ref.0 >> 32) as u32, Some((&*series, &self.index)));

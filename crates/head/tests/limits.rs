@@ -4,9 +4,10 @@ mod support;
 
 use std::sync::Arc;
 
-use batch::{AppendBatch, BatchBuilder, BatchOutcome};
+use batch::{AppendBatch, BatchBuilder, BatchOutcome, RefusalKind};
 use head::{Head, HeadConfig, HeadLimits};
-use model::{Exemplar, LabelSet, MetricMetadata, TimestampMs};
+use model::histogram::HistogramSpan;
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimestampMs};
 
 const CONFIG: HeadConfig =
     HeadConfig { out_of_order_window_ms: 0, future_ms_max: 1000, series_max: 10_000, exemplars_max: 100 };
@@ -71,4 +72,41 @@ fn exemplars_count_and_cannot_keep_a_head_full() {
     assert_eq!((head.exemplar_stats().held, head.exemplar_stats().appended), (1, 51));
     head.drop_before(TimestampMs(600));
     assert_eq!(head.exemplar_stats().held, 0);
+}
+
+/// Appends a histogram, or a float for no buckets; returns why it was refused.
+fn append(head: &Head, labels: &LabelSet, time_ms: i64, buckets: u32) -> Option<RefusalKind> {
+    let histogram = (buckets > 0).then(|| FloatHistogram {
+        count: f64::from(buckets),
+        positive_spans: vec![HistogramSpan { offset: 0, length: buckets }],
+        positive_buckets: vec![1.0; buckets as usize],
+        ..FloatHistogram::default()
+    });
+    let mut builder = BatchBuilder::new();
+    let index = builder.declare(labels);
+    builder.push_declared(index, TimestampMs(time_ms), 1.0);
+    builder.widen_last(TimestampMs::ZERO, histogram.as_ref());
+    apply(head, builder).first_refusal.map(|(_, kind)| kind)
+}
+
+#[test]
+fn a_full_head_refuses_histograms_that_are_suddenly_wide() {
+    let labels = LabelSet::from_pairs([("__name__", "latency")]);
+    let refused = Some(RefusalKind::HeadsFull);
+    for (before, buckets, expected) in [
+        (0, 511, None),
+        (0, 512, refused),
+        (10, 320, None),
+        (10, 5000, refused),
+        (1000, 2001, None),
+        (1000, 2002, refused),
+    ] {
+        let head = Arc::new(Head::new(CONFIG));
+        assert_eq!(append(&head, &labels, 1, before), None);
+        head.set_limits(full());
+        for replica in [full_replica(&head), head] {
+            assert_eq!(append(&replica, &labels, 2, buckets), expected, "{buckets} after {before}");
+            assert_eq!(append(&replica, &labels, 3, 0), None, "floats go on");
+        }
+    }
 }

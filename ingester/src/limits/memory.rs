@@ -1,8 +1,9 @@
-//! Keeps the heads of this node within their memory limit: an explosion of series ends in refused series, never in a killed
-//! process.
+//! Keeps the heads of this node within their memory limit: an explosion of series ends in refused series.
 //!
 //! The control state says which nodes are full, and each shard with a replica there accepts no new series (see `limiter`), on
-//! all of its replicas. Existing series still accept samples.
+//! all of its replicas. Existing series still accept samples, except histograms that are suddenly much wider.
+//!
+//! It is no hard bound: heads grow until the report reaches their logs, and afterwards by the samples of existing series.
 
 use std::sync::Arc;
 use std::time::Duration;

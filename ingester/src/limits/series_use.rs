@@ -39,6 +39,9 @@ const HISTORY_STEP: Duration = Duration::from_secs(300);
 const VALUES_MAX: usize = 1000;
 /// How many values get a breakdown of their series, those with the most series.
 const MAKEUPS_MAX: usize = 20;
+/// Why full heads refused samples of existing series.
+const WIDE_HISTOGRAM_REASON: &str = "the heads of an ingester take all the memory they may: \
+    no series can be added, and no histogram can get many more buckets";
 
 /// Follows the heads of this node.
 pub(crate) struct SeriesUse {
@@ -129,7 +132,7 @@ impl SeriesUse {
         };
         let limits = replica.limits();
         let label = &limits.limits.label;
-        let general = general_reason(&limits, replica.head().stats().series);
+        let mut general = general_reason(&limits, replica.head().stats().series);
         let mut refused = BTreeMap::<&str, u64>::new();
         for sample in batch.samples() {
             if let SeriesSlot::Declared(index) = sample.series
@@ -139,6 +142,12 @@ impl SeriesUse {
                 let labels = &batch.declared()[index as usize];
                 *refused.entry(if is_by_value { labels.get(label) } else { "" }).or_default() += 1;
             }
+        }
+        // The other samples belong to existing series, of which only full heads refuse any.
+        let histograms = outcome.over_limit.saturating_sub(refused.values().sum::<u64>());
+        if histograms > 0 {
+            *refused.entry("").or_default() += histograms;
+            general = Some(WIDE_HISTOGRAM_REASON.to_owned());
         }
         let refusal = |(value, samples): (&str, u64)| {
             let label = if value.is_empty() { String::new() } else { label.clone() };
