@@ -16,13 +16,20 @@ use crate::series::MemSeries;
 
 /// Metrics that the scraper itself writes for each target. A team at its limit must still see whether its targets are
 /// up, new ones too.
-const REPORTS: [&str; 5] = [
+const REPORTS: [&str; 8] = [
     "up",
     "scrape_duration_seconds",
     "scrape_samples_scraped",
     "scrape_samples_post_metric_relabeling",
     "scrape_series_added",
+    "scrape_timeout_seconds",
+    "scrape_sample_limit",
+    "scrape_body_size_bytes",
 ];
+/// By how much reports may exceed a limit of series. Any sender can use their names, so their room is bounded too.
+const REPORT_ROOM_PERCENT: u64 = 10;
+/// The room for reports beyond a small limit: that of ten targets.
+const REPORT_ROOM_MIN: u64 = 10 * REPORTS.len() as u64;
 
 /// How much metadata a full head keeps: that of more than 15,000 ordinary families.
 pub(crate) const FULL_METADATA_BYTES_MAX: usize = 8 << 20;
@@ -57,15 +64,12 @@ impl HeadLimits {
         if self.is_full {
             return Err(RefusalKind::HeadsFull);
         }
-        if self.total_max > 0 && index.all().len() >= self.total_max {
+        if self.total_max > 0 && is_at_limit(index.all().len(), self.total_max, labels) {
             return Err(RefusalKind::OverTotal);
         }
         let value = if self.label.is_empty() { "" } else { labels.get(&self.label) };
         let series_max = if value.is_empty() { 0 } else { self.of(value) };
-        if series_max > 0
-            && index.series_of(&self.label, value) >= series_max
-            && !REPORTS.contains(&labels.get(METRIC_NAME))
-        {
+        if series_max > 0 && is_at_limit(index.series_of(&self.label, value), series_max, labels) {
             return Err(RefusalKind::OverLabelLimit);
         }
         Ok(())
@@ -83,6 +87,13 @@ impl HeadLimits {
             Some(SampleValue::Float(_)) | None => true,
         }
     }
+}
+
+/// Returns whether a limit with this many series has no room for a new one.
+fn is_at_limit(series: u64, series_max: u64, new: &LabelSet) -> bool {
+    let Some(excess) = series.checked_sub(series_max) else { return false };
+    let report_room = (series_max.saturating_mul(REPORT_ROOM_PERCENT) / 100).max(REPORT_ROOM_MIN);
+    excess >= report_room || !REPORTS.contains(&new.get(METRIC_NAME))
 }
 
 /// Counts the buckets, spans and custom bounds of a histogram: each takes memory.

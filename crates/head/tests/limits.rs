@@ -110,3 +110,35 @@ fn a_full_head_refuses_histograms_that_are_suddenly_wide() {
         }
     }
 }
+
+fn of_team(team: &str, name: &str, instance: &str) -> LabelSet {
+    LabelSet::from_pairs([("__name__", name), ("instance", instance), ("team", team)])
+}
+
+/// Adds series of one name until one is refused; returns how many were added, and the refusal.
+fn fill(head: &Head, team: &str, name: &str) -> (u64, RefusalKind) {
+    let refusal = |at: u64| append(head, &of_team(team, name, &at.to_string()), 1, 0).map(|kind| (at, kind));
+    (0..=CONFIG.series_max).find_map(refusal).expect("a head has a limit of its own")
+}
+
+#[test]
+fn reports_have_bounded_room_beyond_the_limit_of_a_team() {
+    for (series_max, room) in [(10, 80), (1000, 100)] {
+        let head = Head::new(CONFIG);
+        head.set_limits(HeadLimits { label: "team".to_owned(), series_max, ..HeadLimits::default() });
+        assert_eq!(fill(&head, "a", "requests"), (series_max, RefusalKind::OverLabelLimit));
+        for name in ["scrape_timeout_seconds", "scrape_sample_limit", "scrape_body_size_bytes"] {
+            assert_eq!(append(&head, &of_team("a", name, "new"), 1, 0), None, "{name}");
+        }
+        assert_eq!(fill(&head, "a", "up"), (room - 3, RefusalKind::OverLabelLimit));
+        assert_eq!(append(&head, &of_team("b", "requests", "new"), 1, 0), None, "others do not notice");
+    }
+}
+
+#[test]
+fn reports_have_bounded_room_beyond_the_total() {
+    let head = Head::new(CONFIG);
+    head.set_limits(HeadLimits { total_max: 10, ..HeadLimits::default() });
+    assert_eq!(fill(&head, "a", "requests"), (10, RefusalKind::OverTotal));
+    assert_eq!(fill(&head, "b", "up"), (80, RefusalKind::OverTotal));
+}
