@@ -38,6 +38,16 @@ const FULL_HISTOGRAM_WIDTH_MAX: usize = 512;
 /// A wider one may be this many times as wide as the newest sample of its series: histograms gain buckets gradually.
 const FULL_HISTOGRAM_GROWTH_MAX: usize = 2;
 
+/// A full head adds `up` while it has fewer of them than this, plus [`FULL_UP_PERCENT`] of its series. The bound is a share
+/// because a snapshot does not record how many series the head had when it became full.
+const FULL_UP_MIN: u64 = 100;
+/// Leaves room where targets have more than 20 series on average.
+const FULL_UP_PERCENT: u64 = 5;
+/// How many labels such an `up` may have: a number of series bounds memory only if each is small.
+const FULL_UP_LABELS_MAX: usize = 32;
+/// How long its labels may be together.
+const FULL_UP_LABEL_BYTES_MAX: usize = 2048;
+
 /// Limits of one head; 0 is none. All replicas of a shard must have the same, from the same log index on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeadLimits {
@@ -61,7 +71,7 @@ impl HeadLimits {
 
     /// Checks that one more series may be added.
     pub(crate) fn check(&self, index: &HeadIndex, labels: &LabelSet) -> Result<(), RefusalKind> {
-        if self.is_full {
+        if self.is_full && !fits_full_head(index, labels) {
             return Err(RefusalKind::HeadsFull);
         }
         if self.total_max > 0 && is_at_limit(index.all().len(), self.total_max, labels) {
@@ -94,6 +104,14 @@ fn is_at_limit(series: u64, series_max: u64, new: &LabelSet) -> bool {
     let Some(excess) = series.checked_sub(series_max) else { return false };
     let report_room = (series_max.saturating_mul(REPORT_ROOM_PERCENT) / 100).max(REPORT_ROOM_MIN);
     excess >= report_room || !REPORTS.contains(&new.get(METRIC_NAME))
+}
+
+/// Returns whether a full head adds a series nevertheless: only `up`, which alerts on new targets need.
+fn fits_full_head(index: &HeadIndex, new: &LabelSet) -> bool {
+    new.get(METRIC_NAME) == "up"
+        && new.as_bytes().len() <= FULL_UP_LABEL_BYTES_MAX
+        && new.len() <= FULL_UP_LABELS_MAX
+        && index.series_of(METRIC_NAME, "up") < FULL_UP_MIN + index.all().len() * FULL_UP_PERCENT / 100
 }
 
 /// Counts the buckets, spans and custom bounds of a histogram: each takes memory.

@@ -142,3 +142,19 @@ fn reports_have_bounded_room_beyond_the_total() {
     assert_eq!(fill(&head, "a", "requests"), (10, RefusalKind::OverTotal));
     assert_eq!(fill(&head, "b", "up"), (80, RefusalKind::OverTotal));
 }
+
+#[test]
+fn a_full_head_has_bounded_room_for_up() {
+    let head = Arc::new(Head::new(CONFIG));
+    head.set_limits(full());
+    let many = (0..32).map(|at| (format!("l{at}"), "v")).chain([("__name__".to_owned(), "up")]);
+    for labels in [
+        of_team("a", "scrape_series_added", "new"),
+        of_team("a", "up", &"x".repeat(2048)),
+        LabelSet::from_pairs(many),
+    ] {
+        assert_eq!(append(&head, &labels, 1, 0), Some(RefusalKind::HeadsFull));
+    }
+    assert_eq!(fill(&head, "a", "up"), (105, RefusalKind::HeadsFull));
+    assert_eq!(fill(&full_replica(&head), "b", "up"), (0, RefusalKind::HeadsFull), "a restart gives no room");
+}
