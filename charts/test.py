@@ -206,7 +206,7 @@ def main():
     found = []
     # An Alertmanager in the pods of all roles.
     values = {"as it stands": BUCKET, "with an Alertmanager": {**BUCKET, "alertmanager": {"existingSecret": "own"}}}
-    others = {"served": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
+    others = {"served": True, "allowUnauthenticated": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
     values["beside other clusters"] = {**BUCKET, "otherClusters": others}
     values["with users for some roles"] = {**BUCKET, "web": {"roleSecrets": {"ingester": "a"}}, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:

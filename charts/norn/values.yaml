@@ -196,6 +196,8 @@ otherClusters:
   served: false
   # -- Certificate for that port, as norn.global.tls has it; its files come from `secrets`
   tls: {}
+  # -- Serve that port without tls.client_ca_file although web.configSecret asks for credentials: a service mesh or networkPolicy.clustersFrom guards it
+  allowUnauthenticated: false
   # -- How that Service is reached from outside, such as {type: LoadBalancer}
   service: {type: ClusterIP, annotations: {}}
   # -- Clusters that are read beside this one, as norn.global.clusters has them

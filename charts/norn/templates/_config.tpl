@@ -49,6 +49,7 @@ norn:
 {{- $others := .Values.otherClusters -}}
 {{- $global := dict -}}
 {{- if $others.served }}{{ $_ := set $global "listen_address" ":9096" }}{{ end -}}
+{{- if $others.allowUnauthenticated }}{{ $_ := set $global "allow_unauthenticated" true }}{{ end -}}
 {{- range $key := list "tls" "clusters" "thanos" }}
 {{- with index $others $key }}{{ $_ := set $global $key . }}{{ end }}
 {{- end }}
