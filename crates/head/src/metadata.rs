@@ -51,6 +51,11 @@ impl MetadataTable {
         self.size_bytes += held_bytes(metadata);
     }
 
+    /// Returns whether it would take at most `bytes_max` with one more entry.
+    pub(crate) fn has_room(&self, metadata: &MetricMetadata, bytes_max: usize) -> bool {
+        self.size_bytes + held_bytes(metadata) <= bytes_max
+    }
+
     /// Drops the largest families until the rest takes at most `bytes_max`.
     pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
         let mut largest_first: Vec<(Reverse<usize>, Box<str>)> = Vec::new();

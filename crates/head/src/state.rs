@@ -176,7 +176,8 @@ impl HeadState {
     /// Adds a batch's declared series and its metadata. Also returns why some series were not added.
     pub(crate) fn declare_all(&mut self, batch: &AppendBatch) -> (BatchOutcome, SeriesRefusals) {
         for metadata in batch.metadata() {
-            if !self.limits.is_full && !self.metadata.ignores(metadata) {
+            let has_room = !self.limits.is_full || self.metadata.has_room(metadata, FULL_METADATA_BYTES_MAX);
+            if has_room && !self.metadata.ignores(metadata) {
                 Arc::make_mut(&mut self.metadata).insert(metadata);
             }
         }

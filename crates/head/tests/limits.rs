@@ -51,10 +51,18 @@ fn metadata_counts_and_cannot_keep_a_head_full() {
     assert!(head.held_bytes() > 10_000_000);
     head.set_limits(full());
     assert!(head.held_bytes() < 8_500_000);
-    describe(&head, "late", 50);
-    assert_eq!((head.metadata(Some("ordinary")).len(), head.metadata(Some("late")).len()), (1, 0));
+    describe(&head, "late-and-long", 4000);
+    assert_eq!((head.metadata(Some("ordinary")).len(), head.metadata(Some("late-and-long")).len()), (1, 0));
     assert!(full_replica(&head).metadata(None) == head.metadata(None));
     head.set_limits(HeadLimits::default());
+    describe(&head, "late-and-long", 4000);
+    assert_eq!(head.metadata(Some("late-and-long")).len(), 1);
+}
+
+#[test]
+fn a_full_head_takes_ordinary_metadata() {
+    let head = Head::new(CONFIG);
+    head.set_limits(full());
     describe(&head, "late", 50);
     assert_eq!(head.metadata(Some("late")).len(), 1);
 }
