@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use serde_json::Value;
+use prost::Message as _;
+use proto::prometheus::Sample;
+use serde_json::{Value, json};
 
 use crate::harness::{
     NornProcess, RemoteWriter, ScrapeTarget, WrittenSeries, free_ports, now_ms, series, until,
@@ -12,6 +14,9 @@ use crate::harness::{
 /// Metrics that are there only while a value is above half of its limit, or was refused.
 pub(crate) const LIMIT_METRICS: [&str; 3] =
     ["norn_limit_series", "norn_limit_series_max", "norn_limit_refused_samples_total"];
+
+/// The reason that the team `shop` gets at its limit.
+const SHOP_IS_FULL: &str = "team=\"shop\" has 40 series, its limit";
 
 /// Writes a configuration that gives each team this many series, and scrapes targets of one of them.
 fn configure(dir: &Path, series: u64, targets: &[&str]) {
@@ -39,6 +44,57 @@ async fn limit_of(norn: &NornProcess, team: &str) -> Result<Value, String> {
     values.find(|value| value["value"] == team).cloned().ok_or_else(|| limits.to_string())
 }
 
+/// Returns a request of remote write 2.0 with one sample of `second{team="shop"}` and one of `second{team="free"}`.
+fn second_message() -> Vec<u8> {
+    let mut message = Vec::new();
+    for symbol in ["", "__name__", "second", "team", "shop", "free"] {
+        message.extend([0x22, symbol.len() as u8]);
+        message.extend(symbol.as_bytes());
+    }
+    // Samples have the same encoding in both versions.
+    let sample = Sample { timestamp: now_ms(), value: 1.0 }.encode_to_vec();
+    let length = sample.len() as u8;
+    for team in [4, 5] {
+        message.extend([0x2a, 8 + length, 0x0a, 4, 1, 2, 3, team, 0x12, length]);
+        message.extend(&sample);
+    }
+    snap::raw::Encoder::new().compress_vec(&message).expect("the message is small")
+}
+
+/// Sends a new series of `shop`, which is at its limit, and one of `free`, by remote write 2.0 and by OTLP.
+async fn check_other_protocols(norn: &NornProcess) {
+    let request = reqwest::Client::new()
+        .post(format!("http://{}/api/v1/write", norn.address))
+        .header("Content-Encoding", "snappy")
+        .header("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
+    let answer = request.body(second_message()).send().await.expect("it answers");
+    assert_eq!(answer.status().as_u16(), 400);
+    assert_eq!(answer.headers()["x-prometheus-remote-write-samples-written"], "1");
+    let text = answer.text().await.expect("a body");
+    assert!(text.contains(SHOP_IS_FULL), "{text}");
+
+    let time_ns = (now_ms() * 1_000_000).to_string();
+    let points = ["shop", "free"].map(|team| {
+        let attributes = json!([{"key": "team", "value": {"stringValue": team}}]);
+        json!({"asDouble": 1.0, "timeUnixNano": time_ns, "attributes": attributes})
+    });
+    let metric = json!({"name": "exported", "gauge": {"dataPoints": points}});
+    let export = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+    let api = norn.api();
+    let (status, text) = api.post_json("/api/v1/otlp/v1/metrics", &export).await.expect("it answers");
+    assert_eq!(status, 200, "{text}");
+    let answer: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(answer["partialSuccess"]["rejectedDataPoints"], "1", "{text}");
+    let reason = answer["partialSuccess"]["errorMessage"].as_str().unwrap_or_default();
+    assert!(reason.contains(SHOP_IS_FULL), "{text}");
+
+    for metric in ["second", "exported"] {
+        let found = api.instant(metric, None).await.expect("it answers");
+        let teams: Vec<&str> = found.iter().map(|(labels, _)| labels["team"].as_str()).collect();
+        assert_eq!(teams, ["free"], "{metric}");
+    }
+}
+
 #[tokio::test]
 async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -55,10 +111,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
         remote.write(&of_team("shop", sent - 100..sent)).await.err().ok_or_else(|| format!("{sent} taken"))
     })
     .await;
-    assert!(
-        refusal.starts_with("400 ") && refusal.contains("team=\"shop\" has 40 series, its limit"),
-        "{refusal}"
-    );
+    assert!(refusal.starts_with("400 ") && refusal.contains(SHOP_IS_FULL), "{refusal}");
     remote.write(&of_team("shop", 0..10)).await.expect("series that exist go on");
     remote.write(&of_team("search", 0..30)).await.expect("others do not notice");
     remote.write(&of_team("free", 0..500)).await.expect("an override of 0 is no limit");
@@ -83,6 +136,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     })
     .await;
     assert!(!metrics(&norn).await.contains("value=\"free\""));
+    check_other_protocols(&norn).await;
 
     // The target has more series than its team may: it is up, and says what is missing.
     configure(dir.path(), 40, &[&target.address]);
@@ -127,5 +181,5 @@ async fn heads_that_are_full_take_no_new_series() {
         if limits["fullIngesters"][0].is_string() { Ok(limits) } else { Err(limits.to_string()) }
     })
     .await;
-    assert_eq!(limits["fullIngesters"], serde_json::json!(["standalone"]), "{limits}");
+    assert_eq!(limits["fullIngesters"], json!(["standalone"]), "{limits}");
 }
