@@ -51,6 +51,16 @@ pub enum RulerError {
     /// The results could not be stored.
     #[error("the result could not be stored")]
     Append(#[source] StorageError),
+    /// A limit on series refused new series of the result; the others are stored.
+    #[error("{refused} of {series} series were not stored: {reason}")]
+    SeriesRefused {
+        /// How many series were refused.
+        refused: u64,
+        /// How many series the result has.
+        series: usize,
+        /// Which limit is reached.
+        reason: String,
+    },
     /// The staleness markers could not be stored; they are written with the next result.
     #[error("staleness markers could not be stored")]
     AppendStale(#[source] StorageError),

@@ -140,7 +140,8 @@ impl GroupEvaluator {
                 return EvaluationEnd::Stopped;
             }
             match self.evaluate_rule(index, rule, slot_ms, membership).await {
-                Ok(series) => samples += series,
+                // A rule at a limit has run to its end, so `previous` has all its series.
+                Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => samples += series,
                 Err(RulerError::Deposed) => return EvaluationEnd::Stopped,
                 Err(_) => is_whole = false,
             }
@@ -245,6 +246,8 @@ impl GroupEvaluator {
     }
 
     /// Stores a rule's series, and ends those that it no longer produces; returns how many there are.
+    ///
+    /// A series that a limit refuses is an error, but only after everything else is done.
     async fn store(
         &mut self,
         index: usize,
@@ -266,7 +269,12 @@ impl GroupEvaluator {
             self.append(vanished, time_ms).await.map_err(RulerError::AppendStale)?;
         }
         self.previous[index] = returned;
-        Ok(count)
+        let Some(reason) = outcome.limit_reason() else { return Ok(count) };
+        Err(RulerError::SeriesRefused {
+            refused: outcome.over_limit,
+            series: count,
+            reason: reason.to_owned(),
+        })
     }
 
     /// Names the result's series on the CPU pool; results may have many.
@@ -307,7 +315,8 @@ impl GroupEvaluator {
     }
 
     fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
-        if outcome.refused() > 0 {
+        // Refusals by a limit are logged as the rule's error.
+        if outcome.refused() > outcome.over_limit {
             let rule = match &self.group.rules[index] {
                 RuleConfig::Recording(rule) => &rule.record,
                 RuleConfig::Alerting(rule) => &rule.alert,

@@ -8,7 +8,7 @@ use proto::prometheus::Sample;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    NornProcess, RemoteWriter, ScrapeTarget, WrittenSeries, free_ports, now_ms, series, until,
+    NornProcess, RemoteWriter, ScrapeTarget, WebhookInbox, WrittenSeries, free_ports, now_ms, series, until,
 };
 
 /// Metrics that are there only while a value is above half of its limit, or was refused.
@@ -95,6 +95,32 @@ async fn check_other_protocols(norn: &NornProcess) {
     }
 }
 
+/// Adds two rules whose results are new series of `shop`, which is at its limit.
+async fn check_rules(norn: &NornProcess, dir: &Path) {
+    let inbox = WebhookInbox::start().await;
+    let rules = "[{record: recorded, expr: vector(1)}, {alert: Sent, expr: vector(1)}]";
+    let file = format!("groups: [{{name: g, interval: 1s, labels: {{team: shop}}, rules: {rules}}}]");
+    fs::write(dir.join("rules.yml"), file).expect("a file");
+    let config = format!(
+        "{}rule_files: [rules.yml]\nalerting: {{alertmanagers: [{{static_configs: [{{targets: ['{}']}}]}}]}}\n",
+        fs::read_to_string(dir.join("norn.yml")).expect("a file"),
+        inbox.address
+    );
+    fs::write(dir.join("norn.yml"), config).expect("a file");
+    norn.signal("HUP");
+    until("the reason at both rules", async || {
+        let groups = norn.api().data("/api/v1/rules", &[]).await?;
+        let is_told = |index: usize| {
+            let rule = &groups["groups"][0]["rules"][index];
+            let reason = rule["lastError"].as_str().unwrap_or_default();
+            rule["health"] == "err" && reason.contains(&format!("series were not stored: {SHOP_IS_FULL}"))
+        };
+        if is_told(0) && is_told(1) { Ok(()) } else { Err(groups.to_string()) }
+    })
+    .await;
+    assert_eq!(inbox.nth(1).await.body[0]["labels"]["alertname"], "Sent");
+}
+
 #[tokio::test]
 async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -137,6 +163,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     .await;
     assert!(!metrics(&norn).await.contains("value=\"free\""));
     check_other_protocols(&norn).await;
+    check_rules(&norn, dir.path()).await;
 
     // The target has more series than its team may: it is up, and says what is missing.
     configure(dir.path(), 40, &[&target.address]);

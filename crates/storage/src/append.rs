@@ -101,6 +101,12 @@ impl AppendOutcome {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
     }
 
+    /// Returns why a limit on series refused samples, the first reason of several; `None` if no limit did.
+    pub fn limit_reason(&self) -> Option<&str> {
+        let reason = self.limit_refusals.first().map(|refusal| refusal.reason.as_str());
+        (self.over_limit > 0).then_some(reason.unwrap_or("a limit of series is reached"))
+    }
+
     /// Adds another outcome's counts; keeps the earlier first refusal.
     pub fn merge(&mut self, other: Self) {
         self.accepted += other.accepted;
