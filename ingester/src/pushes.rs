@@ -56,6 +56,7 @@ pub(crate) struct PushReceivers {
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     session: Arc<ClusterSession>,
+    writer: Arc<ShardWriter>,
     sample_interval: Duration,
 }
 
@@ -71,13 +72,22 @@ impl PushReceivers {
         let metrics = PushMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone()));
-        let intake = Intake::new(writer, pairs, Arc::new(metrics));
+        let intake = Intake::new(writer.clone(), pairs, Arc::new(metrics));
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
         let otlp_service = MetricsServiceServer::new(OtlpService(otlp.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .accept_compressed(CompressionEncoding::Gzip);
         let otlp_service = ConcurrencyLimited::new(otlp_service);
-        Self { intake, otlp, otlp_service, control, feed, session, sample_interval: config.sample_interval }
+        Self {
+            intake,
+            otlp,
+            otlp_service,
+            control,
+            feed,
+            session,
+            writer,
+            sample_interval: config.sample_interval,
+        }
     }
 
     /// Returns the HTTP write APIs.
@@ -86,6 +96,7 @@ impl PushReceivers {
             control: self.control.clone(),
             feed: self.feed.clone(),
             session: self.session.clone(),
+            appender: self.writer.clone(),
         };
         api::push_routes(&self.intake, &self.otlp, Arc::new(groups))
     }

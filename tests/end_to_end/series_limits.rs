@@ -121,6 +121,33 @@ async fn check_rules(norn: &NornProcess, dir: &Path) {
     assert_eq!(inbox.nth(1).await.body[0]["labels"]["alertname"], "Sent");
 }
 
+/// Pushes a batch job's metrics for `shop`, which is at its limit, and for `search`, which has room.
+async fn check_batch_jobs(norn: &NornProcess) {
+    let push = async |team: &str| {
+        let url = format!("http://{}/metrics/job/backup/team/{team}", norn.address);
+        let answer = reqwest::Client::new().put(url).body("batch 1\n").send().await.expect("it answers");
+        (answer.status().as_u16(), answer.text().await.expect("a body"))
+    };
+    // A push is accepted unchecked if the shard is slow; the deletion makes its series new again.
+    let api = norn.api();
+    let refusal = until("a refused push", async || {
+        api.delete("/metrics/job/backup/team/shop").await?;
+        let (status, text) = push("shop").await;
+        if status == 400 { Ok(text) } else { Err(format!("{status} {text}")) }
+    })
+    .await;
+    assert!(refusal.contains(&format!("3 of its series cannot be stored: {SHOP_IS_FULL}")), "{refusal}");
+    let groups = api.json("/api/v1/metrics").await.expect("it answers");
+    assert_eq!(groups["data"][0]["last_push_successful"], false, "{groups}");
+    assert!(groups["data"][0]["batch"].is_null(), "{groups}");
+    assert_eq!(push("search").await, (200, String::new()));
+    until("the metric of the team with room", async || {
+        let found = api.instant("batch{team=\"search\"}", None).await?;
+        if found.is_empty() { Err("none yet".to_owned()) } else { Ok(()) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -163,6 +190,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     .await;
     assert!(!metrics(&norn).await.contains("value=\"free\""));
     check_other_protocols(&norn).await;
+    check_batch_jobs(&norn).await;
     check_rules(&norn, dir.path()).await;
 
     // The target has more series than its team may: it is up, and says what is missing.

@@ -1,28 +1,72 @@
 //! Groups of pushed metrics, kept in the control state: a push is answered once a majority has it on disk.
+//!
+//! The sampler stores a group's series only after the answer, too late to tell the sender of a limit on series. So where
+//! limits apply, a push first reserves its new series in their shards, and is refused as a whole if one has no room.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use cluster::{ControlCommand, GroupPush, PushedChange};
+use cluster::{ControlCommand, ControlState, GroupPush, PushedChange, SeriesLimits};
 use consensus::RaftGroup;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use model::{ErrorKind, TimestampMs, stale_nan};
 use session::ClusterSession;
-use storage::StorageError;
+use storage::{Appender, StorageError, WriteRequest};
+use tracing::warn;
 
+use super::sampler::{sample, series};
 use super::{now_ms, unavailable};
 use crate::control::feed::ControlFeed;
+
+/// How long a push waits for shards to reserve its new series. It covers an election; a job that ends soon must not
+/// lose its metrics to a longer outage of a shard, so the push is then accepted unchecked.
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Implements the interface behind Pushgateway's API.
 pub(super) struct PushedGroupsPort {
     pub(super) control: RaftGroup,
     pub(super) feed: Arc<ControlFeed>,
     pub(super) session: Arc<ClusterSession>,
+    pub(super) appender: Arc<dyn Appender>,
 }
 
 impl PushedGroupsPort {
     async fn change(&self, change: PushedChange) -> Result<(), StorageError> {
         self.session.propose(&ControlCommand::ChangePushed { change }).await?;
         Ok(())
+    }
+
+    /// Adds the new series of a push to their shards; returns the message for the sender if a limit refuses some.
+    async fn reserve(&self, push: &GroupPush) -> Option<String> {
+        let state = self.feed.state();
+        if !has_limits(&state) {
+            return None;
+        }
+        let known: Vec<Arc<PushedGroup>> = state
+            .pushed
+            .iter()
+            .filter(|known| may_share_series(&known.labels, &push.labels))
+            .cloned()
+            .collect();
+        let group = PushedGroup {
+            labels: push.labels.clone(),
+            families: push.families.clone(),
+            ..PushedGroup::default()
+        };
+        let at_ms = push.at_ms;
+        // A panic has been logged.
+        let request = service::blocking(move || reservations(group, &known, at_ms)).await.ok()?;
+        if request.series.is_empty() {
+            return None;
+        }
+        let appended = tokio::time::timeout(RESERVE_TIMEOUT, self.appender.append(request)).await;
+        let Ok(Ok(outcome)) = appended else {
+            warn!(group = ?push.labels, "a shard is unavailable; push accepted without a check of series limits");
+            return None;
+        };
+        let reason = outcome.limit_reason()?;
+        Some(format!("push refused: {} of its series cannot be stored: {reason}", outcome.over_limit))
     }
 }
 
@@ -42,7 +86,12 @@ impl api::PushedGroups for PushedGroupsPort {
     ) -> Result<(), StorageError> {
         let at_ms = now_ms(&self.control).await?;
         families.values_mut().for_each(|family| family.pushed_ms = at_ms);
-        self.change(PushedChange::Push(Box::new(GroupPush { labels, families, others, at_ms }))).await
+        let push = GroupPush { labels, families, others, at_ms };
+        if let Some(refusal) = self.reserve(&push).await {
+            self.change(PushedChange::NoteFailure { labels: push.labels, at_ms }).await?;
+            return Err(StorageError::new(ErrorKind::LimitExceeded, refusal));
+        }
+        self.change(PushedChange::Push(Box::new(push))).await
     }
 
     async fn note_failure(&self, labels: GroupLabels) -> Result<(), StorageError> {
@@ -52,5 +101,55 @@ impl api::PushedGroups for PushedGroupsPort {
 
     async fn delete(&self, labels: GroupLabels) -> Result<(), StorageError> {
         self.change(PushedChange::Delete { labels }).await
+    }
+}
+
+/// Returns whether limits are configured, or the heads of an ingester are full.
+fn has_limits(state: &ControlState) -> bool {
+    *state.series_limits != SeriesLimits::default() || state.members.values().any(|member| member.heads_full)
+}
+
+/// Returns whether two groups can have a series in common: each gives its labels to all its series.
+fn may_share_series(one: &GroupLabels, other: &GroupLabels) -> bool {
+    one.iter().all(|(name, value)| other.get(name).is_none_or(|other| other == value))
+}
+
+/// Returns a staleness marker for each series of a group that no known group has. A marker creates its series, but
+/// gives queries no value of a push that may yet be refused.
+fn reservations(group: PushedGroup, known: &[Arc<PushedGroup>], at_ms: TimestampMs) -> WriteRequest {
+    let (_, pushed) = sample(&[Arc::new(group)], at_ms);
+    let (_, stored) = sample(known, at_ms);
+    let markers = pushed.difference(&stored).map(|labels| series(labels.clone(), at_ms, stale_nan()));
+    WriteRequest { series: markers.collect(), metadata: Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn labels(pairs: &[(&str, &str)]) -> GroupLabels {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn only_new_series_get_a_marker() {
+        let group = |samples: &str| {
+            let family = PushedFamily { samples: samples.to_owned(), ..PushedFamily::default() };
+            let families = [("x".to_owned(), family)].into();
+            PushedGroup { labels: labels(&[("job", "a")]), families, ..PushedGroup::default() }
+        };
+        let known = [Arc::new(group("x{job=\"a\"} 1\n"))];
+        let request = reservations(group("x{job=\"a\"} 2\nx{job=\"a\",y=\"z\"} 3\n"), &known, TimestampMs(7));
+        assert_eq!(request.series.len(), 1);
+        let marker = &request.series[0];
+        assert_eq!(marker.labels.decode().unwrap().to_string(), "x{job=\"a\", y=\"z\"}");
+        assert_eq!(marker.samples[0].1.to_bits(), stale_nan().to_bits());
+    }
+
+    #[test]
+    fn groups_that_differ_in_a_value_share_no_series() {
+        let group = labels(&[("job", "a"), ("instance", "1")]);
+        assert!(may_share_series(&group, &labels(&[("job", "a")])));
+        assert!(!may_share_series(&group, &labels(&[("job", "a"), ("instance", "2")])));
     }
 }

@@ -65,12 +65,12 @@ impl PushedGroupSampler {
     }
 }
 
-fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
+pub(super) fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> SeriesWrite {
     SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
 }
 
 /// Makes one sample of each series. Two groups may have the same series; the first one wins.
-fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (WriteRequest, HashSet<LabelSet>) {
+pub(super) fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (WriteRequest, HashSet<LabelSet>) {
     let mut request = WriteRequest::default();
     let mut current = HashSet::new();
     let mut add = |labels: LabelSet, value: f64| {
