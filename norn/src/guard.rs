@@ -1,7 +1,8 @@
 //! Protects against cross-site requests: a browser sends the user's credentials with any request that a page makes.
 //!
 //! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. A route that is
-//! not in the table is not served, so no route can be left without a rule.
+//! not in the table is not served, so no route can be left without a rule. Since every request passes here, a header that
+//! names a tenant is noticed here too.
 
 mod routes;
 
@@ -48,6 +49,7 @@ async fn guard(
         tracing::error!(route = path.as_str(), "a route without a rule is not served");
         return StatusCode::NOT_FOUND.into_response();
     };
+    api::warn_of_tenant(|name| request.headers().contains_key(name));
     let is_change = matches!(rule, RouteRule::Write | RouteRule::Admin)
         && !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     if is_change && !own.may_change(request.headers()) {

@@ -50,6 +50,7 @@ mod status;
 mod stores;
 mod syntax;
 mod targets;
+mod tenant;
 mod tsdb;
 mod write;
 
@@ -73,6 +74,7 @@ pub use sources::{
     SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
     ViewSource,
 };
+pub use tenant::warn_of_tenant;
 #[cfg(fuzzing)]
 pub use write::decoded_for_fuzzing;
 

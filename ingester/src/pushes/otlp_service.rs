@@ -14,6 +14,7 @@ impl MetricsService for OtlpService {
         &self,
         request: Request<ExportMetricsServiceRequest>,
     ) -> Result<Response<ExportMetricsServiceResponse>, Status> {
+        api::warn_of_tenant(|name| request.metadata().contains_key(name));
         self.0.receive(request.into_inner()).await.map(Response::new).map_err(|pushed| match pushed.fate {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),
