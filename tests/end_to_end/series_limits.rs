@@ -148,6 +148,21 @@ async fn check_batch_jobs(norn: &NornProcess) {
     .await;
 }
 
+/// Lowers the total limit below the number of series: then even a team without a limit is shown as refused.
+async fn check_total(norn: &NornProcess, dir: &Path) {
+    let before = norn.api().data("/api/v1/status/limits", &[]).await.expect("it answers");
+    assert_eq!(before["totalReached"], false, "{before}");
+    let config = "norn: {limits: {label: team, series: 5000, overrides: {free: 0}, series_total: 10}}\n";
+    fs::write(dir.join("norn.yml"), format!("global: {{scrape_interval: 1s}}\n{config}")).expect("a file");
+    norn.signal("HUP");
+    until("a total that is reached", async || {
+        let limits = norn.api().data("/api/v1/status/limits", &[]).await?;
+        if limits["totalReached"] == true { Ok(()) } else { Err(limits.to_string()) }
+    })
+    .await;
+    assert_eq!(limit_of(norn, "free").await.expect("it is told")["refuses"], true);
+}
+
 #[tokio::test]
 async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -214,6 +229,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
         if targets["activeTargets"][0]["lastError"] == "" { Ok(()) } else { Err(targets.to_string()) }
     })
     .await;
+    check_total(&norn, dir.path()).await;
 }
 
 /// Sends queries that name tenants: they are answered, and the log has one warning.

@@ -286,6 +286,8 @@ export interface Limits {
   label: string;
   series: number;
   limit: number;
+  /** Whether a shard has its share of the limit on all series. */
+  totalReached: boolean;
   fullIngesters: string[];
   values: LimitedValue[];
 }

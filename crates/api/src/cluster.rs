@@ -9,9 +9,9 @@
 //! latest end first. Times are ms since the epoch.
 //!
 //! `/api/v1/status/limits` takes `limit` (1 to 1,000, default 100). It returns `label`, `series` and `limit` of all
-//! series, `fullIngesters`, and `values` of the label, those with the most series first: `value`, `series`, `limit`,
-//! `refuses` (new ones), `grown` in `grownSeconds`, `metrics` (estimated) and `labels` (of the first metric, those with
-//! the most values first). A limit of 0 means no limit.
+//! series, `totalReached` (in any shard), `fullIngesters`, and `values` of the label, those with the most series first:
+//! `value`, `series`, `limit`, `refuses` (new ones, by any limit), `grown` in `grownSeconds`, `metrics` (estimated) and
+//! `labels` (of the first metric, those with the most values first). A limit of 0 means no limit.
 
 use std::sync::Arc;
 
@@ -169,6 +169,7 @@ fn write_limits(json: &mut JsonWriter, limits: &SeriesLimits) {
         json.text("label", &limits.label);
         json.count("series", limits.series);
         json.count("limit", limits.limit);
+        json.member("totalReached").boolean(limits.is_total_reached);
         json.member("fullIngesters").texts(&limits.full_ingesters);
         json.member("values").array(&limits.values, |json, value| {
             json.object(|json| {

@@ -181,6 +181,8 @@ impl SeriesUse {
         let limits = self.shards.get(shard).map(|replica| replica.limits()).unwrap_or_default();
         let label = limits.limits.label.clone();
         let counts = if label.is_empty() { Vec::new() } else { head.value_counts(&label, values_max) };
+        let series = head.stats().series;
+        let is_total_reached = is_at_total(&limits, series);
         let now = Instant::now();
         let value = |(place, count): (usize, NameCount)| {
             let makeup = if place < MAKEUPS_MAX {
@@ -197,7 +199,7 @@ impl SeriesUse {
                 .unwrap_or_default();
             ValueUse {
                 series: count.series,
-                refuses: limits.is_full || (part > 0 && count.series >= part),
+                refuses: limits.is_full || is_total_reached || (part > 0 && count.series >= part),
                 grown: if since.is_zero() { 0 } else { count.series as i64 - before as i64 },
                 grown_seconds: since.as_secs(),
                 metrics: to_wire(makeup.metrics),
@@ -206,7 +208,8 @@ impl SeriesUse {
             }
         };
         LimitUseResponse {
-            series: head.stats().series,
+            series,
+            is_total_reached,
             values: counts.into_iter().enumerate().map(|(place, count)| value((place, count))).collect(),
             label: label.clone(),
             served: Vec::new(),
@@ -249,6 +252,12 @@ fn is_above_half(series: u64, max: u64, limits: &ShardLimits) -> bool {
     max > 0 && series > limits.part(max) / 2
 }
 
+/// Returns whether a head with this many series has its share of the limit on all series.
+fn is_at_total(limits: &ShardLimits, series: u64) -> bool {
+    let total = limits.limits.total;
+    total > 0 && series >= limits.part(total)
+}
+
 /// Returns why a shard accepts no new series at all, if that is the case.
 fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
     let total = limits.limits.total;
@@ -256,7 +265,7 @@ fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
         let text = "the heads of an ingester take all the memory they may: no series can be added";
         return Some(text.to_owned());
     }
-    (total > 0 && series >= limits.part(total)).then(|| format!("the cluster has {total} series, its limit"))
+    is_at_total(limits, series).then(|| format!("the cluster has {total} series, its limit"))
 }
 
 /// Adds what most of the series are, and by which label they differ.

@@ -32,13 +32,19 @@ export default function LimitsPage() {
             );
           }
           const refusing = told.values.filter((one) => one.refuses).length;
+          const some = refusing === 0 ? 'nobody' : count(refusing);
           return (
             <>
               {full}
+              {told.totalReached && (
+                <Notice tone="bad" title="The limit of all series is reached" isUrgent>
+                  New series are refused, whoever sends them. Series that exist go on. Drop series, or raise norn.limits.series_total.
+                </Notice>
+              )}
               <Stats
                 of={[
                   ['Series', told.limit ? `${count(told.series)} of ${count(told.limit)}` : count(told.series)],
-                  ['Refused new series', refusing === 0 ? 'nobody' : count(refusing)],
+                  ['Refused new series', full || told.totalReached ? 'everybody' : some],
                 ]}
               />
               {told.label && (

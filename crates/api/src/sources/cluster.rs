@@ -205,6 +205,8 @@ pub struct SeriesLimits {
     pub series: u64,
     /// The total series limit; 0 for no limit.
     pub limit: u64,
+    /// Whether a shard has its share of the total limit, and so refuses the new series of everybody.
+    pub is_total_reached: bool,
     /// Ingesters whose memory for heads is full, so that no series is added to their shards.
     pub full_ingesters: Vec<String>,
     /// The values with the most series, the largest first.

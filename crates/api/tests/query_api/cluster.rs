@@ -40,7 +40,7 @@ async fn blocks_come_by_the_page() {
 async fn limits_name_who_is_near_and_why() {
     let data = get("status/limits?limit=1").await.1["data"].clone();
     let expected = serde_json::json!({
-        "label": "namespace", "series": 107, "limit": 0, "fullIngesters": [],
+        "label": "namespace", "series": 107, "limit": 0, "totalReached": false, "fullIngesters": [],
         "values": [{
             "value": "payments", "series": 100, "limit": 100, "refuses": true, "grown": 60, "grownSeconds": 600,
             "metrics": [{"name": "requests", "value": 71}], "labels": ["path"],
