@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use config::rules::{AlertingRule, RuleConfig};
 use serde_json::{Value, json};
@@ -432,6 +433,16 @@ async fn the_dashboard_asks_for_what_is_there() {
     for AlertingRule { expr, .. } in &alerts {
         api.instant(expr, None).await.unwrap_or_else(|fault| panic!("{expr}: {fault}"));
     }
+}
+
+#[test]
+fn the_alerts_of_series_limits_say_who_is_affected() {
+    let tests = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/end_to_end/data/chart_alerts.yml");
+    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["test", "rules", tests]).output();
+    let output = output.expect("it starts");
+    let failures = String::from_utf8_lossy(&output.stderr);
+    // A rule file that is not found is only a warning, but then the expected alerts are missing.
+    assert!(output.status.success(), "{failures}");
 }
 
 /// Returns the alerts that the chart has.

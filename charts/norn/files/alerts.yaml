@@ -70,7 +70,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.label }} {{ $labels.value }} has {{ $value | humanizePercentage }} of the series it may have"
+          summary: >-
+            {{ if $labels.value }}{{ $labels.label }} {{ $labels.value }}{{ else }}The cluster{{ end }}
+            has {{ $value | humanizePercentage }} of the series it may have
       - alert: NornSeriesRefused
         expr: |
           sum by (namespace, label, value) (increase(norn_limit_refused_samples_total[5m])) > 0
@@ -78,7 +80,9 @@ groups:
               unless sum by (namespace, label, value) (norn_limit_refused_samples_total offset 5m))
         labels: {severity: warning}
         annotations:
-          summary: "New series of {{ $labels.label }} {{ $labels.value }} are refused: it is at its limit"
+          summary: >-
+            New series of {{ if $labels.value }}{{ $labels.label }} {{ $labels.value }} are refused: it is at its limit
+            {{- else }}all teams are refused: the cluster or a shard is at its limit, or heads are full{{ end }}
       - alert: NornHeadsAlmostFull
         expr: max by (namespace, pod) (norn_limit_heads_bytes / norn_limit_heads_bytes_max) > 0.8
         for: 5m

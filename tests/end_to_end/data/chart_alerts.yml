@@ -1,0 +1,40 @@
+# Tests of the chart's alerts, for `norn test rules`. Metrics without `label` and `value` are about all series together.
+rule_files: [../../../charts/norn/files/alerts.yaml]
+tests:
+  - name: close to a limit
+    interval: 1m
+    input_series:
+      - {series: 'norn_limit_series{pod="a",label="team",value="shop"}', values: 45x10}
+      - {series: 'norn_limit_series{pod="b",label="team",value="shop"}', values: 45x10}
+      - {series: 'norn_limit_series_max{pod="a",label="team",value="shop"}', values: 100x10}
+      - {series: 'norn_limit_series_max{pod="b",label="team",value="shop"}', values: 100x10}
+      - {series: 'norn_limit_series{pod="a",label="team",value="search"}', values: 80x10}
+      - {series: 'norn_limit_series_max{pod="a",label="team",value="search"}', values: 100x10}
+      - {series: 'norn_limit_series{pod="a"}', values: 850x10}
+      - {series: 'norn_limit_series_max{pod="a"}', values: 1000x10}
+    alert_rule_test:
+      - {alertname: NornSeriesLimitClose, eval_time: 4m}
+      - alertname: NornSeriesLimitClose
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, label: team, value: shop}
+            exp_annotations: {summary: team shop has 90% of the series it may have}
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: The cluster has 85% of the series it may have}
+  - name: refused
+    interval: 1m
+    input_series:
+      # A counter appears with the first refusal, so it need not grow.
+      - {series: 'norn_limit_refused_samples_total{label="team",value="shop"}', values: _x10 3x20}
+      - {series: norn_limit_refused_samples_total, values: 1x9 2x20}
+    alert_rule_test:
+      - {alertname: NornSeriesRefused, eval_time: 9m}
+      - alertname: NornSeriesRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, label: team, value: shop}
+            exp_annotations: {summary: "New series of team shop are refused: it is at its limit"}
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "New series of all teams are refused: the cluster or a shard is at its limit, or heads are full"
+      - {alertname: NornSeriesRefused, eval_time: 20m}
