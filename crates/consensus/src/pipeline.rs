@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::channel::mpsc;
+use futures::channel::{mpsc, oneshot};
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use openraft::RPCTypes;
 use openraft::errors::{RPCError, Timeout, Unreachable};
@@ -105,6 +105,10 @@ impl PeerClient {
                 request
             }
         });
+        // A transport may keep the messages after the responses are dropped. Those that wait for room would then hold
+        // openraft's requests, and with them a lock that its next attempt needs.
+        let (reading, ended) = oneshot::channel::<()>();
+        let messages = messages.take_until(ended);
         // If the leader pauses its messages, the stream ends; opening the next one returns the reason.
         let messages = messages.take_while(move |_| ready(!quorum_guard.is_paused()));
         let follower_reports = Arc::clone(&self.network.follower_reports);
@@ -118,7 +122,10 @@ impl PeerClient {
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),
             Err(_) => return Err(self.overdue()),
         };
-        let next = move |state| self.next_answer(vote, state);
+        let next = move |state| {
+            let _reading = &reading;
+            self.next_answer(vote, state)
+        };
         Ok(stream::unfold(Some((answers, window)), next).right_stream())
     }
 
@@ -218,4 +225,79 @@ pub(crate) fn answer(
     let last =
         stream::once(async move { refusal.lock().take() }).filter_map(|refusal| ready(refusal.map(Err)));
     answers.chain(last).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use async_trait::async_trait;
+    use model::NodeId;
+    use openraft::entry::RaftEntry;
+    use wal::{ExecutionMode, GroupId};
+
+    use super::*;
+    use crate::api::{RaftTransport, TransportError};
+    use crate::commits::CommitNotices;
+    use crate::send::SnapshotRateLimit;
+    use crate::types::from_wal_id;
+
+    /// A follower whose disk stalls, behind a connection that reads messages until they end, as HTTP/2 does.
+    struct StalledFollower;
+
+    #[async_trait]
+    impl RaftTransport for StalledFollower {
+        async fn call(
+            &self,
+            _: NodeId,
+            _: GroupId,
+            _: u32,
+            _: Bytes,
+            _: Duration,
+        ) -> Result<Bytes, TransportError> {
+            std::future::pending().await
+        }
+
+        async fn stream(
+            &self,
+            _: NodeId,
+            _: GroupId,
+            messages: MessageStream,
+            _: Duration,
+        ) -> Result<ResponseStream, TransportError> {
+            tokio::spawn(messages.count());
+            Ok(stream::pending().boxed())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_timed_out_lets_go_of_its_requests() {
+        let timeout = Duration::from_secs(3);
+        let network = GroupNetwork {
+            transport: Arc::new(StalledFollower),
+            group: GroupId(1),
+            me: NodeId(1),
+            quorum_guard: Arc::default(),
+            append_timeout: timeout,
+            snapshot_timeout: timeout,
+            execution: ExecutionMode::default(),
+            snapshot_rate: Arc::new(SnapshotRateLimit::new(1)),
+            snapshot_receivers: Arc::default(),
+            follower_reports: Arc::default(),
+            commit_notices: CommitNotices::new(GroupId(1)),
+        };
+        let (held, released) = oneshot::channel::<()>();
+        let requests = stream::iter(0..).map(move |index| {
+            let _held = &held;
+            let entries = vec![RaftEntry::new_blank(from_wal_id(wal::LogId { term: 1, node: 1, index }))];
+            AppendEntriesRequest {
+                vote: RaftVote::new_committed(1, 1),
+                prev_log_id: None,
+                entries,
+                leader_commit: None,
+            }
+        });
+        let client = PeerClient { network, target: NodeId(2) };
+        let answers: Vec<AppendResult> = client.pipeline(requests).await.unwrap().collect().await;
+        assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "{answers:?}");
+        assert!(tokio::time::timeout(timeout, released).await.is_ok());
+    }
 }
