@@ -10,6 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{NodeId, TimestampMs};
 use openraft::raft::VoteRequest;
@@ -101,38 +102,40 @@ impl RaftHost {
     /// [`ConsensusError::AlreadyStarted`], [`ConsensusError::Snapshot`] if no snapshot is readable and the log starts
     /// after it, [`ConsensusError::Stopped`] if the state cannot be restored, [`ConsensusError::Unreadable`] if a newer
     /// binary wrote it, [`ConsensusError::Log`].
-    pub async fn start_group(
-        &self,
+    pub fn start_group<'a>(
+        &'a self,
         group: GroupId,
         machine: Box<dyn StateMachine>,
-        initial: &BTreeSet<NodeId>,
-    ) -> Result<RaftGroup, ConsensusError> {
-        if self.groups.lock().contains_key(&group) {
-            return Err(ConsensusError::AlreadyStarted { group });
-        }
-        let (running, is_fresh) = self.build(group, machine, initial).await?;
-        let is_only_voter = running.is_only_voter().await?;
-        if is_only_voter || (is_fresh && initial.first() == Some(&self.config.node)) {
-            // The only voter needs no pre-vote.
-            let pre_vote = !is_only_voter;
-            running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
-        }
-        let (sender, leadership) = watch::channel(GroupLeader::default());
-        let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_max));
-        let inner = GroupInner {
-            running,
-            wal: Arc::clone(&self.wal),
-            leadership,
-            in_flight: Arc::new(Semaphore::new(self.config.in_flight_bytes_max as usize)),
-            in_flight_bytes_max: self.config.in_flight_bytes_max,
-            propose_timeout: self.config.propose_timeout,
-            election_max: self.config.election_max,
-            task: Mutex::new(Some(task)),
-        };
-        let handle = RaftGroup { inner: Arc::new(inner) };
-        let hosted = HostedGroup { group: handle.clone(), incoming: Arc::default() };
-        self.groups.lock().insert(group, hosted);
-        Ok(handle)
+        initial: &'a BTreeSet<NodeId>,
+    ) -> BoxFuture<'a, Result<RaftGroup, ConsensusError>> {
+        Box::pin(async move {
+            if self.groups.lock().contains_key(&group) {
+                return Err(ConsensusError::AlreadyStarted { group });
+            }
+            let (running, is_fresh) = self.build(group, machine, initial).await?;
+            let is_only_voter = running.is_only_voter().await?;
+            if is_only_voter || (is_fresh && initial.first() == Some(&self.config.node)) {
+                // The only voter needs no pre-vote.
+                let pre_vote = !is_only_voter;
+                running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
+            }
+            let (sender, leadership) = watch::channel(GroupLeader::default());
+            let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_max));
+            let inner = GroupInner {
+                running,
+                wal: Arc::clone(&self.wal),
+                leadership,
+                in_flight: Arc::new(Semaphore::new(self.config.in_flight_bytes_max as usize)),
+                in_flight_bytes_max: self.config.in_flight_bytes_max,
+                propose_timeout: self.config.propose_timeout,
+                election_max: self.config.election_max,
+                task: Mutex::new(Some(task)),
+            };
+            let handle = RaftGroup { inner: Arc::new(inner) };
+            let hosted = HostedGroup { group: handle.clone(), incoming: Arc::default() };
+            self.groups.lock().insert(group, hosted);
+            Ok(handle)
+        })
     }
 
     /// Builds a group; also returns whether it is new.

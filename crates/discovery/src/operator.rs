@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedLimits, OperatorConfig, ResourceSelection};
 use config::{DiscoveryConfig, ScrapeConfig, ScrapeDefaults, ValueSources};
+use futures::future::BoxFuture;
 use futures::future::select_all;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -83,48 +84,56 @@ impl OperatorFollower {
     }
 
     /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
-    pub async fn run(self, global: watch::Receiver<Arc<ScrapeDefaults>>, jobs: watch::Sender<OperatorJobs>) {
-        type ToJobs =
-            Box<dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<Vec<serde_json::Value>, String> + Send + Sync>;
-        let config = &self.config;
-        let metrics = self.clusters.metrics().clone();
-        let mut follower = ResourceFollower::new(self.connect().await, config, metrics);
-        let own_namespace = || vec![follower.namespace.clone()];
-        let file_namespaces = config.file_namespaces.clone().unwrap_or_else(own_namespace);
-        let checked = |translate: ToJobs| -> TranslateResource<Arc<ScrapeConfig>> {
-            let global = global.clone();
-            let server = config.server.clone();
-            let enforced = config.enforced.clone();
-            let file_namespaces = file_namespaces.clone();
-            Box::new(move |resource, secrets| {
-                let mut jobs = translate(resource, secrets)?;
-                files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
-                for job in &mut jobs {
-                    translate::enforce_namespace(job, resource, &enforced.namespace_label);
-                }
-                let translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
-                identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
-                Ok(translated)
-            })
-        };
-        let with_unread = |translate: TranslateResource<_>| -> TranslateResource<Arc<ScrapeConfig>> {
-            Box::new(move |resource, secrets| {
-                let mut translated = translate(resource, secrets)?;
-                translated.warnings.extend(translate::unread(resource));
-                Ok(translated)
-            })
-        };
-        let role = config.endpoints_role;
-        let service_monitor = checked(Box::new(move |resource: &ResourceFacts, secrets: &ReadSecrets| {
-            translate::service_monitor(resource, secrets, role)
-        }));
-        let pod_monitor = checked(Box::new(translate::pod_monitor));
-        follower.follow::<ServiceMonitor>(&config.service_monitors, with_unread(service_monitor));
-        follower.follow::<PodMonitor>(&config.pod_monitors, with_unread(pod_monitor));
-        follower.follow::<Probe>(&config.probes, checked(Box::new(translate::probe)));
-        let scrape_config = checked(Box::new(translate::scrape_config));
-        follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
-        follower.run(global, &jobs).await;
+    pub fn run(
+        self,
+        global: watch::Receiver<Arc<ScrapeDefaults>>,
+        jobs: watch::Sender<OperatorJobs>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            type ToJobs = Box<
+                dyn Fn(&ResourceFacts, &ReadSecrets) -> Result<Vec<serde_json::Value>, String> + Send + Sync,
+            >;
+            let config = &self.config;
+            let metrics = self.clusters.metrics().clone();
+            let mut follower = ResourceFollower::new(self.connect().await, config, metrics);
+            let own_namespace = || vec![follower.namespace.clone()];
+            let file_namespaces = config.file_namespaces.clone().unwrap_or_else(own_namespace);
+            let checked = |translate: ToJobs| -> TranslateResource<Arc<ScrapeConfig>> {
+                let global = global.clone();
+                let server = config.server.clone();
+                let enforced = config.enforced.clone();
+                let file_namespaces = file_namespaces.clone();
+                Box::new(move |resource, secrets| {
+                    let mut jobs = translate(resource, secrets)?;
+                    files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
+                    for job in &mut jobs {
+                        translate::enforce_namespace(job, resource, &enforced.namespace_label);
+                    }
+                    let translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
+                    identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
+                    Ok(translated)
+                })
+            };
+            let with_unread = |translate: TranslateResource<_>| -> TranslateResource<Arc<ScrapeConfig>> {
+                Box::new(move |resource, secrets| {
+                    let mut translated = translate(resource, secrets)?;
+                    translated.warnings.extend(translate::unread(resource));
+                    Ok(translated)
+                })
+            };
+            let role = config.endpoints_role;
+            let service_monitor =
+                checked(Box::new(move |resource: &ResourceFacts, secrets: &ReadSecrets| {
+                    translate::service_monitor(resource, secrets, role)
+                }));
+            let pod_monitor = checked(Box::new(translate::pod_monitor));
+            follower.follow::<ServiceMonitor>(&config.service_monitors, with_unread(service_monitor));
+            follower.follow::<PodMonitor>(&config.pod_monitors, with_unread(pod_monitor));
+            follower.follow::<Probe>(&config.probes, checked(Box::new(translate::probe)));
+            let scrape_config = checked(Box::new(translate::scrape_config));
+            follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
+            follower.run(global, &jobs).await;
+        })
     }
 
     /// Keeps the rules in line with the `PrometheusRule`s, until it is dropped. `read` is given the name and the text of a rule

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use config::{HttpUrl, UrlScheme, UrlUser};
+use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -89,30 +90,32 @@ pub async fn open_stream(
 }
 
 /// Connects to the server of a URL: through a proxy, over TLS, or both, as the configuration says.
-async fn reach(
-    client: &HttpClientSettings,
-    url: &HttpUrl,
-    protocol: Option<&str>,
-) -> Result<Box<dyn ByteStream>, String> {
-    let (host, port) = url.host_and_port()?;
-    let proxy = proxy_of(&client.config.proxy, url);
-    let mut stream = client.dialer.dial(proxy.unwrap_or(url)).await?;
-    if let Some(proxy) = proxy {
-        if proxy.scheme == UrlScheme::Https {
-            let name = proxy.host_and_port()?.0;
-            let encrypted = encrypt(client, stream, name, None).await;
-            stream = encrypted.map_err(|error| format!("proxyconnect tcp: {error}"))?;
+fn reach<'a>(
+    client: &'a HttpClientSettings,
+    url: &'a HttpUrl,
+    protocol: Option<&'a str>,
+) -> BoxFuture<'a, Result<Box<dyn ByteStream>, String>> {
+    Box::pin(async move {
+        let (host, port) = url.host_and_port()?;
+        let proxy = proxy_of(&client.config.proxy, url);
+        let mut stream = client.dialer.dial(proxy.unwrap_or(url)).await?;
+        if let Some(proxy) = proxy {
+            if proxy.scheme == UrlScheme::Https {
+                let name = proxy.host_and_port()?.0;
+                let encrypted = encrypt(client, stream, name, None).await;
+                stream = encrypted.map_err(|error| format!("proxyconnect tcp: {error}"))?;
+            }
+            // Protocols other than HTTP/1.1 know nothing of proxies.
+            if url.scheme == UrlScheme::Https || protocol.is_some() {
+                let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+                tunnel(&mut stream, &format!("{host}:{port}"), proxy, &client.config.proxy).await?;
+            }
         }
-        // Protocols other than HTTP/1.1 know nothing of proxies.
-        if url.scheme == UrlScheme::Https || protocol.is_some() {
-            let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-            tunnel(&mut stream, &format!("{host}:{port}"), proxy, &client.config.proxy).await?;
+        match url.scheme {
+            UrlScheme::Http => Ok(stream),
+            UrlScheme::Https => encrypt(client, stream, host, protocol).await,
         }
-    }
-    match url.scheme {
-        UrlScheme::Http => Ok(stream),
-        UrlScheme::Https => encrypt(client, stream, host, protocol).await,
-    }
+    })
 }
 
 async fn encrypt(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::HttpUrl;
 use flate2::read::MultiGzDecoder;
+use futures::future::BoxFuture;
 use http::header::{
     AUTHORIZATION, CONTENT_ENCODING, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, PROXY_AUTHORIZATION,
 };
@@ -76,34 +77,37 @@ impl HttpSession {
     }
 
     /// Sends a request; `authorization` replaces that of the request.
-    async fn send_with(
-        &mut self,
-        request: HttpRequestHead<'_>,
+    fn send_with<'a>(
+        &'a mut self,
+        request: HttpRequestHead<'a>,
         authorization: Option<HeaderValue>,
-    ) -> Result<HttpResponse, HttpClientError> {
-        let mut own_headers = request.headers.clone();
-        own_headers.extend(credentials::further(&self.client).await?);
-        if let Some(authorization) = authorization {
-            own_headers.insert(AUTHORIZATION, authorization);
-        }
-        let mut headers = &own_headers;
-        let mut url = request.url.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let asked = PendingRequest { method: &request.method, url: &url, headers, body: &request.body };
-            let answer = self.send_once(asked).await?;
-            let is_followed =
-                self.client.config.follow_redirects && is_repeated(answer.status(), &request.method);
-            let Some(location) = answer.response.headers().get(LOCATION).filter(|_| is_followed) else {
-                return Ok(answer);
-            };
-            let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
-            url = url.join(&location).map_err(|error| failed(&request.method, &url, error))?;
-            // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
-            if !is_within(&url, request.url) {
-                headers = request.headers;
+    ) -> BoxFuture<'a, Result<HttpResponse, HttpClientError>> {
+        Box::pin(async move {
+            let mut own_headers = request.headers.clone();
+            own_headers.extend(credentials::further(&self.client).await?);
+            if let Some(authorization) = authorization {
+                own_headers.insert(AUTHORIZATION, authorization);
             }
-        }
-        Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects")))
+            let mut headers = &own_headers;
+            let mut url = request.url.clone();
+            for _ in 0..=REDIRECTS_MAX {
+                let asked =
+                    PendingRequest { method: &request.method, url: &url, headers, body: &request.body };
+                let answer = self.send_once(asked).await?;
+                let is_followed =
+                    self.client.config.follow_redirects && is_repeated(answer.status(), &request.method);
+                let Some(location) = answer.response.headers().get(LOCATION).filter(|_| is_followed) else {
+                    return Ok(answer);
+                };
+                let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
+                url = url.join(&location).map_err(|error| failed(&request.method, &url, error))?;
+                // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
+                if !is_within(&url, request.url) {
+                    headers = request.headers;
+                }
+            }
+            Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects")))
+        })
     }
 
     /// Sends one request; over the kept connection if it still accepts one.

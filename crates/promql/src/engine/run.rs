@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
 use super::workers::on_workers;
@@ -35,7 +36,7 @@ pub(crate) struct PlannedQuery<'a> {
     pub(crate) options: &'a QueryOptions,
 }
 
-impl PlannedQuery<'_> {
+impl<'a> PlannedQuery<'a> {
     /// Returns the same query at other steps.
     pub(super) fn at_steps(&self, grid: StepGrid) -> Result<Self, QueryError> {
         let plan = self.engine.plan(&self.expr, grid, self.plan.query_end_ms, self.options)?;
@@ -43,25 +44,27 @@ impl PlannedQuery<'_> {
     }
 
     /// Runs the query, for as long as it may take.
-    pub(crate) async fn run(self) -> Result<QueryResult, QueryError> {
-        let Self { engine, options, .. } = self;
-        let budget = options.control.clone().unwrap_or_else(|| engine.control(options.timeout)).0;
-        budget.limit(options.cost.and(engine.cost_limits()));
-        let timeout_max = engine.timeout();
-        let timeout = options.timeout.unwrap_or(timeout_max).min(timeout_max);
-        let run = QueryRun { query: self, budget: Arc::clone(&budget), timeout, began: Instant::now() };
-        let stop = StopOnDrop(Some(Arc::clone(&budget)));
-        tokio::select! {
-            result = run.result() => {
-                stop.disarm();
-                result
+    pub(crate) fn run(self) -> BoxFuture<'a, Result<QueryResult, QueryError>> {
+        Box::pin(async move {
+            let Self { engine, options, .. } = self;
+            let budget = options.control.clone().unwrap_or_else(|| engine.control(options.timeout)).0;
+            budget.limit(options.cost.and(engine.cost_limits()));
+            let timeout_max = engine.timeout();
+            let timeout = options.timeout.unwrap_or(timeout_max).min(timeout_max);
+            let run = QueryRun { query: self, budget: Arc::clone(&budget), timeout, began: Instant::now() };
+            let stop = StopOnDrop(Some(Arc::clone(&budget)));
+            tokio::select! {
+                result = run.result() => {
+                    stop.disarm();
+                    result
+                }
+                error = budget.stopped() => Err(error),
+                () = tokio::time::sleep(timeout) => {
+                    budget.stop(StopReason::Timeout);
+                    Err(budget.stopped().await)
+                }
             }
-            error = budget.stopped() => Err(error),
-            () = tokio::time::sleep(timeout) => {
-                budget.stop(StopReason::Timeout);
-                Err(budget.stopped().await)
-            }
-        }
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::future::try_join;
 use storage::{ClusterLabels, Queryable, SeriesSet, ShardRead};
 
@@ -44,40 +45,42 @@ impl Engine {
     ///
     /// # Errors
     /// `Invalid` for bytes that are not a fragment; else as [`Engine::range`].
-    pub async fn evaluate_fragment(
-        &self,
+    pub fn evaluate_fragment<'a>(
+        &'a self,
         data: Arc<dyn Queryable>,
-        fragment: &[u8],
-    ) -> Result<Option<Vec<Bytes>>, QueryError> {
-        let fragment = match PushdownFragment::decode(fragment) {
-            Ok(fragment) => fragment,
-            Err(FragmentError::Version { .. }) => return Ok(None),
-            Err(error) => return Err(QueryError::Invalid(error.to_string())),
-        };
-        let query = fragment.query.clone();
-        let timeout = Duration::from_millis(fragment.timeout_ms);
-        let planned = self.planned(&query, move |engine, _| engine.plan_fragment(fragment)).await?;
-        let Some(planned) = planned else { return Ok(None) };
-        if planned.fragment.tasks.is_empty() {
-            return planned.run(data, timeout).await.map(Some);
-        }
-        let timeout = planned.engine.config().timeout.min(timeout);
-        let budget = planned.engine.control(Some(timeout)).0;
-        let _stop = StopOnDrop(Some(Arc::clone(&budget)));
-        let work = async {
-            let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
-            part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
-            part.warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
-            let forms = planned.fragment.row_forms;
-            on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
-        };
-        tokio::select! {
-            frames = work => frames.map(Some),
-            () = tokio::time::sleep(timeout) => {
-                budget.stop(StopReason::Timeout);
-                Err(budget.stopped().await)
+        fragment: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<Vec<Bytes>>, QueryError>> {
+        Box::pin(async move {
+            let fragment = match PushdownFragment::decode(fragment) {
+                Ok(fragment) => fragment,
+                Err(FragmentError::Version { .. }) => return Ok(None),
+                Err(error) => return Err(QueryError::Invalid(error.to_string())),
+            };
+            let query = fragment.query.clone();
+            let timeout = Duration::from_millis(fragment.timeout_ms);
+            let planned = self.planned(&query, move |engine, _| engine.plan_fragment(fragment)).await?;
+            let Some(planned) = planned else { return Ok(None) };
+            if planned.fragment.tasks.is_empty() {
+                return planned.run(data, timeout).await.map(Some);
             }
-        }
+            let timeout = planned.engine.config().timeout.min(timeout);
+            let budget = planned.engine.control(Some(timeout)).0;
+            let _stop = StopOnDrop(Some(Arc::clone(&budget)));
+            let work = async {
+                let mut part = planned.evaluate(Arc::clone(&data), &budget).await?;
+                part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
+                part.warnings.extend(data.reads().iter().filter_map(ShardRead::warning));
+                let forms = planned.fragment.row_forms;
+                on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
+            };
+            tokio::select! {
+                frames = work => frames.map(Some),
+                () = tokio::time::sleep(timeout) => {
+                    budget.stop(StopReason::Timeout);
+                    Err(budget.stopped().await)
+                }
+            }
+        })
     }
 
     /// Plans a fragment. `None` when this version does not evaluate it.
