@@ -49,6 +49,7 @@ REFUSED = [
     ({**BUCKET, "alertmanager": {"config": {"route": {}}, "existingSecret": "s"}}, "exclude one another"),
     ({**BUCKET, "prometheusConfig": {"remote_write": [{"url": "http://a", "basic_auth": {"password": "x"}}]}}, "password_file"),
     ({**BUCKET, "adminApi": {"enabled": True}}, "adminApi.webConfigSecret is missing"),
+    ({**BUCKET, "web": {"roleSecrets": {"querier": "a"}}}, "needs web.configSecret"),
     ({**BUCKET, "web": {"roleSecrets": {"queriers": "a"}}}, "queriers"),
     *(({**BUCKET, "web": {"configSecret": "a", "client": client}}, message) for client, message in CLIENT_SECRETS),
     *(({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message) for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS),
@@ -164,8 +165,10 @@ def user_faults(values):
         wanted = {"admin": "norn-admins", "querier": "norn-readers"}.get(role, "norn-web")
         if mounted(pod, container, "--web.config.file")[0]["secret"]["secretName"] != wanted:
             yield f"{role}: does not have the users of {wanted}"
-        if role == "querier" and yaml.safe_load(files[mounted(pod, container, "--http.config.file")[1]]).keys() != {"tls_config"}:
-            yield "querier: does not forward pushes by TLS with the sender's credentials"
+        if role == "querier" and yaml.safe_load(files[mounted(pod, container, "--http.config.file")[1]]).keys() != {"tls_config", "basic_auth"}:
+            yield "querier: does not ask other roles by TLS with the pods' credentials"
+        if role == "admin" and "global" in yaml.safe_load(files[mounted(pod, container, "--config.file")[1]])["norn"]:
+            yield "admin: answers other clusters"
     if len(admins) != 1:
         yield f"{len(admins)} containers have the admin API"
     for (labels, port), one in ((admin, one) for admin in admins for one in everything):
@@ -185,7 +188,7 @@ def configuration_faults(files, norn):
         for one in (one for one in objects(files) if one["kind"] == "ConfigMap"):
             for name, text in one["data"].items():
                 (pathlib.Path(directory) / name).write_text(text)
-        for name in ("norn.yml", "prometheus.yml"):
+        for name in ["prometheus.yml", *(path.name for path in pathlib.Path(directory).glob("norn*.yml"))]:
             checked = subprocess.run([norn, "check", "config", "--syntax-only", f"{directory}/{name}"], capture_output=True, text=True)
             if checked.returncode:
                 yield f"{name}: {checked.stderr.strip() or checked.stdout.strip()}"
@@ -208,7 +211,7 @@ def main():
     values = {"as it stands": BUCKET, "with an Alertmanager": {**BUCKET, "alertmanager": {"existingSecret": "own"}}}
     others = {"served": True, "allowUnauthenticated": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
     values["beside other clusters"] = {**BUCKET, "otherClusters": others}
-    values["with users for some roles"] = {**BUCKET, "web": {"roleSecrets": {"ingester": "a"}}, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
+    values["with an admin querier"] = {**BUCKET, "otherClusters": others, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:
         values[file.name] = merged(BUCKET, yaml.safe_load(file.read_text()))
     for place, given in values.items():
@@ -219,7 +222,7 @@ def main():
         if norn:
             found += [f"{place}: {fault}" for fault in configuration_faults(files, norn)]
     for separate in (True, False):
-        found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "separateRoles": separate})]
+        found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "otherClusters": others, "separateRoles": separate})]
     found += clusters_port_faults()
     for given, message in REFUSED:
         try:

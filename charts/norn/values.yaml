@@ -196,7 +196,7 @@ otherClusters:
   served: false
   # -- Certificate for that port, as norn.global.tls has it; its files come from `secrets`
   tls: {}
-  # -- Serve that port without tls.client_ca_file although web.configSecret asks for credentials: a service mesh or networkPolicy.clustersFrom guards it
+  # -- Serve that port without tls.client_ca_file although the queriers' web.yml asks for credentials: a service mesh or networkPolicy.clustersFrom guards it
   allowUnauthenticated: false
   # -- How that Service is reached from outside, such as {type: LoadBalancer}
   service: {type: ClusterIP, annotations: {}}

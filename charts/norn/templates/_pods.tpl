@@ -21,7 +21,7 @@ image: "{{ $values.image.repository }}:{{ default .root.Chart.AppVersion $values
 imagePullPolicy: {{ $values.image.pullPolicy }}
 args:
   - {{ .role }}
-  - --config.file=/etc/norn/config/norn.yml
+  - --config.file=/etc/norn/config/norn{{ if $isAdmin }}-admin{{ end }}.yml
   - --config.prometheus-file=/etc/norn/prometheus/prometheus.yml
   - --node.name=$(POD_NAME)
   - --node.zone=$(ZONE)
@@ -50,7 +50,7 @@ args:
   - --web.config.file=/etc/norn/{{ if $ownWeb }}own-{{ end }}web/web.yml
   {{- end }}
   {{- if and $values.web.configSecret (eq .role "querier") }}
-  - --http.config.file=/etc/norn/config/{{ if $values.web.roleSecrets }}forward{{ else }}http{{ end }}-client.yml
+  - --http.config.file=/etc/norn/config/http-client.yml
   {{- end }}
   {{- if $isAdmin }}
   - --web.enable-admin-api
@@ -82,7 +82,7 @@ ports:
   {{- if eq .role "ingester" }}
   - {name: grpc-otlp, containerPort: 4317}
   {{- end }}
-  {{- if and (eq .role "querier") $values.otherClusters.served }}
+  {{- if and (eq .role "querier") (not $isAdmin) $values.otherClusters.served }}
   - {name: grpc-clusters, containerPort: 9096}
   {{- end }}
 # Until it is ready once, the pod's events say what it waits for. It may wait for as long as it takes.

@@ -5,16 +5,19 @@ metadata:
 data:
   norn.yml: |
     {{- include "norn.config" . | nindent 4 }}
+  {{- if .Values.adminApi.enabled }}
+  # The admin querier answers no other cluster.
+  norn-admin.yml: |
+    {{- $file := include "norn.config" . | fromYaml }}
+    {{- toYaml (dict "norn" (omit $file.norn "global")) | nindent 4 }}
+  {{- end }}
   objstore.yml: |
     {{- include "norn.objstore" . | nindent 4 }}
   {{- if .Values.web.configSecret }}
   http-client.yml: |
     {{- include "norn.httpClient" . | nindent 4 }}
-  {{- if .Values.web.roleSecrets }}
-  # Without credentials, so that queriers forward the sender's: with the pods' own, every reader could write.
-  forward-client.yml: |
-    {{- omit .Values.web.client "basic_auth" "authorization" "bearer_token_file" "oauth2" | toYaml | nindent 4 }}
-  {{- end }}
+  {{- else if .Values.web.roleSecrets }}
+  {{- fail "web.roleSecrets needs web.configSecret, which holds what web.client reads: without it Norn cannot scrape those roles" }}
   {{- end }}
 ---
 apiVersion: v1
