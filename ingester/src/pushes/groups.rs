@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster::{ControlCommand, ControlState, GroupPush, PushedChange, SeriesLimits};
 use consensus::RaftGroup;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
-use model::{ErrorKind, TimestampMs, stale_nan};
+use model::{ErrorKind, TimestampMs};
 use session::ClusterSession;
 use storage::{Appender, StorageError, WriteRequest};
 use tracing::warn;
@@ -22,6 +22,8 @@ use crate::control::feed::ControlFeed;
 /// How long a push waits for shards to reserve its new series. It covers an election; a job that ends soon must not
 /// lose its metrics to a longer outage of a shard, so the push is then accepted unchecked.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How far in the future the samples that reserve series are: a day, which no shard accepts.
+const RESERVE_AHEAD_MS: i64 = 86_400_000;
 
 /// Implements the interface behind Pushgateway's API.
 pub(super) struct PushedGroupsPort {
@@ -114,13 +116,14 @@ fn may_share_series(one: &GroupLabels, other: &GroupLabels) -> bool {
     one.iter().all(|(name, value)| other.get(name).is_none_or(|other| other == value))
 }
 
-/// Returns a staleness marker for each series of a group that no known group has. A marker creates its series, but
-/// gives queries no value of a push that may yet be refused.
+/// Returns a sample for each series of a group that no known group has. The shard creates the series and refuses the sample.
+/// One that it stored would show a push that may yet be refused, or as a staleness marker end a series that exists.
 fn reservations(group: PushedGroup, known: &[Arc<PushedGroup>], at_ms: TimestampMs) -> WriteRequest {
     let (_, pushed) = sample(&[Arc::new(group)], at_ms);
     let (_, stored) = sample(known, at_ms);
-    let markers = pushed.difference(&stored).map(|labels| series(labels.clone(), at_ms, stale_nan()));
-    WriteRequest { series: markers.collect(), metadata: Vec::new() }
+    let time_ms = at_ms.saturating_add(RESERVE_AHEAD_MS);
+    let new = pushed.difference(&stored).map(|labels| series(labels.clone(), time_ms, 0.0));
+    WriteRequest { series: new.collect(), metadata: Vec::new() }
 }
 
 #[cfg(test)]
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_new_series_get_a_marker() {
+    fn only_new_series_are_reserved() {
         let group = |samples: &str| {
             let family = PushedFamily { samples: samples.to_owned(), ..PushedFamily::default() };
             let families = [("x".to_owned(), family)].into();
@@ -141,9 +144,9 @@ mod tests {
         let known = [Arc::new(group("x{job=\"a\"} 1\n"))];
         let request = reservations(group("x{job=\"a\"} 2\nx{job=\"a\",y=\"z\"} 3\n"), &known, TimestampMs(7));
         assert_eq!(request.series.len(), 1);
-        let marker = &request.series[0];
-        assert_eq!(marker.labels.decode().unwrap().to_string(), "x{job=\"a\", y=\"z\"}");
-        assert_eq!(marker.samples[0].1.to_bits(), stale_nan().to_bits());
+        let reserved = &request.series[0];
+        assert_eq!(reserved.labels.decode().unwrap().to_string(), "x{job=\"a\", y=\"z\"}");
+        assert!(reserved.samples[0].0 > TimestampMs(7 + crate::IngesterConfig::FUTURE_MS_MAX));
     }
 
     #[test]
