@@ -153,6 +153,7 @@ fn documented_defaults_are_in_force() {
         ("storage.retention_time", duration(settings.retention.time_ms)),
         ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
         ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
+        ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),
         ("gateway.cache_memory", size(gateway.cache_memory_bytes)),
         ("gateway.index_memory", size(gateway.open_blocks_bytes_max)),
