@@ -164,6 +164,8 @@ impl DataFleet {
         let begun = Arc::new(Notify::new());
         let client = store_client(noticing(self.channel(leader)?, Some(&begun)));
         let answer = tokio::select! {
+            // An answer within the process is ready at once, and then needs no timer.
+            biased;
             answer = call(client, Scope { catalogue_version: terms.version, of }) => answer,
             () = late(Some(&begun)) => {
                 self.replicas.note_silent(leader);
@@ -238,6 +240,7 @@ impl DataFleet {
         }));
         loop {
             tokio::select! {
+                biased;
                 answer = running.next() => match answer {
                     Some(Err(NoAnswer::NoLeader(reason))) => last = reason,
                     Some(answer) => return answer,

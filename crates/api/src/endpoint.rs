@@ -24,7 +24,7 @@ use crate::query_api::QueryApi;
 use crate::sources::Completeness;
 
 /// Results of more elements than this (points, names) are written off the async threads.
-pub(crate) const INLINE_WEIGHT_MAX: usize = 1000;
+pub(crate) const INLINE_WEIGHT_MAX: usize = 2048;
 /// Smaller bodies are not worth compressing.
 const GZIP_BYTES_MIN: usize = 1400;
 /// About how many bytes an element takes, to reserve the buffer in one piece.

@@ -119,6 +119,8 @@ pub fn serve_until(
 ) -> impl Future<Output = io::Result<()>> + Send + 'static + use<> {
     let metrics = context.http_metrics();
     let router = router.layer(middleware::from_fn_with_state(metrics.clone(), measure::measure));
+    // Otherwise axum builds a route and its layers again for each request.
+    let router = router.with_state(());
     let listener = LimitedListener::new(listener, CONNECTIONS_MAX, metrics.connections.clone());
     async move {
         server::run(listener, router, site, over).await;
