@@ -9,7 +9,7 @@ mod suites;
 
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, BufReader};
 pub use clients::ClientCertificates;
 pub use names::alternative_names;
 pub use rustls::version::{TLS12, TLS13};
-pub use suites::provider;
+pub use suites::{default_provider, provider};
 
 /// How many bytes one system call reads beneath TLS.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -71,7 +71,7 @@ pub fn system_authorities() -> Vec<CertificateDer<'static>> {
 pub fn identity(certificate: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = certificates(certificate)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| TlsError::Key)?;
-    let identity = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider());
+    let identity = CertifiedKey::from_der(chain, key, &default_provider());
     identity.map(Arc::new).map_err(TlsError::Identity)
 }
 
@@ -97,7 +97,7 @@ impl ServerTls {
         Self {
             identity,
             clients: None,
-            provider: aws_lc_rs::default_provider(),
+            provider: default_provider(),
             versions: DEFAULT_VERSIONS.to_vec(),
             prefers_own_order: false,
             protocols: Vec::new(),

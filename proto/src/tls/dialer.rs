@@ -4,10 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CipherSuite, ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore};
 use service::files::{FollowedFiles, FollowedValue};
 use service::tls::system_authorities;
 use tokio::net::TcpStream;
@@ -76,10 +75,7 @@ impl Dialer {
         roots: RootCertStore,
         identity: Option<Arc<CertifiedKey>>,
     ) -> Result<Self, rustls::Error> {
-        let mut provider = aws_lc_rs::default_provider();
-        // The fastest suite first, as in Go.
-        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-        let client = ClientConfig::builder_with_provider(Arc::new(provider));
+        let client = ClientConfig::builder_with_provider(Arc::new(service::tls::default_provider()));
         let client = client.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         let mut client = match identity {
             Some(identity) => client.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),

@@ -1,7 +1,7 @@
 //! Cipher suites and curves by the names that Go uses.
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::{NamedGroup, ProtocolVersion, SupportedCipherSuite};
+use rustls::{CipherSuite, NamedGroup, ProtocolVersion, SupportedCipherSuite};
 
 /// Supported by Go's servers, but not here.
 const UNSUPPORTED: [&str; 5] = [
@@ -12,13 +12,20 @@ const UNSUPPORTED: [&str; 5] = [
     "CurveP521",
 ];
 
+/// Returns a provider with all cipher suites and curves; the fastest suite first, as in Go.
+pub fn default_provider() -> CryptoProvider {
+    let mut provider = aws_lc_rs::default_provider();
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider
+}
+
 /// Returns a provider with these cipher suites and curves, preferred first; an empty list selects the defaults. As in
 /// Go, suites of TLS 1.3 are always included.
 ///
 /// # Errors
 /// Names an unknown or unsupported suite or curve.
 pub fn provider(suites: &[String], curves: &[String]) -> Result<CryptoProvider, String> {
-    let mut provider = aws_lc_rs::default_provider();
+    let mut provider = default_provider();
     let refuse = |what: &str, name: &str| match UNSUPPORTED.contains(&name) {
         true => format!("{what} {name} is not supported"),
         false => format!("unknown {what}: {name}"),
@@ -69,6 +76,7 @@ mod tests {
             let provider = provider(&owned(suites), &owned(curves))?;
             Ok::<_, String>((provider.cipher_suites.len(), provider.kx_groups.len()))
         };
+        assert_eq!(name_of(&provider(&[], &[]).unwrap().cipher_suites[0]), "TLS_AES_128_GCM_SHA256");
         let usual = read(&[], &[]).unwrap();
         let all = [
             "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",

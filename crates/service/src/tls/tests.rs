@@ -42,7 +42,7 @@ async fn shake_hands(
     trusted: &str,
     client: Option<&Pair>,
 ) -> Result<Vec<String>, String> {
-    let provider = Arc::new(aws_lc_rs::default_provider());
+    let provider = Arc::new(default_provider());
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(trusted.as_bytes()).unwrap());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
