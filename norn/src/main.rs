@@ -56,9 +56,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's settings, which it reads at the start. Threads of three pools allocate and free a query's memory: with the
 /// default of four arenas per CPU, each arena keeps pages that no query uses any more. With few arenas the threads share them,
-/// and pages that stay unused for a second go back to the system.
+/// and pages that stay unused for five seconds go back to the system. Sooner, the buffers of writes would be faulted in again and again.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub(crate) static MALLOC_CONF: &[u8; 47] = b"narenas:4,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
+pub(crate) static MALLOC_CONF: &[u8; 47] = b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0\0";
 
 fn main() -> ExitCode {
     let line = match cli::parse(std::env::args_os()) {
