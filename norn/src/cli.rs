@@ -9,6 +9,7 @@ mod query;
 mod recover;
 mod test_rules;
 mod tools;
+mod transfer;
 mod web;
 
 use std::collections::BTreeMap;
@@ -26,8 +27,8 @@ pub(crate) use admin::{
     NodeFlags, VerifyReplicasFlags,
 };
 pub(crate) use flags::{
-    AlertFlags, ClusterFlags, DownsamplingFlags, ExportBlocksFlags, ExportFlags, ExportTextFlags,
-    ImportFlags, LogFlags, LogLevel, QueryFlags, RetentionFlags, RoleFlags, StandaloneFlags,
+    AlertFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags, RetentionFlags, RoleFlags,
+    StandaloneFlags,
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
@@ -37,6 +38,7 @@ pub(crate) use tools::{
     CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
     CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, PlaceFlags, VerifyFlags,
 };
+pub(crate) use transfer::{ExportBlocksFlags, ExportFlags, ExportTextFlags, ImportFlags};
 pub(crate) use web::{AccessFlags, HttpFlags, WebFlags};
 
 /// What `norn --help` says beyond the commands.

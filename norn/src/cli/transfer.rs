@@ -1,0 +1,96 @@
+//! The flags of `norn import` and `norn export`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use model::TimestampMs;
+
+use super::flags::{duration, time_ms};
+use super::web::HttpFlags;
+
+/// `norn import tsdb`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ImportFlags {
+    /// Directory of blocks, directory of one block, or file that configures a bucket as Thanos does
+    #[arg(value_name = "SOURCE")]
+    pub(crate) source: PathBuf,
+    /// Configuration file of the cluster: its section `norn` says where ingesters and objects are
+    #[arg(long = "config.file", value_name = "FILE")]
+    pub(crate) config_file: Option<PathBuf>,
+    /// gRPC address of an ingester, or of norn standalone with --grpc.listen-address; may be repeated
+    #[arg(long = "cluster.address", value_name = "ADDRESS")]
+    pub(crate) cluster_addresses: Vec<String>,
+    /// File with the cluster key [default: norn.cluster.key_file, then that of norn cluster in ./data]
+    #[arg(long = "cluster.key-file", value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// The cluster's name [default: norn.cluster.name, then norn]
+    #[arg(long = "cluster.name", value_name = "NAME")]
+    pub(crate) cluster_name: Option<String>,
+    /// Object store of the cluster as in Thanos [default: norn.objstore]
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_file: Option<PathBuf>,
+    /// Directory of norn standalone, which keeps its objects there when nobody says otherwise
+    #[arg(long = "data.dir", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Only blocks that Thanos gave this external label, where a bucket holds several clusters or replicas; may be repeated
+    #[arg(long = "block-label", value_name = "NAME=VALUE", value_parser = label)]
+    pub(crate) block_labels: Vec<(String, String)>,
+    /// Label for all series that have none of the name, such as an external label; without a value: that external label is left out;
+    /// may be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// Say what would be imported, and do nothing
+    #[arg(long = "dry-run")]
+    pub(crate) dry_run: bool,
+}
+
+/// What to export, and from where.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportFlags {
+    /// Server to read from
+    #[arg(long = "url", value_name = "URL", default_value = "http://127.0.0.1:9090")]
+    pub(crate) url: String,
+    #[command(flatten)]
+    pub(crate) http: HttpFlags,
+    /// Series to export; may be repeated
+    #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~\".+\"}")]
+    pub(crate) selectors: Vec<String>,
+    /// First sample, as RFC 3339 or in seconds since 1970
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: TimestampMs,
+    /// Last sample, in the same forms
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms, default_value = "now")]
+    pub(crate) end_ms: TimestampMs,
+}
+
+/// `norn export openmetrics`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportTextFlags {
+    #[command(flatten)]
+    pub(crate) from: ExportFlags,
+    /// File to write [default: standard output]
+    #[arg(long = "output", value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+}
+
+/// `norn export tsdb`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportBlocksFlags {
+    #[command(flatten)]
+    pub(crate) from: ExportFlags,
+    /// Directory in which each block gets a directory
+    #[arg(long = "output", value_name = "DIR")]
+    pub(crate) output: PathBuf,
+    /// Length of the window of one block
+    #[arg(long = "block-duration", value_name = "DURATION", value_parser = duration, default_value = "2h")]
+    pub(crate) block_duration: Duration,
+}
+
+/// Reads a label: a name, `=`, a value.
+fn label(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("a label has the form name=value".to_owned()),
+    }
+}
