@@ -12,6 +12,7 @@ import helm_python, kubernetes_validate, yaml
 CHARTS = pathlib.Path(__file__).resolve().parent
 CHART, TREE = CHARTS / "norn", CHARTS.parent
 VERSIONS = ["1.33", "1.35", "1.37"]
+PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
 FOREIGN = {"ServiceMonitor", "PrometheusRule", "HTTPRoute", "Issuer", "Certificate"}
 ROLES = {"ingester", "querier", "gateway", "scraper", "compactor", "ruler", "alertmanager"}
@@ -125,6 +126,9 @@ def faults(files):
         place, template = f"{one['kind']} {one['metadata']['name']}", copy.deepcopy(one["spec"]["template"])
         template["spec"].setdefault("volumes", []).extend(claim["metadata"] for claim in claims[one["metadata"]["name"]])
         yield from (f"{place}: {fault}" for fault in pod_faults(template))
+        # The API server checks this, and its schema does not say so.
+        ports = [port["name"] for container in template["spec"]["containers"] for port in container.get("ports", [])]
+        yield from (f"{place}: the name of port {port} is too long" for port in ports if len(port) > PORT_NAME_LENGTH_MAX)
         if any("helm.sh/chart" in claim["metadata"].get("labels", {}) for claim in claims[one["metadata"]["name"]]):
             yield f"{place}: a claim has the chart's version, so the next one cannot be applied"
         if one["kind"] == "Job":

@@ -5,6 +5,11 @@
 {{ get (dict "ingester" 9090 "querier" 9100 "gateway" 9110 "scraper" 9120 "compactor" 9130 "ruler" 9140 "alertmanager" 9150 "admin" 9160) . }}
 {{- end }}
 
+{{/* The name of that port, of at most 15 characters. */}}
+{{- define "norn.portName" -}}
+http-{{ eq . "alertmanager" | ternary "alerts" . }}
+{{- end }}
+
 {{/* A container. Takes root, component and role. */}}
 {{- define "norn.container" -}}
 {{- $values := .root.Values -}}
@@ -12,7 +17,7 @@
 {{- $isAdmin := eq .component "admin" -}}
 {{- /* The NetworkPolicy does not open the admin querier's port, and by its name no Service or scrape job finds it. */ -}}
 {{- $port := include "norn.port" ($isAdmin | ternary "admin" .role) | int -}}
-{{- $portName := $isAdmin | ternary "admin" (printf "http-%s" .role) -}}
+{{- $portName := $isAdmin | ternary "admin" (include "norn.portName" .role) -}}
 {{- $ownWeb := include "norn.ownWebSecret" . -}}
 {{- $isCalled := not (has .role (list "compactor" "alertmanager")) -}}
 {{- $name := include "norn.fullname" .root -}}

@@ -12,7 +12,7 @@ spec:
     {{- include "norn.selector" $ | nindent 4 }}
   ports:
     {{- range $role := include "norn.roles" $ | fromJsonArray }}
-    - {name: http-{{ $role }}, port: {{ include "norn.port" $role }}, targetPort: http-{{ $role }}}
+    - {name: http-{{ $role }}, port: {{ include "norn.port" $role }}, targetPort: {{ include "norn.portName" $role }}}
     {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1

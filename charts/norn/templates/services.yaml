@@ -51,7 +51,7 @@ spec:
     {{- include "norn.selector" $ | nindent 4 }}
     app.kubernetes.io/component: {{ $component }}
   ports:
-    - {name: http, port: {{ include "norn.port" $component }}, targetPort: http-{{ $component }}}
+    - {name: http, port: {{ include "norn.port" $component }}, targetPort: {{ include "norn.portName" $component }}}
     - {name: grpc, port: {{ add (include "norn.port" $component) 5 }}, targetPort: grpc-{{ $component }}}
 {{- end }}
 {{- if include "norn.alertmanagerSecret" . }}
@@ -66,7 +66,7 @@ spec:
     {{- include "norn.selector" . | nindent 4 }}
     app.kubernetes.io/component: {{ .Values.separateRoles | ternary "alertmanager" "ingester" }}
   ports:
-    - {name: http, port: 9093, targetPort: http-alertmanager}
+    - {name: http, port: 9093, targetPort: {{ include "norn.portName" "alertmanager" }}}
 {{- end }}
 {{- if .Values.otherClusters.served }}
 {{- $others := .Values.otherClusters.service }}
