@@ -15,6 +15,7 @@ mod paths;
 mod requests;
 mod server;
 mod tls;
+mod unread;
 
 use std::future::Future;
 use std::io;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{ConnectInfo, Request};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -21,6 +21,7 @@ use super::access::HttpCaller;
 use super::connections::{HttpConnection, LimitedListener};
 use super::paths::RequestPlace;
 use super::requests::RewrittenRequests;
+use super::unread::DrainedBody;
 use super::{HttpSite, tls};
 
 /// Maximum number of headers in a request. Go limits only their size; here each has a cost.
@@ -96,7 +97,11 @@ async fn speak(
         if let Some(address) = client.address {
             request.extensions_mut().insert(ConnectInfo(address));
         }
-        async move { Ok::<_, Infallible>(answer(&served, request.map(Body::new), client.has_certificate).await) }
+        let mut request = request.map(Body::new);
+        if request.version() == Version::HTTP_2 {
+            request = request.map(DrainedBody::wrap);
+        }
+        async move { Ok::<_, Infallible>(answer(&served, request, client.has_certificate).await) }
     });
     let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
