@@ -33,14 +33,25 @@ async fn stored(api: &ApiClient) -> Result<BTreeMap<String, Vec<ResultSample>>, 
     Ok(found.into_iter().map(|(labels, samples)| (labels["instance"].clone(), samples)).collect())
 }
 
+/// Returns one of the planned times of a target: that of its most punctual scrape. On a busy machine others start late.
+fn planned_ms(samples: &[ResultSample]) -> i64 {
+    let times = samples.iter().map(|sample| sample.0);
+    let delays = |planned_ms: &i64| {
+        times.clone().map(|time_ms| (time_ms - planned_ms).rem_euclid(INTERVAL_MS)).sum::<i64>()
+    };
+    times.clone().min_by_key(delays).expect("it was scraped")
+}
+
 /// Returns how many scrapes of a target are not stored; each that is must have been made alone, and in its order.
 fn missing(instance: &str, samples: &[ResultSample]) -> u64 {
+    let planned_ms = planned_ms(samples);
+    let turn = |sample: &ResultSample| (sample.0 - planned_ms).div_euclid(INTERVAL_MS);
     for pair in samples.windows(2) {
         assert!(
             pair[1].1 > pair[0].1,
             "{instance}: a scraper wrote what it had asked before another: {pair:?}"
         );
-        assert!(pair[1].0 - pair[0].0 > INTERVAL_MS / 2, "{instance} was scraped twice at a time: {pair:?}");
+        assert!(turn(&pair[1]) > turn(&pair[0]), "{instance} was scraped twice in one interval: {samples:?}");
     }
     // The target counts: a value that nobody stored was asked for in vain, or by somebody else.
     let first = samples[0].1;
