@@ -189,8 +189,22 @@ fn at_text(at: Option<AtModifier>) -> String {
 fn offset_text(offset: Option<&DurationSpec>) -> String {
     match offset {
         None | Some(DurationSpec::Constant(0)) => String::new(),
-        Some(offset) => format!(" offset {offset}"),
+        Some(offset) => match offset.to_string() {
+            text if ends_early(&text) => format!(" offset ({text})"),
+            text => format!(" offset {text}"),
+        },
     }
+}
+
+/// Returns whether the parser would end an offset at an operator within it. It reads on only after a parenthesis or two
+/// signs, and a sign `+` is not printed.
+fn ends_early(offset: &str) -> bool {
+    let mut depth = 0;
+    let is_outer_space = |c: char| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
+        c == ' ' && depth == 0
+    };
+    !offset.starts_with('(') && !offset.starts_with("--") && offset.chars().any(is_outer_space)
 }
 
 fn selector_text(selector: &VectorSelector, range: Option<&DurationSpec>, names: FeatureGate) -> String {

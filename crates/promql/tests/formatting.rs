@@ -75,3 +75,17 @@ fn indentation_without_bound_is_refused() {
     assert_eq!(expr.to_string().len(), chain.len() + 2 * 49_999);
     assert_eq!(expr.prettify(), None, "2 bytes a level, 50,000 levels");
 }
+
+#[test]
+fn an_offset_keeps_its_arithmetic() {
+    let printed = |query: &str| parse_with(query, ParserOptions::everything()).unwrap().to_string();
+    for (query, expected) in [
+        ("x offset +-9+1", "x offset (-9 + 1)"),
+        ("x offset +-2^3", "x offset (-2 ^ 3)"),
+        ("x offset (9)+1", "x offset (9) + 1"),
+        ("x offset -min_of(1,2)", "x offset -min_of(1, 2)"),
+    ] {
+        assert_eq!(printed(query), expected);
+        assert_eq!(printed(expected), expected);
+    }
+}
