@@ -5,10 +5,11 @@
 //! columns of the Parquet file are for other readers.
 //!
 //! In memory values are stored in one arena, ascending, so that an equality or a prefix is a binary search; postings
-//! stay encoded until a matcher asks for them; and each row has the list of its (name, value) pairs, 4 bytes each.
+//! stay encoded until a matcher asks for them; and each row has the list of its (name, value) pairs.
 
 mod postings;
 mod read;
+mod row_pairs;
 mod select;
 mod sizes;
 mod write;

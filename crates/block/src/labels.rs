@@ -137,7 +137,7 @@ fn first_pairs(index: &LabelIndex, rows: &RoaringBitmap) -> Vec<u32> {
         let mut batch = left.by_ref().take(ROWS_BETWEEN_LOOKS).peekable();
         let is_last = batch.peek().is_none();
         for pair in batch.flat_map(|row| index.pairs_of_row(row)) {
-            found.insert(*pair);
+            found.insert(pair);
         }
         let names: Vec<u32> = firsts(&found);
         if is_last || names.len() == index.name_pairs().count() {
@@ -166,10 +166,8 @@ fn values_of(index: &LabelIndex, rows: &RoaringBitmap, wanted: Range<u32>) -> Re
         if left == 0 {
             break;
         }
-        let pairs = index.pairs_of_row(row);
-        let position = pairs.partition_point(|pair| *pair < wanted.start);
-        if let Some(pair) = pairs.get(position).filter(|pair| **pair < wanted.end)
-            && found.insert(*pair - wanted.start)
+        if let Some(pair) = index.pair_of_row(row, &wanted)
+            && found.insert(pair - wanted.start)
         {
             left -= 1;
         }

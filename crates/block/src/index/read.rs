@@ -8,6 +8,7 @@ use model::LabelSet;
 use model::varint::{ByteCursor, ReadError};
 
 use super::postings;
+use super::row_pairs::{RowPairs, RunVisitor};
 
 /// The minimum size of a name's entry: its length, how many values it has, and the lengths of the two lists.
 pub(super) const NAME_BYTES_MIN: usize = 4;
@@ -30,10 +31,7 @@ pub(crate) struct LabelIndex {
     postings: Vec<u8>,
     /// Where the list of each pair starts in `postings`.
     posting_starts: Vec<u32>,
-    /// Where the pairs of each row start in `row_pairs`; one more at the end.
-    row_starts: Vec<u32>,
-    /// Pairs of all rows, ascending within a row.
-    row_pairs: Vec<u32>,
+    row_pairs: RowPairs,
 }
 
 impl LabelIndex {
@@ -55,8 +53,7 @@ impl LabelIndex {
             text_starts: Vec::new(),
             postings: Vec::new(),
             posting_starts: Vec::new(),
-            row_starts: Vec::new(),
-            row_pairs: Vec::new(),
+            row_pairs: RowPairs::default(),
         };
         let names = cursor.count(NAME_BYTES_MIN).map_err(malformed)?;
         for _ in 0..names {
@@ -70,7 +67,7 @@ impl LabelIndex {
             return Err(format!("index has trailing bytes at byte {}", cursor.offset()));
         }
         index.text_starts.push(u32::try_from(index.text.len()).map_err(|_| "values exceed 4 GiB")?);
-        index.fill_rows()?;
+        index.row_pairs = RowPairs::invert(rows, |visit| index.visit_runs(visit))?;
         Ok(index)
     }
 
@@ -117,35 +114,8 @@ impl LabelIndex {
         Ok(())
     }
 
-    /// Inverts the postings into the pairs of each row.
-    fn fill_rows(&mut self) -> Result<(), String> {
-        let mut counts = vec![0u32; self.rows as usize + 1];
-        let mut total = 0u64;
-        for pair in 0..self.posting_starts.len() as u32 {
-            self.for_each_run(pair, |run| {
-                total += u64::from(run.end - run.start);
-                run.for_each(|row| counts[row as usize] += 1);
-            })?;
-        }
-        if total > u64::from(u32::MAX) {
-            return Err("more than 2^32 labels".to_owned());
-        }
-        let mut sum = 0;
-        for count in &mut counts {
-            (*count, sum) = (sum, sum + *count);
-        }
-        let mut next = counts.clone();
-        let mut row_pairs = vec![0u32; total as usize];
-        for pair in 0..self.posting_starts.len() as u32 {
-            self.for_each_run(pair, |run| {
-                for row in run {
-                    row_pairs[next[row as usize] as usize] = pair;
-                    next[row as usize] += 1;
-                }
-            })?;
-        }
-        (self.row_starts, self.row_pairs) = (counts, row_pairs);
-        Ok(())
+    fn visit_runs(&self, visit: RunVisitor<'_>) -> Result<(), String> {
+        (0..self.pairs()).try_for_each(|pair| self.for_each_run(pair, |run| visit(pair, run)))
     }
 
     /// Hands each run of rows that have a pair to `visit`.
@@ -197,15 +167,19 @@ impl LabelIndex {
         &self.text[self.text_starts[pair] as usize..self.text_starts[pair + 1] as usize]
     }
 
-    /// Returns the pairs of a row, ascending.
-    pub(crate) fn pairs_of_row(&self, row: u32) -> &[u32] {
-        let row = row as usize;
-        &self.row_pairs[self.row_starts[row] as usize..self.row_starts[row + 1] as usize]
+    /// Iterates over the pairs of a row, ascending.
+    pub(crate) fn pairs_of_row(&self, row: u32) -> impl Iterator<Item = u32> {
+        self.row_pairs.of_row(row)
+    }
+
+    /// Returns the pair that a row has among those of one name.
+    pub(crate) fn pair_of_row(&self, row: u32, of_name: &Range<u32>) -> Option<u32> {
+        self.pairs_of_row(row).find(|pair| *pair >= of_name.start).filter(|pair| *pair < of_name.end)
     }
 
     /// Orders two rows as their label sets are ordered: pairs are numbered by name, then by value.
     pub(crate) fn compare_rows(&self, a: u32, b: u32) -> std::cmp::Ordering {
-        self.pairs_of_row(a).cmp(self.pairs_of_row(b))
+        self.row_pairs.compare(a, b)
     }
 
     /// Returns the name of a pair.
@@ -219,15 +193,14 @@ impl LabelIndex {
     /// # Errors
     /// A message when a row has two values of one label.
     pub(crate) fn labels(&self, row: u32) -> Result<LabelSet, String> {
-        let pairs = self.pairs_of_row(row).iter().map(|pair| (self.name_of(*pair), self.value(*pair)));
+        let pairs = self.pairs_of_row(row).map(|pair| (self.name_of(pair), self.value(pair)));
         LabelSet::from_sorted(pairs).map_err(|e| format!("row {row}: {e}"))
     }
 
     /// Returns about how many bytes the index takes in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names: usize = self.names.iter().map(|entry| size_of::<NameEntry>() + entry.name.len()).sum();
-        let numbers =
-            self.text_starts.len() + self.posting_starts.len() + self.row_starts.len() + self.row_pairs.len();
-        names + self.text.len() + self.postings.len() + 4 * numbers
+        let starts = size_of_val(&*self.text_starts) + size_of_val(&*self.posting_starts);
+        names + self.text.len() + self.postings.len() + starts + self.row_pairs.memory_bytes()
     }
 }

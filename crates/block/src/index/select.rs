@@ -70,9 +70,7 @@ impl LabelIndex {
 
     /// Returns the value that a row has for a label name, or `""`.
     fn value_of_row(&self, row: u32, name: &str) -> &str {
-        let of_name = self.pairs_of(name);
-        let pair = self.pairs_of_row(row).iter().find(|pair| of_name.contains(pair));
-        pair.map_or("", |pair| self.value(*pair))
+        self.pair_of_row(row, &self.pairs_of(name)).map_or("", |pair| self.value(pair))
     }
 
     /// Returns every row.

@@ -89,10 +89,7 @@ fn sorted(entries: &[KeyValue], index: &LabelIndex) -> Result<(), String> {
     // Pairs of one name ascend with its values, so rows compare by pairs.
     let ranges: Vec<_> = by.iter().map(|name| index.pairs_of(name)).collect();
     let compare = |a: u32, b: u32| {
-        let pair = |row: u32, of: &std::ops::Range<u32>| {
-            index.pairs_of_row(row).iter().copied().find(|pair| of.contains(pair))
-        };
-        let order = ranges.iter().map(|of| pair(a, of).cmp(&pair(b, of)));
+        let order = ranges.iter().map(|of| index.pair_of_row(a, of).cmp(&index.pair_of_row(b, of)));
         order.into_iter().find(|order| *order != Ordering::Equal).unwrap_or(Ordering::Equal)
     };
     match (1..index.rows()).find(|row| compare(row - 1, *row) != Ordering::Less) {
