@@ -280,8 +280,13 @@ impl<V: ValueStore> EncodedSeries<V> {
         series: impl IntoIterator<Item = S>,
         mut values: V,
     ) -> Result<Self, BlockError> {
+        let series = series.into_iter();
+        // Lists that grow leave their earlier copies resident for some seconds. Unused room is never touched.
+        let series_max = series.size_hint().1.unwrap_or(0).min(layout::ROWS_MAX);
         let mut labels_of = LabelTableBuilder::default();
-        let mut facts = Vec::new();
+        labels_of.reserve(series_max);
+        values.reserve(series_max);
+        let mut facts = Vec::with_capacity(series_max);
         let mut values_bytes = 0;
         let mut samples = Samples::default();
         for input in series {

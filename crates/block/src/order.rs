@@ -17,6 +17,9 @@ const TARGET_LABEL_METRICS_MIN: usize = 16;
 /// ... and so does one that occurs in one metric of this many.
 const TARGET_LABEL_METRICS_SHARE: usize = 5;
 
+/// Most series have fewer labels than this.
+const SERIES_LABELS_USUAL_MAX: usize = 16;
+
 /// One label of one series: positions in [`LabelTable::names`] and in that name's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LabelCell {
@@ -89,6 +92,12 @@ impl Default for LabelTableBuilder {
 }
 
 impl LabelTableBuilder {
+    /// Makes room for this many more series.
+    pub(crate) fn reserve(&mut self, series: usize) {
+        self.starts.reserve_exact(series);
+        self.cells.reserve_exact(series * SERIES_LABELS_USUAL_MAX);
+    }
+
     /// Appends the labels of a series.
     pub(crate) fn push(&mut self, labels: &LabelSet) {
         for (name, value) in labels {

@@ -56,6 +56,10 @@ impl Iterator for WindowSeries<'_> {
         }
         self.slice.next()
     }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.slice.len(), Some(self.slice.len() + self.refs.len()))
+    }
 }
 
 impl Drop for WindowSeries<'_> {

@@ -12,6 +12,9 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 /// Stores values one after the other, and returns each once.
 pub(super) trait ValueStore {
+    /// Makes room for the values of this many more series.
+    fn reserve(&mut self, series: usize);
+
     /// Appends the next series' value.
     fn push(&mut self, value: Bytes) -> io::Result<()>;
 
@@ -24,6 +27,10 @@ pub(super) trait ValueStore {
 
 /// Values in memory.
 impl ValueStore for Vec<Bytes> {
+    fn reserve(&mut self, series: usize) {
+        self.reserve_exact(series);
+    }
+
     fn push(&mut self, value: Bytes) -> io::Result<()> {
         self.push(value);
         Ok(())
@@ -53,6 +60,10 @@ impl SpooledValues {
 }
 
 impl ValueStore for SpooledValues {
+    fn reserve(&mut self, series: usize) {
+        self.ends.reserve_exact(series);
+    }
+
     fn push(&mut self, value: Bytes) -> io::Result<()> {
         self.ends.push(self.ends.last().copied().unwrap_or(0) + value.len() as u64);
         self.file.write_all(&value)
