@@ -4,10 +4,10 @@
 //! confused. Fingerprints are 96 bits of XXH3 with a random seed per process: among ten million series, two are equal with a
 //! probability below 10^-15.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
+use std::hash::{BuildHasher, RandomState};
 use std::ops::RangeInclusive;
 
+use hashbrown::HashTable;
 use model::{SeriesRef, ShardId};
 use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -28,29 +28,9 @@ impl LabelsFingerprint {
     fn of_hash(hash: u128) -> Self {
         Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
-}
 
-impl std::hash::Hash for LabelsFingerprint {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(u64::from(self.0[0]) | u64::from(self.0[1]) << 32);
-    }
-}
-
-/// Hasher for fingerprints, which are hashes already.
-#[derive(Default)]
-struct IdentityHasher(u64);
-
-impl Hasher for IdentityHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("a fingerprint is hashed as one number");
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = number;
+    fn table_hash(self) -> u64 {
+        u64::from(self.0[0]) | u64::from(self.0[1]) << 32
     }
 }
 
@@ -82,13 +62,42 @@ impl KnownPlace {
     }
 }
 
-type Map = HashMap<LabelsFingerprint, KnownPlace, BuildHasherDefault<IdentityHasher>>;
+/// Series in the order in which they first came. Senders repeat that order, so only the small table of positions is read at
+/// random, and only that table has unused room.
+#[derive(Default)]
+struct Generation {
+    positions: HashTable<u32>,
+    /// Also those that were removed.
+    entries: Vec<(LabelsFingerprint, KnownPlace)>,
+}
+
+impl Generation {
+    fn get_mut(&mut self, fingerprint: LabelsFingerprint) -> Option<&mut KnownPlace> {
+        let is_same = |position: &u32| self.entries[*position as usize].0 == fingerprint;
+        let position = *self.positions.find(fingerprint.table_hash(), is_same)?;
+        Some(&mut self.entries[position as usize].1)
+    }
+
+    /// Adds a series that is not there.
+    fn push(&mut self, fingerprint: LabelsFingerprint, known: KnownPlace) {
+        let position = self.entries.len() as u32;
+        self.entries.push((fingerprint, known));
+        let hash_at = |position: &u32| self.entries[*position as usize].0.table_hash();
+        self.positions.insert_unique(fingerprint.table_hash(), position, hash_at);
+    }
+
+    fn remove(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
+        let is_same = |position: &u32| self.entries[*position as usize].0 == fingerprint;
+        let (position, _) = self.positions.find_entry(fingerprint.table_hash(), is_same).ok()?.remove();
+        Some(self.entries[position as usize].1)
+    }
+}
 
 /// Two generations: a hit in the old one moves the entry to the young one; a full young one replaces the old one.
 pub(crate) struct KnownSeries {
     seed: u64,
-    young: Map,
-    old: Map,
+    young: Generation,
+    old: Generation,
     /// Since the young generation began.
     lookups: usize,
     generation_series: RangeInclusive<usize>,
@@ -98,8 +107,8 @@ impl Default for KnownSeries {
     fn default() -> Self {
         Self {
             seed: RandomState::new().hash_one(()),
-            young: Map::default(),
-            old: Map::default(),
+            young: Generation::default(),
+            old: Generation::default(),
             lookups: 0,
             generation_series: GENERATION_SERIES,
         }
@@ -115,8 +124,8 @@ impl KnownSeries {
     /// Stores or removes the location of a series.
     pub(crate) fn learn(&mut self, fingerprint: LabelsFingerprint, handle: &SeriesHandle) {
         let Some((shard, reference)) = handle.place() else {
-            self.young.remove(&fingerprint);
-            self.old.remove(&fingerprint);
+            self.young.remove(fingerprint);
+            self.old.remove(fingerprint);
             return;
         };
         self.insert(fingerprint, KnownPlace { hash: handle.hash(), reference, shard });
@@ -126,24 +135,28 @@ impl KnownSeries {
     /// than separate ones.
     pub(crate) fn find(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
         self.lookups += 1;
-        if let Some(known) = self.young.get(&fingerprint) {
+        if let Some(known) = self.young.get_mut(fingerprint) {
             return Some(*known);
         }
-        let known = self.old.remove(&fingerprint)?;
+        let known = self.old.remove(fingerprint)?;
         self.insert(fingerprint, known);
         Some(known)
     }
 
     fn insert(&mut self, fingerprint: LabelsFingerprint, known: KnownPlace) {
-        let series = self.young.len();
+        if let Some(earlier) = self.young.get_mut(fingerprint) {
+            *earlier = known;
+            return;
+        }
+        let series = self.young.entries.len();
         let has_seen_all = self.lookups >= series * GENERATION_LOOKUPS_PER_SERIES;
         let series_max =
             if has_seen_all { self.generation_series.start() } else { self.generation_series.end() };
-        if series >= *series_max && !self.young.contains_key(&fingerprint) {
+        if series >= *series_max {
             self.lookups = 0;
             self.old = std::mem::take(&mut self.young);
         }
-        self.young.insert(fingerprint, known);
+        self.young.push(fingerprint, known);
     }
 }
 
@@ -193,7 +206,7 @@ mod tests {
         assert_eq!(push(&mut known, "up", None), place(9), "the older generation is asked as well");
         assert_eq!(push(&mut known, "up", None), None);
         assert_eq!(push(&mut known, "down", None), place(8));
-        assert!(known.young.is_empty() && known.old.is_empty());
+        assert!(known.young.positions.is_empty() && known.old.positions.is_empty());
     }
 
     #[test]
@@ -204,7 +217,7 @@ mod tests {
             assert!(number == 0 || known.find(LabelsFingerprint::of_hash(0)).is_some(), "used all the time");
             known.insert(LabelsFingerprint::of_hash(number.into()), known_at(number));
         }
-        assert!(known.young.len() + known.old.len() <= 2 * 700);
+        assert!(known.young.entries.len() + known.old.entries.len() <= 2 * 700);
         assert_eq!(known.find(LabelsFingerprint::of_hash(1)), None, "forgotten");
     }
 
