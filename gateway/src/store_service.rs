@@ -12,7 +12,7 @@ use model::{BlockId, ErrorKind, LabelSet, Matcher, SlotAggregate, SortRange, Tim
 use parking_lot::Mutex;
 use promql::Engine;
 use proto::connect::MESSAGE_BYTES_MAX;
-use proto::convert::{label_sets_to_wire, matchers_from_wire};
+use proto::convert::matchers_from_wire;
 use proto::error::status;
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
@@ -296,14 +296,12 @@ impl Store for StoreService {
         let is_quick = |block: &BlockReader, query: &LabelQuery| {
             block.lists_quickly(None, &query.selectors, &query.range)
         };
+        let form = request.get_ref().form();
         let names = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
             add_labels(union, &block.label_names(&query.selectors, &query.range)?);
             Ok(())
         });
-        self.count(
-            "label_names",
-            names.await.map(|values| StringsResponse { values, ..StringsResponse::default() }),
-        )
+        self.count("label_names", names.await.map(|values| StringsResponse::new(&values, form, Vec::new())))
     }
 
     async fn label_values(
@@ -313,26 +311,24 @@ impl Store for StoreService {
         let is_quick = |block: &BlockReader, query: &LabelQuery| {
             block.lists_quickly(Some(&query.name), &query.selectors, &query.range)
         };
+        let form = request.get_ref().form();
         let values = self.gather(request.into_inner(), TEXT_BYTES, is_quick, |block, query, _, union| {
             add_labels(union, &block.label_values(&query.name, &query.selectors, &query.range)?);
             Ok(())
         });
-        self.count(
-            "label_values",
-            values.await.map(|values| StringsResponse { values, ..StringsResponse::default() }),
-        )
+        self.count("label_values", values.await.map(|values| StringsResponse::new(&values, form, Vec::new())))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let bytes_of = |labels: &LabelSet| labels.as_bytes().len() + 4;
         let is_quick = |block: &BlockReader, query: &LabelQuery| matches!(query.selectors.as_slice(), [one] if block.selects_quickly(one));
+        let form = request.get_ref().form();
         let sets = self.gather(request.into_inner(), bytes_of, is_quick, |block, query, erase, union| {
             let sets = block.series(&query.selectors, &query.range, Some(query.limit), erase)?;
             union.lock().add(sets, LabelSet::cmp, |set| set);
             Ok(())
         });
-        let response =
-            sets.await.map(|sets| SeriesResponse { labels: label_sets_to_wire(&sets), served: Vec::new() });
+        let response = sets.await.map(|sets| SeriesResponse::new(&sets, form, Vec::new()));
         self.count("series", response)
     }
 

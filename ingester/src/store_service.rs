@@ -7,9 +7,7 @@ use futures::{Stream, StreamExt};
 use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{ErrorKind, Exemplar, LabelSet, Matcher, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
-use proto::convert::{
-    cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire,
-};
+use proto::convert::{cardinality_to_wire, exemplars_to_wire, matchers_from_wire, metadata_to_wire};
 use proto::error::status;
 use proto::frame::FrameBuilder;
 use proto::store::scope::Of;
@@ -191,6 +189,7 @@ impl Store for StoreService {
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
+        let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
@@ -198,7 +197,7 @@ impl Store for StoreService {
         let values =
             on_head(&read.head, read.from_ms, size, move |head| head.label_names(&selectors, range, limit))
                 .await?;
-        Ok(Response::new(StringsResponse { values, served: vec![read.served()] }))
+        Ok(Response::new(StringsResponse::new(&values, form, vec![read.served()])))
     }
 
     async fn label_values(
@@ -207,6 +206,7 @@ impl Store for StoreService {
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
+        let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
@@ -216,12 +216,13 @@ impl Store for StoreService {
             selections.label_values(head, &request.name, &selectors, range, limit)
         })
         .await?;
-        Ok(Response::new(StringsResponse { values, served: vec![read.served()] }))
+        Ok(Response::new(StringsResponse::new(&values, form, vec![read.served()])))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let request = request.into_inner();
         let selectors = selectors_from_wire(&request)?;
+        let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.limit);
@@ -230,7 +231,7 @@ impl Store for StoreService {
         let selections = Arc::clone(&self.selections);
         let list = move |head: &Head| selections.series(head, &selectors, range, limit);
         let series = on_head(&read.head, read.from_ms, size, list).await?;
-        Ok(Response::new(SeriesResponse { labels: label_sets_to_wire(&series), served: vec![read.served()] }))
+        Ok(Response::new(SeriesResponse::new(&series, form, vec![read.served()])))
     }
 
     async fn metadata(

@@ -11,6 +11,7 @@ pub mod frame;
 pub mod guard;
 pub mod key;
 mod link;
+pub mod lists;
 pub mod pack;
 mod rights;
 pub mod tls;

@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn messages_come_back_and_nothing_else_does() {
-        let sent = StringsResponse { values: vec!["a value".to_owned(); 100], served: Vec::new() };
+        let sent = StringsResponse { values: vec!["a value".to_owned(); 100], ..StringsResponse::default() };
         let packed = pack(&sent);
         assert!(packed.zstd.len() < 100, "{} bytes", packed.zstd.len());
         assert_eq!(unpack::<StringsResponse>(&packed).expect("unpacks"), sent);

@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn empty_entries_are_weighed_at_every_depth() {
-        let strings = store::StringsResponse { values: vec![String::new(); 3], served: Vec::new() };
+        let strings = store::StringsResponse { values: vec![String::new(); 3], ..Default::default() };
         assert_eq!(growth(&strings), 3 * size_of::<String>());
 
         let rule = rules::Rule { alerts: vec![rules::Alert::default(); 3], ..Default::default() };

@@ -2,9 +2,6 @@
 
 /// Merges lists into one that is sorted, each value once.
 pub(crate) fn merge_values<T: Ord>(parts: impl IntoIterator<Item = Vec<T>>) -> Vec<T> {
-    let mut parts: Vec<Vec<T>> = parts.into_iter().collect();
-    // A head and the blocks before it often list the same values.
-    parts.dedup();
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap_or_default();
     all.extend(parts.flatten());

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::{Completeness, TRUNCATED, ViewSource};
 use async_trait::async_trait;
-use bytes::Bytes;
 use cluster::ControlState;
 use model::{
     BlockId, BlockMeta, ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality,
@@ -14,6 +13,7 @@ use model::{
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
+use proto::lists::{JoinedList, ListError};
 use proto::store::store_client::StoreClient;
 use proto::store::{self as wire, LabelsRequest};
 use selection::{ExternalLabels, PartSeries, choose, coarse_of, merge_parts, merge_series};
@@ -27,7 +27,7 @@ use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
 use crate::plan::{ReadPlan, plan};
 use crate::reads::HeadReads;
-use crate::select::{SelectedSeries, in_time, labels_from_wire, select};
+use crate::select::{SelectedSeries, in_time, select};
 use crate::{changes, heads, kept, push};
 
 /// Pins the control state as it is when a query asks for a view.
@@ -104,11 +104,21 @@ pub(crate) struct PartSet {
     pub(crate) coarse: Option<DownsampledSpan>,
 }
 
-/// Which of the two list calls.
+/// Which of the list calls.
 #[derive(Clone, Copy)]
 enum ListKind<'a> {
     Names,
     Values(&'a str),
+    Series,
+}
+
+fn read_lists<T>(
+    PartAnswers { parts, warnings }: PartAnswers<JoinedList>,
+    read: fn(&JoinedList) -> Result<Vec<T>, ListError>,
+) -> Result<PartAnswers<Vec<T>>, StorageError> {
+    let parts = parts.iter().map(read).collect::<Result<_, _>>();
+    let parts = parts.map_err(|error| StorageError::with_source(error.kind(), error.to_string(), error))?;
+    Ok(PartAnswers { parts, warnings })
 }
 
 impl ClusterView {
@@ -200,47 +210,42 @@ impl ClusterView {
             // One extra result shows whether there are more.
             limit: request.limit.map_or(0, |limit| limit as u64 + 1),
             name: String::new(),
+            form: wire::ListForm::Joined.into(),
         }
     }
 
+    /// Returns the lists of heads and blocks.
     async fn list(
         &self,
-        list: ListKind<'_>,
-        request: &LabelRequest,
-    ) -> Result<PartAnswers<Vec<String>>, StorageError> {
-        let base = self.labels_request(request);
-        let call = |mut client: StoreClient<Channel>, scope| {
-            let mut request = LabelsRequest { scope: Some(scope), ..base.clone() };
-            async move {
-                let answer = match list {
-                    ListKind::Names => in_time(client.label_names(request)).await?,
-                    ListKind::Values(name) => {
-                        request.name = name.to_owned();
-                        in_time(client.label_values(request)).await?
-                    }
-                };
-                let answer = answer.into_inner();
-                Ok((answer.values, answer.served))
-            }
-        };
-        self.ask(&self.plan(request.range)?, request.range, call).await
-    }
-
-    async fn label_sets(&self, request: &LabelRequest) -> Result<PartAnswers<Vec<LabelSet>>, StorageError> {
-        let base = self.labels_request(request);
+        kind: ListKind<'_>,
+        base: LabelsRequest,
+    ) -> Result<PartAnswers<JoinedList>, StorageError> {
         let call = |mut client: StoreClient<Channel>, scope| {
             let request = LabelsRequest { scope: Some(scope), ..base.clone() };
             async move {
-                let answer = in_time(client.series(request)).await?.into_inner();
-                Ok((answer.labels, answer.served))
+                Ok(match kind {
+                    ListKind::Names => in_time(client.label_names(request)).await?.into_inner().into_parts(),
+                    ListKind::Values(name) => {
+                        let request = LabelsRequest { name: name.to_owned(), ..request };
+                        in_time(client.label_values(request)).await?.into_inner().into_parts()
+                    }
+                    ListKind::Series => in_time(client.series(request)).await?.into_inner().into_parts(),
+                })
             }
         };
-        let PartAnswers { mut parts, warnings } =
-            self.ask(&self.plan(request.range)?, request.range, call).await?;
-        // A head and the blocks before it often list the same series.
-        parts.dedup();
-        let read = |part: &Vec<Bytes>| part.iter().map(|bytes| labels_from_wire(bytes)).collect();
-        Ok(PartAnswers { parts: parts.iter().map(read).collect::<Result<_, _>>()?, warnings })
+        let range = TimeRange::from_ms(base.start_ms, base.end_ms);
+        let mut answers = self.ask(&self.plan(range)?, range, call).await?;
+        // A head and the blocks before it often list the same.
+        answers.parts.dedup();
+        Ok(answers)
+    }
+
+    async fn texts(
+        &self,
+        kind: ListKind<'_>,
+        request: &LabelRequest,
+    ) -> Result<PartAnswers<Vec<String>>, StorageError> {
+        read_lists(self.list(kind, self.labels_request(request)).await?, JoinedList::texts)
     }
 
     /// Returns whether any series that a request selects lacks a label of its own by this name.
@@ -266,14 +271,7 @@ impl ClusterView {
         let mut wire_request = self.labels_request(&request);
         let absent = proto::convert::matcher_to_wire(&absent);
         wire_request.selectors.iter_mut().for_each(|selector| selector.matchers.push(absent.clone()));
-        let call = |mut client: StoreClient<Channel>, scope| {
-            let request = LabelsRequest { scope: Some(scope), ..wire_request.clone() };
-            async move {
-                let answer = in_time(client.series(request)).await?.into_inner();
-                Ok((!answer.labels.is_empty(), answer.served))
-            }
-        };
-        Ok(self.ask(&self.plan(request.range)?, request.range, call).await?.parts.contains(&true))
+        Ok(self.list(ListKind::Series, wire_request).await?.parts.iter().any(|list| !list.is_empty()))
     }
 
     /// Builds the response to a label request, with its warnings.
@@ -359,7 +357,7 @@ impl ClusterView {
         limit: usize,
     ) -> Result<Vec<String>, StorageError> {
         let request = LabelRequest { selectors: Vec::new(), range, limit: Some(limit) };
-        Ok(merge_values(self.list(ListKind::Values(name), &request).await?.parts))
+        Ok(merge_values(self.texts(ListKind::Values(name), &request).await?.parts))
     }
 
     fn matches_external(&self, matcher: &Matcher) -> bool {
@@ -404,7 +402,7 @@ impl Queryable for ClusterView {
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
-        let PartAnswers { parts, warnings } = self.list(ListKind::Names, request).await?;
+        let PartAnswers { parts, warnings } = self.texts(ListKind::Names, request).await?;
         let mut values = merge_values(parts);
         if !self.external.is_empty() && !values.is_empty() {
             values = merge_values([values, self.external.names().map(str::to_owned).collect()]);
@@ -417,7 +415,7 @@ impl Queryable for ClusterView {
         name: &str,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartAnswers { mut parts, warnings } = self.list(ListKind::Values(name), request).await?;
+        let PartAnswers { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
         if let Some(value) = self.external.get(name)
             && self.any_without(name, request).await?
         {
@@ -427,7 +425,8 @@ impl Queryable for ClusterView {
     }
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
-        let PartAnswers { mut parts, warnings } = self.label_sets(request).await?;
+        let lists = self.list(ListKind::Series, self.labels_request(request)).await?;
+        let PartAnswers { mut parts, warnings } = read_lists(lists, JoinedList::label_sets)?;
         if !self.external.is_empty() {
             parts.iter_mut().flatten().for_each(|labels| *labels = self.external.attach(labels));
             let is_meant = |labels: &LabelSet| {

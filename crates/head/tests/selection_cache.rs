@@ -83,7 +83,7 @@ proptest! {
                 prop_assert_eq!(series, head.series(&selectors, range, limit).expect("few"));
                 for name in ["i", "parity", "other"] {
                     let values = cache.label_values(&head, name, &selectors, range, limit).expect("few");
-                    prop_assert_eq!(values, head.label_values(name, &selectors, range, limit).expect("few"));
+                    prop_assert_eq!(values.to_vec(), head.label_values(name, &selectors, range, limit).expect("few"));
                 }
             }
         }

@@ -268,7 +268,7 @@ impl ClustersApi for ClustersService {
             async move { view.label_names(request).await }
         };
         let found = self.read(scope, run).await?;
-        Ok(listed(&StringsResponse { values: found.values, served: Vec::new() }, found.warnings))
+        Ok(listed(&StringsResponse { values: found.values, ..StringsResponse::default() }, found.warnings))
     }
 
     async fn label_values(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
@@ -281,7 +281,7 @@ impl ClustersApi for ClustersService {
             async move { view.label_values(name, request).await }
         };
         let found = self.read(scope, run).await?;
-        Ok(listed(&StringsResponse { values: found.values, served: Vec::new() }, found.warnings))
+        Ok(listed(&StringsResponse { values: found.values, ..StringsResponse::default() }, found.warnings))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
@@ -293,7 +293,7 @@ impl ClustersApi for ClustersService {
         };
         let found = self.read(scope, run).await?;
         let labels = label_sets_to_wire(&found.values);
-        Ok(listed(&SeriesResponse { labels, served: Vec::new() }, found.warnings))
+        Ok(listed(&SeriesResponse { labels, ..SeriesResponse::default() }, found.warnings))
     }
 
     async fn metadata(&self, request: Request<MetadataRequest>) -> Result<Response<ListResponse>, Status> {

@@ -120,6 +120,7 @@ fn wire_labels(scope: Scope, request: &LabelRequest, name: &str) -> LabelsReques
             // One extra result shows whether there are more.
             limit: request.limit.map_or(0, |limit| limit as u64 + 1),
             name: name.to_owned(),
+            form: store::ListForm::Repeated.into(),
         }),
     }
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use chunk::EncodedChunk;
 use futures::Stream;
 use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, TimeRange, TimestampMs};
@@ -22,8 +21,8 @@ use proto::store::store_server::Store;
 use proto::store::{
     CardinalityRequest, CardinalityResponse, ChangeMark, ChangesRequest, ChangesResponse, Consistency,
     EvaluateFrame, EvaluateRequest, ExemplarsRequest, ExemplarsResponse, LabelsRequest, LimitUseRequest,
-    LimitUseResponse, MetadataRequest, MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse,
-    Served, ShardChanges, ShardScope, StringsResponse,
+    LimitUseResponse, ListForm, MetadataRequest, MetadataResponse, Scope, SelectFrame, SelectRequest,
+    SeriesResponse, Served, ShardChanges, ShardScope, StringsResponse,
 };
 use selection::{ExternalLabels, PartSeries, SelectOnlyStorage, SeriesSelector, merge_series};
 use storage::{QueryMemory, SeriesSet, StorageError};
@@ -369,7 +368,7 @@ impl Store for TestPeer {
         let served = self.served(request.scope.as_ref());
         let series = self.series_of(&request)?;
         let names = series.iter().flat_map(LabelSet::iter).map(|(name, _)| name.to_owned()).collect();
-        Ok(Response::new(StringsResponse { values: first(names, request.limit), served }))
+        Ok(Response::new(StringsResponse::new(&first(names, request.limit), request.form(), served)))
     }
 
     async fn label_values(
@@ -381,15 +380,15 @@ impl Store for TestPeer {
         let series = self.series_of(&request)?;
         let values = series.iter().map(|labels| labels.get(&request.name).to_owned());
         let values = values.filter(|value| !value.is_empty()).collect();
-        Ok(Response::new(StringsResponse { values: first(values, request.limit), served }))
+        // As an earlier release answers.
+        Ok(Response::new(StringsResponse::new(&first(values, request.limit), ListForm::Repeated, served)))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let request = request.into_inner();
         let served = self.served(request.scope.as_ref());
         let series = first(self.series_of(&request)?, request.limit);
-        let labels = series.iter().map(|labels| Bytes::copy_from_slice(labels.as_bytes())).collect();
-        Ok(Response::new(SeriesResponse { labels, served }))
+        Ok(Response::new(SeriesResponse::new(&series, request.form(), served)))
     }
 
     async fn metadata(

@@ -49,6 +49,7 @@ impl SelectionCache {
         let mut found = Vec::with_capacity(sorted.series.len().min(limit));
         for step in sorted.series.chunks(STEP_ITEMS) {
             let state = head.state.read();
+            step.iter().for_each(|(_, series)| state.slots.prefetch(*series));
             let listed = step.iter().filter(|(_, series)| is_listed(&state, *series, range));
             found.extend(listed.take(limit - found.len()).map(|(labels, _)| labels.clone()));
             if found.len() == limit {
@@ -69,13 +70,13 @@ impl SelectionCache {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         limit: Option<usize>,
-    ) -> Result<Vec<String>, HeadError> {
+    ) -> Result<Arc<[String]>, HeadError> {
         let fits = |version: &ValuesVersion| {
             (version.values * VALUE_OVERHEAD_BYTES) as u64 <= self.selector_bytes_max
         };
         let version = ValuesVersion::of(&head.state.read(), name, range);
         let Some(version) = version.filter(|version| selectors.is_empty() && fits(version)) else {
-            return head.label_values(name, selectors, range, limit);
+            return head.label_values(name, selectors, range, limit).map(Arc::from);
         };
         let key = SelectorKey::of_values(head, name);
         let cached = self.selectors.lock().get(&key).cloned();
@@ -89,6 +90,9 @@ impl SelectionCache {
                 values
             }
         };
-        Ok(values[..values.len().min(limit.unwrap_or(usize::MAX))].to_vec())
+        Ok(match limit {
+            Some(limit) if limit < values.len() => values[..limit].into(),
+            _ => values,
+        })
     }
 }

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     fn list(count: usize) -> StringsResponse {
-        StringsResponse { values: vec!["x".repeat(1000); count], served: Vec::new() }
+        StringsResponse { values: vec!["x".repeat(1000); count], ..StringsResponse::default() }
     }
 
     #[test]

@@ -1,0 +1,159 @@
+//! Lists of label names, values and sets, joined into one field: protobuf's work on each entry was half of a listing's time.
+//!
+//! An entry is its length as a varint, and its bytes. A querier asks for this form, and reads the other one too: a store of an
+//! earlier release answers with repeated fields.
+
+use bytes::Bytes;
+use model::varint::{ByteCursor, ReadError, push_bytes};
+use model::{ErrorKind, LabelSet};
+
+use crate::convert::label_sets_to_wire;
+use crate::store::{ListForm, SeriesResponse, Served, StringsResponse};
+use crate::weight::{LIST_DECODED_BYTES_MAX, WeightError};
+
+/// Maximum number of entries: a decoded one takes this much besides its bytes.
+const ENTRIES_MAX: usize = LIST_DECODED_BYTES_MAX / size_of::<String>();
+
+/// The entries of a list, not yet checked. Equal lists have equal bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JoinedList(Bytes);
+
+/// Why a list cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ListError {
+    /// It has too many entries.
+    #[error("{}", WeightError::TooLarge)]
+    TooLarge,
+    /// An entry is cut short, or is not what the list should hold.
+    #[error("a peer sent a malformed list: {0}")]
+    Malformed(String),
+}
+
+impl ListError {
+    /// Returns the kind of the error.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::TooLarge => ErrorKind::LimitExceeded,
+            Self::Malformed(_) => ErrorKind::Corrupt,
+        }
+    }
+}
+
+impl JoinedList {
+    fn new<'a>(entries: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
+        let mut bytes = Vec::with_capacity(entries.clone().map(|entry| entry.len() + 2).sum());
+        entries.for_each(|entry| push_bytes(&mut bytes, entry));
+        Self(bytes.into())
+    }
+
+    /// Returns whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the entries as texts.
+    ///
+    /// # Errors
+    /// See [`ListError`].
+    pub fn texts(&self) -> Result<Vec<String>, ListError> {
+        self.read(|entry| str::from_utf8(entry).map(str::to_owned).map_err(|error| error.to_string()))
+    }
+
+    /// Returns the entries as label sets.
+    ///
+    /// # Errors
+    /// See [`ListError`].
+    pub fn label_sets(&self) -> Result<Vec<LabelSet>, ListError> {
+        self.read(|entry| LabelSet::from_bytes(entry).map_err(|error| error.to_string()))
+    }
+
+    fn read<T>(&self, convert: impl Fn(&[u8]) -> Result<T, String>) -> Result<Vec<T>, ListError> {
+        let count = self.entries().count();
+        if count > ENTRIES_MAX {
+            return Err(ListError::TooLarge);
+        }
+        let mut read = Vec::with_capacity(count);
+        for entry in self.entries() {
+            let entry = entry.map_err(|error| error.to_string()).and_then(&convert);
+            read.push(entry.map_err(ListError::Malformed)?);
+        }
+        Ok(read)
+    }
+
+    /// Iterates over the entries, up to the first error.
+    fn entries(&self) -> impl Iterator<Item = Result<&[u8], ReadError>> {
+        let mut cursor = Some(ByteCursor::new(&self.0));
+        std::iter::from_fn(move || {
+            let entry = cursor.as_mut().filter(|cursor| !cursor.is_at_end())?.bytes();
+            cursor.take_if(|_| entry.is_err());
+            Some(entry)
+        })
+    }
+}
+
+impl StringsResponse {
+    /// Creates a response in the form that was asked for.
+    pub fn new(texts: &[String], form: ListForm, served: Vec<Served>) -> Self {
+        match form {
+            ListForm::Repeated => Self { values: texts.to_vec(), joined: Bytes::new(), served },
+            ListForm::Joined => Self {
+                values: Vec::new(),
+                joined: JoinedList::new(texts.iter().map(String::as_bytes)).0,
+                served,
+            },
+        }
+    }
+
+    /// Returns the list, whichever form it came in, and how heads were read.
+    pub fn into_parts(self) -> (JoinedList, Vec<Served>) {
+        let repeated = JoinedList::new(self.values.iter().map(String::as_bytes));
+        (if repeated.is_empty() { JoinedList(self.joined) } else { repeated }, self.served)
+    }
+}
+
+impl SeriesResponse {
+    /// Creates a response in the form that was asked for.
+    pub fn new(sets: &[LabelSet], form: ListForm, served: Vec<Served>) -> Self {
+        match form {
+            ListForm::Repeated => Self { labels: label_sets_to_wire(sets), joined: Bytes::new(), served },
+            ListForm::Joined => Self {
+                labels: Vec::new(),
+                joined: JoinedList::new(sets.iter().map(LabelSet::as_bytes)).0,
+                served,
+            },
+        }
+    }
+
+    /// Returns the list, whichever form it came in, and how heads were read.
+    pub fn into_parts(self) -> (JoinedList, Vec<Served>) {
+        let repeated = JoinedList::new(self.labels.iter().map(|labels| &**labels));
+        (if repeated.is_empty() { JoinedList(self.joined) } else { repeated }, self.served)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_forms_give_the_same_list() {
+        let texts = ["", "a", "é", &"x".repeat(300)].map(str::to_owned);
+        let sets = texts.clone().map(|value| LabelSet::from_pairs([("pod", value)]));
+        for form in [ListForm::Repeated, ListForm::Joined] {
+            for count in 0..=texts.len() {
+                let (list, _) = StringsResponse::new(&texts[..count], form, Vec::new()).into_parts();
+                assert_eq!(list.texts().as_deref(), Ok(&texts[..count]));
+                let (list, _) = SeriesResponse::new(&sets[..count], form, Vec::new()).into_parts();
+                assert_eq!(list.label_sets().as_deref(), Ok(&sets[..count]));
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_that_is_malformed_or_too_long_is_refused() {
+        let kind = |bytes: Vec<u8>| JoinedList(bytes.into()).texts().map_err(|error| error.kind());
+        assert_eq!(kind(b"\x01a\x05ab".to_vec()), Err(ErrorKind::Corrupt), "cut short");
+        assert_eq!(kind(b"\x01\xff".to_vec()), Err(ErrorKind::Corrupt), "not UTF-8");
+        assert_eq!(kind(vec![0; ENTRIES_MAX + 1]), Err(ErrorKind::LimitExceeded));
+    }
+}
