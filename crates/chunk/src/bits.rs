@@ -75,10 +75,9 @@ impl BitWriter {
         out.extend_from_slice(&last[..self.waiting_len().div_ceil(8) as usize]);
     }
 
-    /// Reads the first and the last byte; the processor fetches their neighbours by itself.
     #[inline]
     pub(crate) fn prefetch(&self) {
-        std::hint::black_box((self.bytes.first().copied(), self.bytes.last().copied()));
+        model::prefetch(&self.bytes);
     }
 
     pub(crate) fn capacity(&self) -> usize {

@@ -101,7 +101,7 @@ impl OpenChunk {
         self.bits.capacity()
     }
 
-    /// Loads its bytes into the processor's cache, for a caller that is about to copy many chunks.
+    /// Starts loading its bytes into the processor's cache, for a caller that is about to copy many chunks.
     #[inline]
     pub fn prefetch(&self) {
         self.bits.prefetch();
@@ -173,6 +173,8 @@ pub(crate) fn read_time(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
 }
 
 /// Appends the samples of an open chunk's bits.
+// Inlined among the other decoders, its loop runs out of registers.
+#[inline(never)]
 pub(crate) fn read_samples(
     bits: BitReader<'_>,
     samples: usize,
@@ -205,7 +207,7 @@ struct ReadPosition<'a> {
 }
 
 impl<'a> ReadPosition<'a> {
-    #[inline]
+    #[inline(always)]
     fn first(mut bits: BitReader<'a>) -> Result<Self, ChunkError> {
         let time_ms = TimestampMs(bits.read(64)? as i64);
         let value = bits.read(64)?;

@@ -83,8 +83,8 @@ impl ChunkLog {
         self.0.partition_point(|chunk| chunk.end_ms() < end_ms)
     }
 
-    pub(crate) fn last(&self) -> Option<SealedChunk> {
-        self.0.get(self.len().checked_sub(1)?)
+    pub(crate) fn prefetch(&self) {
+        self.0.prefetch();
     }
 
     pub(crate) fn samples(&self) -> u64 {

@@ -104,6 +104,13 @@ impl ChunkTable {
         }
     }
 
+    /// Starts loading the rows into the processor's cache.
+    pub(crate) fn prefetch(&self) {
+        if let Self::Packed(rows) = self {
+            model::prefetch(rows);
+        }
+    }
+
     /// Iterates over the chunks from a position on.
     pub(crate) fn iter_from(&self, at: usize) -> impl Iterator<Item = SealedChunk> {
         (at..).map_while(|at| self.get(at))

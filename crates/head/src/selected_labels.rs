@@ -94,6 +94,13 @@ impl SelectedLabels {
         }
     }
 
+    /// Starts loading into the processor's cache what [`SelectedLabels::labels`] reads.
+    pub(crate) fn prefetch(&self, rank: usize) {
+        if let Self::Cached(sorted) = self {
+            model::prefetch(sorted.series[rank].0.as_bytes());
+        }
+    }
+
     pub(crate) fn labels(&mut self, rank: usize) -> LabelSet {
         match self {
             Self::Copied(copied) => copied.labels(rank),

@@ -119,7 +119,7 @@ impl HeadSelection {
     /// # Errors
     /// Fails like [`Head::select`].
     pub fn all(mut self, head: &Head, series_limit: usize) -> Result<Vec<HeadSeries>, HeadError> {
-        let mut selected = Vec::new();
+        let mut selected = Vec::with_capacity(self.labels.len().min(series_limit));
         while let Some(slice) = self.next_slice(head)? {
             selected.extend(slice);
             if selected.len() > series_limit {
@@ -142,7 +142,8 @@ impl HeadSelection {
             return Ok(None);
         }
         self.next = ranks.end;
-        let mut copies = ChunkCopies::default();
+        let mut copies =
+            if self.newest_only { ChunkCopies::default() } else { ChunkCopies::for_series(ranks.len()) };
         let mut found: Vec<SliceSeries> = Vec::with_capacity(ranks.len());
         {
             let mut state = head.state.read();
@@ -179,8 +180,13 @@ impl HeadSelection {
     ) {
         let range = TimeRange::new(self.range.start.max(self.from_ms), self.range.end);
         let series_of = |rank| state.slots.by_ref(self.labels.series_ref(rank));
-        // Series in the order of labels are scattered in memory. In a loop this short, their cache misses overlap.
-        ranks.clone().filter_map(series_of).for_each(MemSeries::prefetch);
+        for rank in ranks.clone() {
+            state.slots.prefetch(self.labels.series_ref(rank));
+            self.labels.prefetch(rank);
+        }
+        if !self.newest_only {
+            ranks.clone().filter_map(series_of).for_each(MemSeries::prefetch);
+        }
         for rank in ranks {
             let Some(series) = series_of(rank) else { continue };
             let before = copies.len();

@@ -18,6 +18,9 @@ use crate::late::LateSamples;
 use crate::schedule::FirstChunk;
 use crate::spool::ChunkSpool;
 
+/// Open chunks are smaller than this on average.
+const OPEN_BYTES_USUAL: usize = 256;
+
 /// One series of the head.
 #[derive(Debug)]
 pub(crate) struct MemSeries {
@@ -52,6 +55,11 @@ enum CopiedData {
 }
 
 impl ChunkCopies {
+    /// Makes room for the open chunks of this many series.
+    pub(crate) fn for_series(series: usize) -> Self {
+        Self { buffer: Vec::with_capacity(series * OPEN_BYTES_USUAL), chunks: Vec::with_capacity(series) }
+    }
+
     /// Records the bytes appended to the buffer as one chunk.
     fn end_chunk(&mut self, start_ms: TimestampMs, end_ms: TimestampMs, samples: u32) {
         let data = CopiedData::Copied(self.buffer.len());
@@ -78,7 +86,9 @@ impl ChunkCopies {
     }
 
     /// Turns the copies into chunks; those that were copied share one allocation.
-    pub(crate) fn into_chunks(self) -> impl Iterator<Item = EncodedChunk> {
+    pub(crate) fn into_chunks(mut self) -> impl Iterator<Item = EncodedChunk> {
+        // A query's memory counts only the bytes in use.
+        self.buffer.shrink_to(2 * self.buffer.len());
         let buffer = Bytes::from(self.buffer);
         let mut begin = 0;
         self.chunks.into_iter().map(move |ChunkCopy { start_ms, end_ms, samples, data }| {
@@ -214,9 +224,9 @@ impl MemSeries {
         store.scratch.find(time_ms)
     }
 
-    /// Loads into the processor's cache what a copy of its newest chunks reads.
+    /// Starts loading into the processor's cache what a copy of its newest chunks reads.
     pub(crate) fn prefetch(&self) {
-        std::hint::black_box(self.sealed.last().map(|chunk| chunk.start_ms));
+        self.sealed.prefetch();
         if let OpenRun::Floats(open) = &self.open {
             open.prefetch();
         }

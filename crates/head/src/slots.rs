@@ -92,6 +92,11 @@ impl SeriesSlots {
         self.segments.get_mut(slot as usize / SEGMENT_SLOTS)?.get_mut(slot as usize % SEGMENT_SLOTS)
     }
 
+    /// Starts loading the slot of a ref into the processor's cache.
+    pub(crate) fn prefetch(&self, series: SeriesRef) {
+        model::prefetch(self.slot(series.0 as u32).map_or(&[], std::slice::from_ref));
+    }
+
     /// Returns the series that a ref names, if it is still there.
     pub(crate) fn by_ref(&self, series: SeriesRef) -> Option<&MemSeries> {
         let slot = self.slot(series.0 as u32)?;
