@@ -15,7 +15,7 @@ use model::{FloatHistogram, LabelSet};
 use super::meter::Meter;
 use crate::error::QueryError;
 
-pub(super) use self::names::{NAME_LABELS, labels_text};
+pub(super) use self::names::{NAME_LABELS, labels_text, share_one_name};
 pub(super) use self::row::{
     Cell, Cells, VectorRow, cells_bytes, changed, histogram_samples, is_present, no_cells, normalized,
     unshared_bytes,

@@ -5,7 +5,6 @@
 //! memory is one wave and the states. Where that saves nothing, or rows may have equal labels, the table is built.
 
 use model::LabelSet;
-use model::labels::{METRIC_NAME, NameFilter};
 use rayon::prelude::*;
 use storage::{QuerySeries, Samples};
 
@@ -25,7 +24,9 @@ use crate::exec::note::EvalNote;
 use crate::exec::partial::PartialTable;
 use crate::exec::range::RangeCall;
 use crate::exec::selector::{SelectorOutput, SeriesScan};
-use crate::exec::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent};
+use crate::exec::vector::{
+    ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent, share_one_name,
+};
 
 /// About how many cells one wave has.
 const WAVE_CELLS: usize = 1 << 20;
@@ -96,7 +97,7 @@ impl Aggregation<'_> {
         let removed = drops && !self.delays_names;
         let mut groups = series_groups(self.expr, series, removed);
         let saves = groups.metas.len() * 2 <= series.len() && operand.steps() > 0;
-        if !saves || removed && !share_one_name(series) {
+        if !saves || removed && !share_one_name(series.iter().map(|one| &one.labels)) {
             let mut table = operand.table()?;
             if drops {
                 table.drop_names(self.delays_names, self.meter)?;
@@ -155,6 +156,10 @@ impl Aggregation<'_> {
             meter.give_back(filled.charged_bytes());
         }
         if let SeriesOperand::Call(call) = operand {
+            if groups.names_removed {
+                // They all have one name.
+                present.truncate(1);
+            }
             call.annotate(present.iter().map(|index| series[*index as usize].labels.metric_name()));
         }
         let cells = output.cells::<S>();
@@ -219,17 +224,4 @@ fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_remove
     }
     groups.metas = ids.into_sets().into_iter().map(SeriesMeta::new).collect();
     groups
-}
-
-/// Returns whether series stay different without their names.
-fn share_one_name(series: &[QuerySeries]) -> bool {
-    let Some(first) = series.first() else { return true };
-    let name = first.labels.only(&[METRIC_NAME]);
-    let filter = NameFilter::only(NAME_LABELS);
-    let mut stored = Vec::new();
-    series.iter().all(|one| {
-        stored.clear();
-        filter.write(&one.labels, &mut stored);
-        stored == name.as_bytes()
-    })
 }

@@ -106,6 +106,27 @@ fn has_type_or_unit(labels: &LabelSet) -> bool {
     NAME_LABELS[1..].iter().any(|name| !labels.get(name).is_empty())
 }
 
+/// Returns whether sorted label sets have one name, and no type or unit: then they stay different without those.
+pub(in super::super) fn share_one_name<'a>(
+    mut sorted: impl DoubleEndedIterator<Item = &'a LabelSet> + Clone,
+) -> bool {
+    let Some(first) = sorted.clone().next() else { return true };
+    // Sets with a type or a unit sort before the plain ones of their name, so plain ends have only plain sets between them.
+    if plain_name(first).is_some_and(|name| sorted.clone().next_back().and_then(plain_name) == Some(name)) {
+        return true;
+    }
+    let name = first.metric_name();
+    sorted.all(|labels| labels.metric_name() == name && !has_type_or_unit(labels))
+}
+
+/// Returns the name of a set that begins with it, and goes on with a label that sorts after all [`NAME_LABELS`].
+fn plain_name(labels: &LabelSet) -> Option<&str> {
+    let mut labels = labels.iter();
+    let (first, name) = labels.next()?;
+    let (second, _) = labels.next()?;
+    (first == METRIC_NAME && NAME_LABELS.iter().all(|label| second > *label)).then_some(name)
+}
+
 /// Prints labels in braces, the name among them, as some error texts do.
 pub(in super::super) fn labels_text(labels: &LabelSet) -> String {
     let parts: Vec<String> = labels
@@ -120,4 +141,26 @@ pub(in super::super) fn labels_text(labels: &LabelSet) -> String {
         })
         .collect();
     format!("{{{}}}", parts.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn one_name_is_what_a_look_at_each_set_shows(
+            sets in prop::collection::btree_set(
+                ("x{0,2}", prop::collection::vec(("A|__type__|__unit__|[a-c]", "[12]"), 0..3)).prop_map(
+                    |(name, others)| LabelSet::from_pairs(others.into_iter().chain([(METRIC_NAME.to_owned(), name)]))
+                ),
+                0..4,
+            )
+        ) {
+            let is_alike = |a: &LabelSet| sets.iter().all(|b| a.only(&NAME_LABELS) == b.only(&[METRIC_NAME]));
+            prop_assert_eq!(share_one_name(sets.iter()), sets.iter().all(is_alike));
+        }
+    }
 }
