@@ -1,7 +1,7 @@
 //! The file as serde reads it: every key of Prometheus 3.16, nothing checked beyond its type.
 //!
 //! A section lists three sorts of keys: those that are read, those that are not supported yet, and those without effect.
-//! What sections share is added by the macro that defines them. How blank values and unknown keys are read: `value`.
+//! What sections share is added by the macro that defines them. `value` reads values, and `slot` sections.
 
 mod alerting;
 mod alertmanager;
@@ -17,6 +17,7 @@ mod remote_write;
 mod rule_tests;
 mod rules;
 mod scrape;
+mod slot;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -242,39 +243,32 @@ macro_rules! section {
         }
 
         impl $name {
+            /// The keys, some with `r#` before them.
+            pub(crate) const KEYS: &'static [&'static str] =
+                &[$(stringify!($field),)* $(stringify!($unsupported),)* $(stringify!($ignored),)*];
+
             /// Notes the given keys that are unknown, not supported yet, or without effect.
             pub(crate) fn report(&self, place: &crate::check::KeyPath, faults: &mut crate::check::ConfigFaults) {
                 for key in &self.unknown {
-                    faults.unknown(place, key, <Self as crate::raw::value::RawSection>::KEYS);
+                    faults.unknown(place, key, Self::KEYS);
                 }
                 $(faults.unsupported(place, stringify!($unsupported), self.$unsupported.as_ref());)*
                 $(faults.ignored(place, stringify!($ignored), self.$ignored.as_ref());)*
             }
         }
 
-        impl crate::raw::value::RawSection for $name {
-            const KEYS: &'static [&'static str] =
-                &[$(stringify!($field),)* $(stringify!($unsupported),)* $(stringify!($ignored),)*];
-
-            fn take<'de, A: serde::de::MapAccess<'de>>(
-                &mut self,
-                key: &str,
-                entries: &mut A,
-            ) -> Result<bool, A::Error> {
+        impl crate::raw::slot::RawSection for $name {
+            fn slot(&mut self, key: &str) -> Option<crate::raw::slot::YamlSlot<'_>> {
                 $(if key == crate::raw::value::name_of(stringify!($field)) {
-                    self.$field = entries.next_value_seed(crate::raw::value::YamlSeed::new())?;
-                    return Ok(true);
+                    return Some(crate::raw::slot::YamlField::slot(&mut self.$field));
                 })*
                 $(if key == stringify!($unsupported) {
-                    self.$unsupported = entries.next_value_seed(crate::raw::value::YamlSeed::new())?;
-                    return Ok(true);
+                    return Some(crate::raw::slot::YamlField::slot(&mut self.$unsupported));
                 })*
                 $(if key == stringify!($ignored) {
-                    self.$ignored = entries.next_value_seed(crate::raw::value::YamlSeed::new())?;
-                    return Ok(true);
+                    return Some(crate::raw::slot::YamlField::slot(&mut self.$ignored));
                 })*
-                let _ = entries;
-                Ok(false)
+                None
             }
 
             fn keep_unknown(&mut self, key: crate::check::SpannedText) {
@@ -284,33 +278,22 @@ macro_rules! section {
 
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                crate::raw::value::section(deserializer)
+                let mut section = Self::default();
+                crate::raw::slot::fill(&mut section, deserializer).map(|()| section)
             }
         }
 
-        impl crate::raw::value::YamlValue for $name {
-            fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                serde::Deserialize::deserialize(deserializer)
+        impl crate::raw::slot::YamlField for $name {
+            fn slot(value: &mut Option<Self>) -> crate::raw::slot::YamlSlot<'_> {
+                crate::raw::slot::YamlSlot::Section(value)
             }
 
             #[cfg(test)]
             fn keys(place: &str) -> Vec<String> {
                 let key = |name| format!("{place}.{}", crate::raw::value::name_of(name));
                 let below: Vec<Vec<String>> =
-                    vec![$(<$type as crate::raw::value::YamlValue>::keys(&key(stringify!($field))),)*];
+                    vec![$(<$type as crate::raw::slot::YamlField>::keys(&key(stringify!($field))),)*];
                 below.concat()
-            }
-        }
-
-        /// An item of a list, of which a blank one is a fault.
-        impl crate::raw::value::YamlValue for Option<$name> {
-            fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                serde::Deserialize::deserialize(deserializer).map(Some)
-            }
-
-            #[cfg(test)]
-            fn keys(place: &str) -> Vec<String> {
-                <$name as crate::raw::value::YamlValue>::keys(&format!("{place}[]"))
             }
         }
     };

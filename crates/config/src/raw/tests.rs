@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::value::{RawSection, YamlValue, name_of};
+use super::slot::YamlField;
+use super::value::name_of;
 use super::*;
 use crate::{Config, ConfigError, ValueSources};
 

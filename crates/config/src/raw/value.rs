@@ -1,17 +1,15 @@
-//! Reads keys and values as Go's YAML does, so that a file means here what it means to Prometheus.
+//! Reads values as Go's YAML does, so that a file means here what it means to Prometheus.
 //!
-//! A key without a value has the zero value of its type: the empty string, `false` or 0, and not the default. Keys that a
-//! section does not know are kept, and reported together with all other faults.
+//! A key without a value has the zero value of its type: the empty string, `false` or 0, and not the default.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::marker::PhantomData;
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, Visitor};
 use serde_saphyr::Spanned;
 
-use crate::check::SpannedText;
+use super::HttpHeader;
 use crate::operator::LabelSelector;
 use crate::yaml;
 
@@ -19,29 +17,6 @@ use crate::yaml;
 pub(crate) trait YamlValue: Sized {
     /// Reads the value; `None` if it is blank and that means the same as leaving out the key.
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error>;
-
-    /// Lists the keys at `place`: that key itself, or the keys of the section there.
-    #[cfg(test)]
-    fn keys(place: &str) -> Vec<String> {
-        vec![place.to_owned()]
-    }
-}
-
-/// Adapts a [`YamlValue`] to serde's seeds.
-pub(crate) struct YamlSeed<T>(PhantomData<T>);
-
-impl<T> YamlSeed<T> {
-    pub(crate) fn new() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<'de, T: YamlValue> DeserializeSeed<'de> for YamlSeed<T> {
-    type Value = Option<T>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<T>, D::Error> {
-        T::read(deserializer)
-    }
 }
 
 /// A value with its position, which a blank one has as well.
@@ -67,6 +42,12 @@ impl YamlValue for Option<bool> {
 }
 
 impl YamlValue for LabelSelector {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        Option::deserialize(deserializer)
+    }
+}
+
+impl YamlValue for HttpHeader {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         Option::deserialize(deserializer)
     }
@@ -172,11 +153,6 @@ impl<T: YamlValue> YamlValue for Vec<T> {
         let items: Option<Vec<YamlItem<T>>> = Option::deserialize(deserializer)?;
         Ok(items.map(|items| items.into_iter().filter_map(|item| item.0).collect()))
     }
-
-    #[cfg(test)]
-    fn keys(place: &str) -> Vec<String> {
-        T::keys(place)
-    }
 }
 
 impl<T: YamlValue> YamlValue for BTreeMap<String, T> {
@@ -184,49 +160,6 @@ impl<T: YamlValue> YamlValue for BTreeMap<String, T> {
         let entries: Option<BTreeMap<String, YamlItem<T>>> = Option::deserialize(deserializer)?;
         let given = |(name, item): (String, YamlItem<T>)| Some((name, item.0?));
         Ok(entries.map(|entries| entries.into_iter().filter_map(given).collect()))
-    }
-}
-
-/// A mapping with known keys.
-pub(crate) trait RawSection: Default {
-    /// The keys, some with `r#` before them.
-    const KEYS: &'static [&'static str];
-
-    /// Reads the value of a key; `false` when the section does not know the key.
-    fn take<'de, A: MapAccess<'de>>(&mut self, key: &str, entries: &mut A) -> Result<bool, A::Error>;
-
-    /// Keeps a key that it does not know, to be reported.
-    fn keep_unknown(&mut self, key: SpannedText);
-}
-
-/// Reads a section.
-pub(crate) fn section<'de, S: RawSection, D: Deserializer<'de>>(deserializer: D) -> Result<S, D::Error> {
-    deserializer.deserialize_map(SectionVisitor(PhantomData))
-}
-
-struct SectionVisitor<S>(PhantomData<S>);
-
-impl<'de, S: RawSection> Visitor<'de> for SectionVisitor<S> {
-    type Value = S;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a mapping of keys to values")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<S, A::Error> {
-        let mut section = S::default();
-        while let Some(key) = entries.next_key::<Spanned<Option<String>>>()? {
-            let key = SpannedText::new(key.value.unwrap_or_default(), key.referenced, key.defined);
-            if !section.take(&key.value, &mut entries)? {
-                entries.next_value::<IgnoredAny>()?;
-                section.keep_unknown(key);
-            }
-        }
-        Ok(section)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, _: A) -> Result<S, A::Error> {
-        Err(A::Error::invalid_type(serde::de::Unexpected::Seq, &self))
     }
 }
 
