@@ -16,9 +16,8 @@ use tokio::sync::Notify;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
-use tracing::subscriber::Interest;
-use tracing::{Metadata, Subscriber, dispatcher};
-use tracing_subscriber::filter::dynamic_filter_fn;
+use tracing::{Subscriber, dispatcher};
+use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Context, Filter, Layer};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 
@@ -107,6 +106,7 @@ pub fn collect(sampling_fraction: Option<f64>) {
     let bound = sampling_fraction.unwrap_or(0.0).clamp(0.0, 1.0) * ALL as f64;
     SAMPLED_BELOW.store(bound as u64, Ordering::Relaxed);
     IS_ON.store(sampling_fraction.is_some(), Ordering::Relaxed);
+    tracing::callsite::rebuild_interest_cache();
 }
 
 /// Returns when many spans are waiting.
@@ -146,13 +146,8 @@ fn current<T>(read: impl Fn(&OpenSpan) -> T) -> Option<T> {
 
 /// Returns the filter of [`SpanLayer`]: spans cost nothing unless they are recorded.
 pub(crate) fn filter<S>() -> impl Filter<S> {
-    let is_meant = |metadata: &Metadata<'_>| metadata.is_span() && metadata.target() == TARGET;
-    let interest = move |metadata: &'static Metadata<'static>| match is_meant(metadata) {
-        true => Interest::sometimes(),
-        false => Interest::never(),
-    };
-    dynamic_filter_fn(move |metadata, _| is_meant(metadata) && IS_ON.load(Ordering::Relaxed))
-        .with_callsite_filter(interest)
+    // The answer is cached at each place that makes a span, until `collect` is called.
+    filter_fn(|metadata| metadata.is_span() && metadata.target() == TARGET && IS_ON.load(Ordering::Relaxed))
         .with_max_level_hint(LevelFilter::INFO)
 }
 
