@@ -18,6 +18,13 @@ pub(crate) struct JsonWriter {
     bytes: Vec<u8>,
 }
 
+/// Counts the bytes that need an escape within a text. Counting in single bytes lets the processor compare many at a time.
+fn escaped_bytes(bytes: &[u8]) -> usize {
+    let is_escaped = |byte: &u8| (*byte < 0x20) | (*byte == b'"') | (*byte == b'\\');
+    let count = |part: &[u8]| part.iter().fold(0u8, |count, byte| count + u8::from(is_escaped(byte)));
+    bytes.chunks(128).map(|part| usize::from(count(part))).sum()
+}
+
 impl JsonWriter {
     /// Creates a writer with room for this many bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
@@ -39,10 +46,7 @@ impl JsonWriter {
         self.bytes.push(b'"');
         let bytes = text.as_bytes();
         let mut start = 0;
-        // Few texts need an escape. No early exit, so that several bytes are compared at a time.
-        let is_plain = bytes
-            .iter()
-            .fold(true, |plain, byte| plain & (*byte >= 0x20) & (*byte != b'"') & (*byte != b'\\'));
+        let is_plain = escaped_bytes(bytes) == 0;
         for (at, byte) in bytes.iter().enumerate().take_while(|_| !is_plain) {
             let escape: &[u8] = match byte {
                 b'"' => b"\\\"",
@@ -127,7 +131,23 @@ impl JsonWriter {
 
     /// Writes a label set as an object.
     pub(crate) fn labels(&mut self, labels: &LabelSet) {
-        self.text_map(labels.iter());
+        // Few sets need an escape, and one look at a whole set is much quicker than one at each text.
+        let start = self.bytes.len();
+        let mut quotes = 0;
+        self.bytes.push(b'{');
+        for (name, value) in labels {
+            self.raw(if quotes == 0 { "\"" } else { ",\"" });
+            self.raw(name);
+            self.raw("\":\"");
+            self.raw(value);
+            self.bytes.push(b'"');
+            quotes += 4;
+        }
+        self.bytes.push(b'}');
+        if escaped_bytes(&self.bytes[start..]) > quotes {
+            self.bytes.truncate(start);
+            self.text_map(labels.iter());
+        }
     }
 
     /// Writes pairs of texts as an object.
