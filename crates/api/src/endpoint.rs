@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderValue};
 
@@ -31,6 +32,9 @@ const GZIP_BYTES_MIN: usize = 1400;
 pub(crate) const BYTES_PER_ELEMENT: usize = 32;
 
 type WriteData = Box<dyn FnOnce(&mut JsonWriter) + Send>;
+
+/// A handler of any type, so that the code around it is compiled once for all routes.
+type BoxedHandler = Arc<dyn Fn(Params) -> BoxFuture<'static, Result<ApiAnswer, ApiError>> + Send + Sync>;
 
 /// A result that is not yet written.
 pub(crate) struct ApiAnswer {
@@ -116,6 +120,10 @@ where
     F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
     let served = Arc::clone(served);
+    answering(methods, Arc::new(move |params| Box::pin(handler(Arc::clone(&served), params))))
+}
+
+fn answering(methods: MethodFilter, handler: BoxedHandler) -> MethodRouter {
     let serve = move |request: Request| async move {
         let takes_gzip = takes_gzip(request.headers());
         let origin = RequestOrigin::of(&request);
@@ -124,7 +132,7 @@ where
             Err(error) => return refuse(&error),
         };
         let allows_partial = reach(&params).completeness == Completeness::Partial;
-        let answer = match origin.around(handler(served, params)).await {
+        let answer = match origin.around(handler(params)).await {
             Ok(answer) => answer,
             Err(error) => return refuse(&error),
         };
