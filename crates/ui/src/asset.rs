@@ -1,12 +1,11 @@
 //! One file of the page, and the answer that carries it.
 
-use std::io::Write as _;
+use std::io::Read as _;
 use std::sync::OnceLock;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use flate2::Compression;
-use flate2::write::GzEncoder;
+use flate2::read::GzDecoder;
 use http::{HeaderMap, HeaderValue, header};
 
 /// The page loads nothing from elsewhere; its styles are partly set by scripts.
@@ -16,20 +15,21 @@ const CONTENT_SECURITY: &str = "default-src 'self'; style-src 'self' 'unsafe-inl
 pub(crate) struct Asset {
     /// Its path below `dist/`.
     pub(crate) name: &'static str,
-    bytes: &'static [u8],
-    gzip: OnceLock<Vec<u8>>,
+    gzip: &'static [u8],
+    plain: OnceLock<Vec<u8>>,
 }
 
 impl Asset {
-    pub(crate) const fn new(name: &'static str, bytes: &'static [u8]) -> Self {
-        Self { name, bytes, gzip: OnceLock::new() }
+    pub(crate) const fn new(name: &'static str, gzip: &'static [u8]) -> Self {
+        Self { name, gzip, plain: OnceLock::new() }
     }
 
-    fn gzip(&'static self) -> &'static [u8] {
-        self.gzip.get_or_init(|| {
-            let mut encoder = GzEncoder::new(Vec::with_capacity(self.bytes.len() / 3), Compression::new(6));
-            encoder.write_all(self.bytes).expect("writing to memory cannot fail");
-            encoder.finish().expect("writing to memory cannot fail")
+    /// Returns the file for the few callers that take no gzip.
+    fn plain(&'static self) -> &'static [u8] {
+        self.plain.get_or_init(|| {
+            let mut plain = Vec::new();
+            GzDecoder::new(self.gzip).read_to_end(&mut plain).expect("the build has compressed it");
+            plain
         })
     }
 
@@ -50,15 +50,9 @@ impl Asset {
 }
 
 /// Answers with a file, compressed when the caller accepts that.
-pub(crate) async fn respond(asset: &'static Asset, headers: &HeaderMap) -> Response {
-    let body = if takes_gzip(headers) {
-        // Compressing takes milliseconds the first time. If that fails, the file is sent as it is.
-        tokio::task::spawn_blocking(|| asset.gzip()).await.ok()
-    } else {
-        None
-    };
-    let is_gzip = body.is_some();
-    let mut response = Body::from(body.unwrap_or(asset.bytes)).into_response();
+pub(crate) fn respond(asset: &'static Asset, headers: &HeaderMap) -> Response {
+    let is_gzip = takes_gzip(headers);
+    let mut response = Body::from(if is_gzip { asset.gzip } else { asset.plain() }).into_response();
     let answered = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_TYPE, asset.content_type()),

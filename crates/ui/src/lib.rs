@@ -8,7 +8,7 @@
 //!    a client that probes for an API that is not here gets 404, not a page.
 //! 2. Files below `assets/` have a hash of their contents in their name and may be cached for ever; `index.html` is requested
 //!    again each time.
-//! 3. Each file is compressed once, when it is first asked for.
+//! 3. Files are compressed at build time, and unpacked once for callers that take no gzip.
 
 mod asset;
 
@@ -66,16 +66,16 @@ async fn to_query(RawQuery(query): RawQuery) -> Redirect {
 
 /// Always answers with one file.
 fn fixed(name: &'static str) -> MethodRouter {
-    get(async move |headers: HeaderMap| file(name, headers).await)
+    get(async move |headers: HeaderMap| file(name, &headers))
 }
 
 async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
-    file(&format!("assets/{name}"), headers).await
+    file(&format!("assets/{name}"), &headers)
 }
 
-async fn file(name: &str, headers: HeaderMap) -> Response {
+fn file(name: &str, headers: &HeaderMap) -> Response {
     match ASSETS.iter().find(|asset| asset.name == name) {
-        Some(asset) => respond(asset, &headers).await,
+        Some(asset) => respond(asset, headers),
         None => (StatusCode::NOT_FOUND, "not found\n").into_response(),
     }
 }
