@@ -12,6 +12,7 @@ impl BaseSamples for Head {
         let mut found = Vec::with_capacity(samples.len());
         for slice in samples.chunks(APPLY_SLICE_SAMPLES) {
             let state = self.state.read();
+            state.prefetch(slice);
             found.extend(slice.iter().map(|sample| {
                 let SeriesSlot::Ref(series) = sample.series else { return None };
                 let newest = state.slots.by_ref(series)?.newest_float();

@@ -118,6 +118,7 @@ impl Head {
         let mut position = 0;
         let mut wide = batch.wide().iter().peekable();
         for slice in batch.samples().chunks(APPLY_SLICE_SAMPLES) {
+            state.prefetch(slice);
             for sample in slice {
                 let wide = wide.next_if(|wide| wide.position == position);
                 state.apply(stamp_ms, position, (sample, wide), &refusals, &mut outcome);

@@ -251,6 +251,15 @@ impl HeadState {
         self.by_hash.insert_unique(series.hash, slot, hash_of);
     }
 
+    /// Starts loading the series of some samples into the processor's cache.
+    pub(crate) fn prefetch(&self, samples: &[BatchSample]) {
+        for sample in samples {
+            if let SeriesSlot::Ref(series) = sample.series {
+                self.slots.prefetch(series);
+            }
+        }
+    }
+
     /// Applies one sample of a batch whose series are declared, with its histogram and start timestamp, if any.
     pub(crate) fn apply(
         &mut self,
