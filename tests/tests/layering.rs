@@ -24,7 +24,7 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 7] = [
+const LAYERS: [&[&str]; 8] = [
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
     &[
@@ -42,17 +42,24 @@ const LAYERS: [&[&str]; 7] = [
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
     &ROLES,
+    &["commands"],
     &["norn"],
     &["tests", "simulation"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 5] = [
+const EXCEPTIONS: [LayerException; 6] = [
     LayerException {
         from: "norn",
         to: "tests",
         kind: DependencyKind::Dev,
         reason: "the end-to-end tests of the binary need its path, which cargo gives only to its own package, and the S3 server",
+    },
+    LayerException {
+        from: "commands",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need certificates",
     },
     LayerException {
         from: "discovery",
@@ -104,21 +111,21 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "norn", "simulation", "discovery"],
+        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "discovery"],
         roles: false,
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "norn", "tests", "simulation"],
+        crates: &["proto", "otlp", "session", "peers", "tracer", "commands", "tests", "simulation"],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "norn"],
+        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "commands"],
         roles: false,
     },
-    DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "norn"], roles: true },
+    DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
     DependencyOwner {
         dependency: "hyper*",
         crates: &["http_client", "proto", "service", "tests"],
@@ -133,11 +140,11 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "norn"],
+        crates: &["service", "session", "discovery", "remote_write", "commands"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["norn"], roles: false },
-    DependencyOwner { dependency: "anyhow", crates: &["norn", "tests"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },
+    DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
 
@@ -248,7 +255,8 @@ fn routes(text: &str) -> impl Iterator<Item = &str> {
 fn every_route_says_who_may_call_it() {
     let metadata = metadata();
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
-    let rules = fs::read_to_string(root.join("norn/src/guard/routes.rs")).expect("the table of rules");
+    let rules =
+        fs::read_to_string(root.join("crates/commands/src/guard/routes.rs")).expect("the table of rules");
     let mut found = 0;
     let mut faults = Vec::new();
     let files = package_dirs(&metadata).into_iter().flat_map(|dir| sizes::source_files(&dir.join("src")));
@@ -258,7 +266,10 @@ fn every_route_says_who_may_call_it() {
         for route in routes(served) {
             found += 1;
             if !rules.contains(&format!("(\"{route}\", ")) {
-                faults.push(format!("{}: {route} is not in norn/src/guard/routes.rs", path.display()));
+                faults.push(format!(
+                    "{}: {route} is not in crates/commands/src/guard/routes.rs",
+                    path.display()
+                ));
             }
         }
     }

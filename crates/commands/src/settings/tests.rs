@@ -161,7 +161,7 @@ fn documented_defaults_are_in_force() {
     ]);
     // A default in backticks is a value. These two are checked by their own enums.
     let elsewhere = ["global.thanos[].dedup", "operator.service_discovery_role"];
-    let documented = include_str!("../../../docs/configuration.md").lines().filter_map(|line| {
+    let documented = include_str!("../../../../docs/configuration.md").lines().filter_map(|line| {
         let (key, rest) = line.strip_prefix("| `norn.")?.split_once("` | `")?;
         let value = rest.split(" | ").next()?.strip_suffix('`')?;
         (!elsewhere.contains(&key)).then(|| (key, value.to_owned()))
