@@ -217,9 +217,10 @@ impl<'a> ReadPosition<'a> {
     // Inlined with all that it calls, the state stays in registers.
     #[inline(always)]
     fn next(&mut self) -> Result<(), ChunkError> {
-        match self.bits.peek() >> 62 {
+        let peeked = self.bits.peek();
+        match peeked >> 62 {
             0b00 | 0b01 => self.bits.skip(1)?,
-            0b10 => self.value ^= self.window.read_after(2, &mut self.bits)?,
+            0b10 => self.value ^= self.window.read_after(2, peeked, &mut self.bits)?,
             _ => {
                 self.bits.skip(2)?;
                 self.delta_ms = self.delta_ms.wrapping_add(read_time(&mut self.bits)?);

@@ -3,66 +3,89 @@
 //! A changed value is written as its XOR with the value before, without the zero bits at both ends (Pelkonen et al.,
 //! "Gorilla", VLDB 2015, section 4.1.2). The window of significant bits is kept while it fits and is not wasteful.
 
+use std::hint::select_unpredictable;
+
 use crate::ChunkError;
-use crate::bits::{BitReader, BitWriter};
+use crate::bits::{BitReader, BitWriter, PEEKED_BITS};
 
-/// The extra cost of a new window, in bits; a kept window may waste no more than that.
-const WINDOW_BITS: u8 = 11;
 const LEADING_BITS: u32 = 5;
-const LEADING_MAX: u8 = 31;
+const LEADING_MAX: u32 = 31;
 const LENGTH_BITS: u32 = 6;
+/// The extra cost of a new window, in bits; a kept window may waste no more than that.
+const WINDOW_BITS: u32 = LEADING_BITS + LENGTH_BITS;
 
-/// The window of significant bits: `leading` zeros in front, then `length` bits. A length of 0 means none yet.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct XorWindow {
-    leading: u8,
-    length: u8,
+/// The window of significant bits as it is written: the number of zeros in front, then its length minus one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct XorWindow(u32);
+
+impl Default for XorWindow {
+    /// Returns a window that is too long, so that no writer keeps it and no reader accepts it.
+    fn default() -> Self {
+        Self::new(LEADING_MAX, 64)
+    }
 }
 
 impl XorWindow {
+    fn new(leading: u32, length: u32) -> Self {
+        Self(leading << LENGTH_BITS | (length - 1))
+    }
+
+    fn leading(self) -> u32 {
+        self.0 >> LENGTH_BITS
+    }
+
+    fn length(self) -> u32 {
+        self.0 % (1 << LENGTH_BITS) + 1
+    }
+
+    /// Returns the number of bits before its end.
+    fn end(self) -> u32 {
+        self.leading() + self.length()
+    }
+
     /// Writes a XOR that is not zero.
     pub(crate) fn write(&mut self, xor: u64, bits: &mut BitWriter) {
         debug_assert!(xor != 0, "an unchanged value has its own code");
-        let leading = (xor.leading_zeros() as u8).min(LEADING_MAX);
-        let length = 64 - leading - xor.trailing_zeros() as u8;
-        let fits =
-            self.length > 0 && leading >= self.leading && leading + length <= self.leading + self.length;
-        if fits && self.length <= length + WINDOW_BITS {
+        let leading = xor.leading_zeros().min(LEADING_MAX);
+        let needed = Self::new(leading, 64 - leading - xor.trailing_zeros());
+        let fits = leading >= self.leading() && needed.end() <= self.end();
+        if fits && self.length() <= needed.length() + WINDOW_BITS {
             bits.push(0, 1);
         } else {
-            *self = Self { leading, length };
-            let window = u64::from(leading) << LENGTH_BITS | u64::from(length - 1);
-            bits.push(1 << (LEADING_BITS + LENGTH_BITS) | window, 1 + LEADING_BITS + LENGTH_BITS);
+            *self = needed;
+            bits.push(u64::from(1 << WINDOW_BITS | needed.0), 1 + WINDOW_BITS);
         }
-        bits.push(xor >> self.trailing(), u32::from(self.length));
+        bits.push(xor >> (64 - self.end()), self.length());
     }
 
     /// Reads what [`XorWindow::write`] wrote.
     #[inline(always)]
     pub(crate) fn read(&mut self, bits: &mut BitReader<'_>) -> Result<u64, ChunkError> {
-        self.read_after(0, bits)
+        self.read_after(0, bits.peek(), bits)
     }
 
-    /// Like [`XorWindow::read`], after skipping a prefix of a few bits.
+    /// Like [`XorWindow::read`], after skipping a prefix of a few bits; `peeked` is what the reader has next.
     #[inline(always)]
-    pub(crate) fn read_after(&mut self, prefix: u32, bits: &mut BitReader<'_>) -> Result<u64, ChunkError> {
-        let word = bits.peek() << prefix;
-        let new = Self {
-            leading: (word << 1 >> (64 - LEADING_BITS)) as u8,
-            length: (word << (1 + LEADING_BITS) >> (64 - LENGTH_BITS)) as u8 + 1,
-        };
+    pub(crate) fn read_after(
+        &mut self,
+        prefix: u32,
+        peeked: u64,
+        bits: &mut BitReader<'_>,
+    ) -> Result<u64, ChunkError> {
+        let word = peeked << prefix;
         // Whether a counter needs a new window is close to a coin toss, so this must not be a branch.
         let is_new = word >> 63 == 1;
-        *self = std::hint::select_unpredictable(is_new, new, *self);
-        bits.skip(prefix + 1 + u32::from(is_new) * (LEADING_BITS + LENGTH_BITS))?;
-        if self.length == 0 || self.leading + self.length > 64 {
+        *self = select_unpredictable(is_new, Self((word << 1 >> (64 - WINDOW_BITS)) as u32), *self);
+        let header = prefix + 1 + select_unpredictable(is_new, WINDOW_BITS, 0);
+        if self.end() <= 64 && prefix + 1 + WINDOW_BITS + self.length() <= PEEKED_BITS {
+            bits.skip(header + self.length())?;
+            return Ok(peeked << header >> (64 - self.length()) << (64 - self.end()));
+        }
+        bits.skip(header)?;
+        if self.end() > 64 {
             return Err(bits.malformed("a window of significant bits is missing or too long"));
         }
-        Ok(bits.read(u32::from(self.length))? << self.trailing())
-    }
-
-    fn trailing(self) -> u32 {
-        u32::from(64 - self.leading - self.length)
+        Ok(bits.read(self.length())? << (64 - self.end()))
     }
 }
 
