@@ -11,6 +11,7 @@ use batch::{
     WideSample,
 };
 use hashbrown::HashTable;
+use model::ids::hash_within_shard;
 use model::{LabelSet, Matcher, SampleValue, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
@@ -227,7 +228,7 @@ impl HeadState {
             let series = self.slots.get(*slot).expect("the table holds slots of series");
             series.hash == hash && self.index.is_label_set(&series.pairs, labels)
         };
-        self.by_hash.find(hash, is_same).copied()
+        self.by_hash.find(hash_within_shard(hash), is_same).copied()
     }
 
     /// Restores a series with its chunks. Its label set must be a new one.
@@ -245,10 +246,11 @@ impl HeadState {
     /// Makes the series in a slot known to the index and the table.
     fn list(&mut self, slot: u32) {
         let slots = &self.slots;
-        let hash_of = |slot: &u32| slots.get(*slot).expect("the table holds slots of series").hash;
+        let hash_of =
+            |slot: &u32| hash_within_shard(slots.get(*slot).expect("the table holds slots of series").hash);
         let series = slots.get(slot).expect("the caller put it there");
         self.index.add(slot, &series.pairs);
-        self.by_hash.insert_unique(series.hash, slot, hash_of);
+        self.by_hash.insert_unique(hash_within_shard(series.hash), slot, hash_of);
     }
 
     /// Starts loading the series of some samples into the processor's cache.
@@ -453,7 +455,7 @@ impl HeadState {
         let mut pairs = Vec::new();
         for slot in dead {
             let series = self.slots.remove(slot).expect("it was seen a moment ago");
-            let entry = self.by_hash.find_entry(series.hash, |known| *known == slot);
+            let entry = self.by_hash.find_entry(hash_within_shard(series.hash), |known| *known == slot);
             entry.expect("every series is in the table").remove();
             pairs.extend_from_slice(&series.pairs);
         }

@@ -44,6 +44,12 @@ number_id! {
 #[serde(transparent)]
 pub struct HashSlot(u16);
 
+/// Returns what a hash table of one shard's series takes for the hash of a label set. Tables choose a bucket by the low bits,
+/// as slots are chosen, so the hash itself would crowd all series into the shard's share of the buckets.
+pub fn hash_within_shard(hash: u64) -> u64 {
+    hash ^ hash >> 32
+}
+
 impl HashSlot {
     /// Returns the slot of a series from the hash of its label set.
     pub fn of_hash(hash: u64) -> Self {
@@ -119,5 +125,14 @@ mod tests {
         }
         assert!(BlockId(1 << 100).to_string() > BlockId(u128::from(u64::MAX)).to_string());
         assert!("8ZZZZZZZZZZZZZZZZZZZZZZZZZ".parse::<BlockId>().is_err());
+    }
+
+    #[test]
+    fn the_series_of_a_small_shard_spread_over_a_table() {
+        let hashes = (0u32..).map(|number| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes()));
+        let of_shard = hashes.filter(|hash| HashSlot::of_hash(*hash).index() < 64).take(1000);
+        let buckets: std::collections::BTreeSet<u64> =
+            of_shard.map(|hash| hash_within_shard(hash) % 4096).collect();
+        assert!(buckets.len() > 800, "{} buckets", buckets.len());
     }
 }

@@ -2,6 +2,7 @@
 //! ([`LabelTable`]), and a few bytes per input row.
 
 use hashbrown::HashTable;
+use model::ids::hash_within_shard;
 use model::{LabelSet, SortRange, TimeRange};
 
 use crate::erase::BlockDeletions;
@@ -62,6 +63,7 @@ impl OutputRows {
                 if !erase.is_nothing() && erase.erased(reader.meta().id, &labels).covers(&held) {
                     continue;
                 }
+                let hash = hash_within_shard(hash);
                 let is_same = |number: &u32| table.are_labels_of(*number as usize, &labels);
                 let number = numbers.find(hash, is_same).copied().unwrap_or_else(|| {
                     let number = kinds.len() as u32;
