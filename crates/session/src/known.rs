@@ -25,6 +25,9 @@ const GENERATION_LOOKUPS_PER_SERIES: usize = 64;
 pub(crate) struct LabelsFingerprint([u32; 3]);
 
 impl LabelsFingerprint {
+    /// As unlikely for a series as the fingerprint of another one.
+    const REMOVED: Self = Self([0; 3]);
+
     fn of_hash(hash: u128) -> Self {
         Self([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
@@ -62,20 +65,28 @@ impl KnownPlace {
     }
 }
 
-/// Series in the order in which they first came. Senders repeat that order, so only the small table of positions is read at
-/// random, and only that table has unused room.
+/// Series in the order in which they first came. Senders repeat that order, so most lookups find the entry after the last one,
+/// and need no table.
 #[derive(Default)]
 struct Generation {
     positions: HashTable<u32>,
-    /// Also those that were removed.
+    /// Also those that were removed, under a fingerprint that no series has.
     entries: Vec<(LabelsFingerprint, KnownPlace)>,
+    /// The position after the one that was found last.
+    next: usize,
 }
 
 impl Generation {
     fn get_mut(&mut self, fingerprint: LabelsFingerprint) -> Option<&mut KnownPlace> {
-        let is_same = |position: &u32| self.entries[*position as usize].0 == fingerprint;
-        let position = *self.positions.find(fingerprint.table_hash(), is_same)?;
-        Some(&mut self.entries[position as usize].1)
+        let is_at =
+            |position: usize| self.entries.get(position).is_some_and(|(known, _)| *known == fingerprint);
+        let position = if is_at(self.next) {
+            self.next
+        } else {
+            *self.positions.find(fingerprint.table_hash(), |position| is_at(*position as usize))? as usize
+        };
+        self.next = position + 1;
+        Some(&mut self.entries[position].1)
     }
 
     /// Adds a series that is not there.
@@ -89,7 +100,9 @@ impl Generation {
     fn remove(&mut self, fingerprint: LabelsFingerprint) -> Option<KnownPlace> {
         let is_same = |position: &u32| self.entries[*position as usize].0 == fingerprint;
         let (position, _) = self.positions.find_entry(fingerprint.table_hash(), is_same).ok()?.remove();
-        Some(self.entries[position as usize].1)
+        let (removed, known) = &mut self.entries[position as usize];
+        *removed = LabelsFingerprint::REMOVED;
+        Some(*known)
     }
 }
 
@@ -210,15 +223,25 @@ mod tests {
     }
 
     #[test]
+    fn a_forgotten_series_is_not_found_after_its_neighbour() {
+        let mut known = KnownSeries::default();
+        let place = Some((ShardId(3), SeriesRef(7)));
+        for (name, place) in [("a", place), ("b", place), ("b", None), ("a", place)] {
+            push(&mut known, name, place);
+        }
+        assert_eq!(push(&mut known, "b", None), None);
+    }
+
+    #[test]
     fn what_is_used_stays_and_the_number_is_bounded() {
         let known_at = |number| KnownPlace { hash: number, reference: SeriesRef(number), shard: ShardId(1) };
         let mut known = KnownSeries { generation_series: 100..=700, ..KnownSeries::default() };
-        for number in 0..5000u64 {
-            assert!(number == 0 || known.find(LabelsFingerprint::of_hash(0)).is_some(), "used all the time");
+        for number in 1..5000u64 {
+            assert!(number == 1 || known.find(LabelsFingerprint::of_hash(1)).is_some(), "used all the time");
             known.insert(LabelsFingerprint::of_hash(number.into()), known_at(number));
         }
         assert!(known.young.entries.len() + known.old.entries.len() <= 2 * 700);
-        assert_eq!(known.find(LabelsFingerprint::of_hash(1)), None, "forgotten");
+        assert_eq!(known.find(LabelsFingerprint::of_hash(2)), None, "forgotten");
     }
 
     #[test]
