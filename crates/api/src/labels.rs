@@ -7,7 +7,7 @@ use model::MetricMetadata;
 use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
-use crate::endpoint::ApiAnswer;
+use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
 use crate::escape::unescape;
 use crate::params::Params;
 use crate::query::reach;
@@ -42,7 +42,9 @@ pub(crate) async fn series(served: Arc<QueryApi>, params: Params) -> Result<ApiA
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
     let found = served.queries.read(reach(&params), run).await?;
-    let answer = ApiAnswer::new(found.values.len() * 8, move |json| {
+    // Quotes and punctuation add less than half to the stored form of usual labels.
+    let bytes: usize = found.values.iter().map(|labels| labels.as_bytes().len() * 3 / 2).sum();
+    let answer = ApiAnswer::new(bytes / BYTES_PER_ELEMENT, move |json| {
         json.array(&found.values, |json, labels| json.labels(labels));
     });
     Ok(answer.with_notices(found.warnings, Vec::new()))
