@@ -15,11 +15,12 @@ use std::sync::Arc;
 use chunk::EncodedChunk;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{BlockMeta, ErrorKind, LabelSet, Matcher, MetricMetadata, SlotAggregate, TimeRange, TimeRanges};
+use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory};
 
 pub(crate) use self::open_block::OpenBlock;
 use self::open_block::{Fetch, SelectPlan, fetches};
-use crate::blocking::in_place_if;
+use crate::blocking;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
 use crate::layout::ColumnContent;
@@ -170,7 +171,8 @@ impl BlockReader {
         let of_query = memory.clone();
         let key = &self.block.meta.chunks_object.key;
         let plan = move || block.plan(&matchers, range, aggregate, limits, &of_query);
-        let SelectPlan { labels, fetches, mut held } = in_place_if(is_small, key, plan).await?;
+        let SelectPlan { labels, fetches, mut held } =
+            blocking::run(WorkSize::small_if(is_small), key, plan).await?;
         let fetches = stream::iter(fetches).map(|(fetch, mut held)| async move {
             let rows = self.fetch(fetch, range).await?;
             held.resize(rows.iter().map(|(.., chunks)| chunks_bytes(chunks)).sum())?;
@@ -193,7 +195,7 @@ impl BlockReader {
             series.retain(|series| !series.chunks.is_empty());
             Ok(SelectedSeries { series, memory: held })
         };
-        in_place_if(is_small, key, sort).await
+        blocking::run(WorkSize::small_if(is_small), key, sort).await
     }
 
     /// Returns the chunks of some rows, which ascend, that overlap a range, in row order and grouped by
@@ -258,7 +260,7 @@ impl BlockReader {
         let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
         let parts = self.reader.read_parts(key, &ranges).await?;
         let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
-        in_place_if(is_small, key, move || {
+        blocking::run(WorkSize::small_if(is_small), key, move || {
             let mut rows = Vec::new();
             for ((page, wanted), bytes) in fetch.iter().zip(parts) {
                 block.read_page(page, wanted, bytes, &range, &mut rows)?;

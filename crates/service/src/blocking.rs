@@ -1,6 +1,7 @@
 //! Runs CPU-bound or blocking work off the async tasks.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::oneshot;
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Runs work on the runtime's blocking threads.
@@ -11,10 +12,19 @@ use tokio::task::{JoinError, spawn_blocking};
 /// # Errors
 /// If the work panicked. In place, the panic continues.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::CurrentThread => Ok(work()),
-        _ => spawn_blocking(work).await,
+    let (sender, mut receiver) = oneshot::channel();
+    // Sending fails when the caller has gone.
+    blocking_boxed(Box::new(move || drop(sender.send(work())))).await?;
+    Ok(receiver.try_recv().expect("the work has ended without a panic"))
+}
+
+// Not generic, so that the runtime's code for a task is compiled once for all work.
+async fn blocking_boxed(work: Box<dyn FnOnce() + Send>) -> Result<(), JoinError> {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        work();
+        return Ok(());
     }
+    spawn_blocking(work).await
 }
 
 /// How long some CPU-bound work takes, as far as is known beforehand.

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt as _};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -134,16 +135,22 @@ impl ServiceContext {
     ) where
         E: Into<Box<dyn Error + Send + Sync>> + 'static,
     {
-        let name = name.into();
+        self.spawn_boxed(name.into(), Box::pin(future.map_err(E::into)));
+    }
+
+    // Not generic, so that the runtime's code for a task is compiled once for all workers.
+    fn spawn_boxed(
+        &self,
+        name: Cow<'static, str>,
+        future: BoxFuture<'static, Result<(), Box<dyn Error + Send + Sync>>>,
+    ) {
         let id = self.inner.next_worker.fetch_add(1, Ordering::Relaxed);
         self.inner.running.lock().insert(id, name.clone());
         let running = RunningWorker { inner: Arc::clone(&self.inner), id };
-        // Boxed, because workers are long-lived and some futures are large.
-        let future = Box::pin(future);
         self.inner.tracker.spawn(async move {
             let reason = match AssertUnwindSafe(future).catch_unwind().await {
                 Ok(Ok(())) => None,
-                Ok(Err(error)) => Some(chain(error.into().as_ref())),
+                Ok(Err(error)) => Some(chain(error.as_ref())),
                 Err(panic) => Some(format!("panicked: {}", panic_text(panic.as_ref()))),
             };
             if let Some(reason) = reason {

@@ -16,23 +16,24 @@ pub(crate) async fn on_workers<T: Send + 'static>(
     if workers == EvalWorkers::Caller {
         return caught(work);
     }
-    let (sender, receiver) = oneshot::channel();
-    tokio::task::spawn_blocking(move || {
-        // Sending fails when the caller has dropped the future.
-        let _ = sender.send(caught(work));
-    });
-    receiver.await.map_err(|_| QueryError::Cancelled)?
+    elsewhere(|job| drop(tokio::task::spawn_blocking(job)), work).await
 }
 
 /// Runs work that waits for nothing on the CPU pool. A panic becomes an error.
 pub(crate) async fn on_pool<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {
+    elsewhere(rayon::spawn, work).await
+}
+
+/// Hands work to other threads as a box, so that their code for a job is compiled once.
+async fn elsewhere<T: Send + 'static>(
+    spawn: fn(Box<dyn FnOnce() + Send>),
+    work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
+) -> Result<T, QueryError> {
     let (sender, receiver) = oneshot::channel();
-    rayon::spawn(move || {
-        // Sending fails when the caller has dropped the future.
-        let _ = sender.send(caught(work));
-    });
+    // Sending fails when the caller has dropped the future.
+    spawn(Box::new(move || drop(sender.send(caught(work)))));
     receiver.await.map_err(|_| QueryError::Cancelled)?
 }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use rayon::prelude::*;
 
 use super::meter::Meter;
@@ -22,23 +23,32 @@ pub(super) fn in_blocks<T: Send>(
     meter: &Meter<'_>,
     work: impl Fn(Range<usize>) -> Result<T, QueryError> + Sync,
 ) -> Result<Vec<T>, QueryError> {
+    let results: Vec<Mutex<Option<T>>> = (0..len.div_ceil(block)).map(|_| Mutex::new(None)).collect();
+    for_each_block(results.len(), meter, &|index| {
+        *results[index].lock() = Some(work(index * block..len.min((index + 1) * block))?);
+        Ok(())
+    })?;
+    Ok(results.into_iter().filter_map(Mutex::into_inner).collect())
+}
+
+// Not generic, so that the pool's code is compiled once for all work.
+fn for_each_block(
+    count: usize,
+    meter: &Meter<'_>,
+    work: &(dyn Fn(usize) -> Result<(), QueryError> + Sync),
+) -> Result<(), QueryError> {
     let run = |index: usize| {
         meter.check()?;
         let began = Instant::now();
-        let result = work(index * block..len.min((index + 1) * block));
+        let result = work(index);
         meter.worked(began.elapsed());
         result
     };
-    let count = len.div_ceil(block);
     if count <= 1 || meter.workers == EvalWorkers::Caller {
-        return (0..count).map(run).collect();
+        return (0..count).try_for_each(run);
     }
     let turn = rayon::current_num_threads() * BLOCKS_PER_TURN;
-    let mut results = Vec::with_capacity(count);
-    for first in (0..count).step_by(turn) {
-        let part: Result<Vec<T>, QueryError> =
-            (first..count.min(first + turn)).into_par_iter().map(run).collect();
-        results.extend(part?);
-    }
-    Ok(results)
+    (0..count)
+        .step_by(turn)
+        .try_for_each(|first| (first..count.min(first + turn)).into_par_iter().try_for_each(run))
 }
