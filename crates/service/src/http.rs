@@ -133,6 +133,14 @@ pub fn serve_until(
 mod tests {
     use std::time::Duration;
 
+    use axum::body::{Body, to_bytes};
+    use axum::http::Request;
+    use axum::routing::post;
+    use hyper::client::conn::http2;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::net::TcpStream;
+    use tokio::sync::mpsc;
+
     use super::*;
 
     async fn panics() {
@@ -165,5 +173,41 @@ mod tests {
         assert!(text.contains("\n# TYPE norn_build_info gauge\n") && !text.contains("# EOF"), "{text}");
         assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
         assert!(reqwest::get(format!("{base}/-/healthy")).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_early_response_does_not_reset_an_http2_stream() {
+        // A blocking task keeps paused time from advancing, so the server never stops waiting for the body.
+        let (_hold_time, mut released) = mpsc::channel::<()>(1);
+        tokio::task::spawn_blocking(move || released.blocking_recv());
+        let context = ServiceContext::new("test");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let router =
+            Router::new().route("/", post(|| async { (StatusCode::UNAUTHORIZED, "Unauthorized\n") }));
+        context.spawn("http", serve(&context, listener, router, HttpSite::default()));
+        let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+        let (mut client, connection) =
+            http2::handshake::<_, _, Body>(TokioExecutor::new(), stream).await.unwrap();
+        tokio::spawn(connection);
+        let mut check_refused = async |body: Body| {
+            let request = Request::post(format!("http://{address}/")).body(body).unwrap();
+            let response = client.send_request(request).await.unwrap();
+            assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
+            let text = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
+            assert_eq!(text, "Unauthorized\n");
+        };
+
+        let (sender, mut chunks) = mpsc::channel::<io::Result<&'static str>>(1);
+        let chunks = futures::stream::poll_fn(move |context| chunks.poll_recv(context));
+        check_refused(Body::from_stream(chunks)).await;
+        // Frames arrive in order, so a reset of the first stream would arrive before this response.
+        check_refused(Body::empty()).await;
+        // hyper shows a reset only by dropping the body. The second chunk fits only after it has taken the first.
+        for chunk in ["first", "second"] {
+            sender.send(Ok(chunk)).await.expect("the stream is not reset");
+        }
+        drop(sender);
+        check_refused(Body::empty()).await;
     }
 }
