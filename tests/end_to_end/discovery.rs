@@ -1,11 +1,17 @@
 //! Targets that come and go: by files, from an API server with the annotations of the example, and by a reload.
+//! Also the credentials that EC2 discovery sends.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
+use axum::Router;
+use axum::http::HeaderMap;
 use serde_json::{Value, json};
 use tests::kube_api::KubeApi;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 use crate::dashboards::DISCOVERY_FAILING;
 use crate::harness::{ApiClient, NornProcess, ScrapeTarget, free_ports, until};
@@ -125,4 +131,35 @@ async fn the_configuration_reloads_and_a_bad_one_changes_nothing() {
     until_up(&api, &[&second, &third]).await;
     assert_eq!(successful().await.as_deref(), Ok("1"));
     assert_eq!(api.get("/-/reload").await.map(|(status, _)| status), Ok(405));
+}
+
+#[tokio::test]
+async fn ec2_with_its_own_keys_does_not_send_the_session_token_of_the_process() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let endpoint = format!("http://{}/", listener.local_addr().expect("it is bound"));
+    let (sender, mut requests) = mpsc::channel::<HeaderMap>(1);
+    let record = move |headers: HeaderMap| async move {
+        // All requests use the same credentials, so the first is enough.
+        let _ = sender.try_send(headers);
+        "<Response/>"
+    };
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(record)).await });
+    let dir = tempfile::tempdir().expect("a directory");
+    let ec2 = format!("{{endpoint: '{endpoint}', region: eu-west-2, access_key: AK, secret_key: SK}}");
+    let config = format!("scrape_configs:\n  - job_name: ec2\n    ec2_sd_configs: [{ec2}]\n");
+    fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    command.args(["standalone", "--data.dir=data", "--config.file=prometheus.yml"]);
+    command.arg(format!("--web.listen-address={address}"));
+    // With keys in the environment, neither ~/.aws nor the metadata service is consulted.
+    command.env("AWS_ACCESS_KEY_ID", "process-key").env("AWS_SECRET_ACCESS_KEY", "process-secret");
+    command.env("AWS_SESSION_TOKEN", "process-token");
+    let mut norn = NornProcess::spawn(dir.path(), "standalone", &address, command);
+    norn.ready().await;
+    let headers =
+        until("a request to EC2", async || requests.try_recv().map_err(|error| error.to_string())).await;
+    let signed = headers["authorization"].to_str().expect("text");
+    assert!(signed.starts_with("AWS4-HMAC-SHA256 Credential=AK/"), "{signed}");
+    assert_eq!(headers.get("x-amz-security-token"), None);
 }
