@@ -22,9 +22,10 @@ import time
 import urllib.request
 
 READY_SECONDS_MAX = 120
-# Samples begin so long after a window's border, so that how many windows are published does not depend on the hour of the day.
+# Samples begin so long after the border of a merged block, so that the hour of the day decides neither how many windows are published
+# nor whether they are merged.
 START_SECONDS = 20 * 60
-WINDOW_SECONDS = 2 * 3600
+MERGED_SECONDS = 8 * 3600
 STOP_SECONDS_MAX = 120
 SETTLE_SECONDS_MAX = 300
 
@@ -108,7 +109,7 @@ def measure(args, name, work):
         wait_ready(process, url + ready)
         empty_mb = memory_mb(process.pid)[1]
         cpu_before, began = cpu_seconds(process.pid), time.time()
-        start = (int(time.time()) - args.minutes * 60 - START_SECONDS) // WINDOW_SECONDS * WINDOW_SECONDS + START_SECONDS
+        start = (int(time.time()) - args.minutes * 60 - START_SECONDS) // MERGED_SECONDS * MERGED_SECONDS + START_SECONDS
         journal = os.path.join(work, f"{name}.journal")
         code, result = promload(args, "ingest", "--url", url + "/api/v1/write", "--series", args.series,
                                 "--duration", f"{args.minutes}m", "--start", start, "--rate", 0, "--journal", journal)
