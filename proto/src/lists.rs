@@ -1,4 +1,4 @@
-//! Lists of label names, values and sets, joined into one field: protobuf's work on each entry was half of a listing's time.
+//! Lists of label names, values and sets, joined into one field, so that protobuf does no work for each entry.
 //!
 //! An entry is its length as a varint, and its bytes. A querier asks for this form, and reads the other one too: a store of an
 //! earlier release answers with repeated fields.
@@ -54,7 +54,7 @@ impl JoinedList {
     /// Returns the entries as texts.
     ///
     /// # Errors
-    /// See [`ListError`].
+    /// When there are too many, or one is cut short or not UTF-8.
     pub fn texts(&self) -> Result<Vec<String>, ListError> {
         self.read(|entry| str::from_utf8(entry).map(str::to_owned).map_err(|error| error.to_string()))
     }
@@ -62,7 +62,7 @@ impl JoinedList {
     /// Returns the entries as label sets.
     ///
     /// # Errors
-    /// See [`ListError`].
+    /// When there are too many, or one is cut short or not a valid label set.
     pub fn label_sets(&self) -> Result<Vec<LabelSet>, ListError> {
         self.read(|entry| LabelSet::from_bytes(entry).map_err(|error| error.to_string()))
     }

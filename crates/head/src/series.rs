@@ -18,7 +18,7 @@ use crate::late::LateSamples;
 use crate::schedule::FirstChunk;
 use crate::spool::ChunkSpool;
 
-/// Open chunks are smaller than this on average.
+/// The room reserved for the copy of an open chunk: half a chunk's samples, at about four bytes each.
 const OPEN_BYTES_USUAL: usize = 256;
 
 /// One series of the head.

@@ -1,6 +1,6 @@
 //! Reads sections and lists of them by one piece of code for all their types.
 //!
-//! The YAML library's reader is compiled again for each visitor. With a visitor for each section, that was a twentieth of the program. So
+//! The YAML library's reader is compiled again for each visitor. A visitor for each section would add more than a megabyte. So
 //! a section only says where the value of a key goes, as a [`YamlSlot`], and the same visitors read all sections and lists of them.
 
 use std::collections::BTreeMap;
