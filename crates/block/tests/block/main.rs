@@ -1,0 +1,11 @@
+//! Blocks, as other crates write, read, merge and upload them.
+
+mod damage;
+mod downsample;
+mod golden;
+mod merge;
+mod model;
+mod reading;
+mod support;
+mod upload;
+mod verify;

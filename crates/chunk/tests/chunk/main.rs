@@ -1,0 +1,7 @@
+//! Chunks, as other crates write and read them.
+
+mod golden;
+mod round_trip;
+mod support;
+mod wide;
+mod without;

@@ -1,0 +1,7 @@
+//! The control group's state, and the plans made from it.
+
+mod deletes;
+mod imports;
+mod jobs;
+mod planner;
+mod state;

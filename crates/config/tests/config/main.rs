@@ -1,0 +1,6 @@
+//! Configuration and rule files, as users write them.
+
+mod as_people_have_them;
+mod prometheus_yml;
+mod rule_files;
+mod surface;

@@ -1,0 +1,8 @@
+//! Raft groups, with real logs and in simulations.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
+
+mod cluster;
+mod simulation;
+mod support;
+mod transfers;

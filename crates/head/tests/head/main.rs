@@ -1,0 +1,15 @@
+//! The head, as an ingester uses it.
+
+mod bases;
+mod cardinality;
+mod concurrent;
+mod files;
+mod freezes;
+mod limits;
+mod matchers;
+mod model;
+mod replicas;
+mod rules;
+mod selection_cache;
+mod snapshots;
+mod support;

@@ -1,0 +1,4 @@
+//! Histograms and regular expressions, as other crates use them.
+
+mod histograms;
+mod regexp;

@@ -1,0 +1,7 @@
+//! Exposition formats and relabeling.
+
+mod exposition;
+mod openmetrics2;
+mod printed;
+mod protobuf;
+mod relabeling;

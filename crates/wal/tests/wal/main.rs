@@ -1,0 +1,9 @@
+//! The log, on real files.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
+
+mod crashes;
+mod damage;
+mod engine;
+mod model;
+mod support;

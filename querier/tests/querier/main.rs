@@ -1,0 +1,8 @@
+//! The querier, against ingesters and gateways.
+
+mod deletes;
+mod fan_out;
+mod replicas;
+mod reused_results;
+mod splits;
+mod support;

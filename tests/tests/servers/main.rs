@@ -1,0 +1,6 @@
+//! Clients and servers of several crates, over real connections.
+
+mod cluster_tls;
+mod foreign_tls;
+mod s3;
+mod stores;
