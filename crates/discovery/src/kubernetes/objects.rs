@@ -9,9 +9,7 @@ use serde::Deserialize;
 use crate::lenient::lenient;
 
 /// A kind of objects, with the path of its collection.
-pub(crate) trait ObjectKind:
-    for<'de> Deserialize<'de> + Clone + std::fmt::Debug + Send + Sync + 'static
-{
+pub(crate) trait ObjectKind: for<'de> Deserialize<'de> + 'static {
     /// The facts kept of an object.
     type Facts: PartialEq + Send + Sync + 'static;
     /// The name for metrics and messages.
