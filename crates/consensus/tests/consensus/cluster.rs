@@ -171,6 +171,7 @@ async fn a_follower_whose_entries_are_gone_gets_a_snapshot_in_parts() {
         cluster.propose(&command).await;
         all.push(command);
     }
+    cluster.agree_on(&all).await;
     for node in cluster.nodes.values() {
         node.group.snapshot().await.unwrap();
         assert!(node.group.status().snapshot_index >= Some(21));
