@@ -157,7 +157,7 @@ impl ClusterView {
         call: F,
     ) -> Result<PartAnswers<T>, StorageError>
     where
-        T: Send,
+        T: Send + 'static,
         F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
     {

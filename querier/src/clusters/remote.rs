@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster::RELEASE;
 use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryFutureExt as _};
 use model::labels::quote;
 use model::{ErrorKind, TimeRange, TimestampMs};
 use proto::clusters::clusters_client::ClustersClient;
@@ -37,6 +38,7 @@ use super::hedge::{HedgePolicy, hedged};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
+use crate::answer::AnyAnswer;
 use crate::fleet::{CallError, is_unreachable, kind_of};
 use crate::select::{convert, in_time, size_bytes};
 use crate::view::PartSet;
@@ -46,6 +48,9 @@ const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
 /// How many bytes of results and states one entry may send for one query.
 const STATES_BYTES_MAX: u64 = 64 << 20;
+
+/// A request to one remote querier.
+type RemoteCall<'a> = dyn Fn(RemoteClient) -> BoxFuture<'a, Result<AnyAnswer, CallError>> + Sync + 'a;
 
 /// The gRPC client for one remote querier.
 pub(super) type RemoteClient = ClustersClient<Channel>;
@@ -199,16 +204,12 @@ impl RemoteQuerier {
     }
 
     /// Tries queriers in order until one is reachable.
-    async fn in_turn<T, F, Fut>(
+    async fn in_turn(
         &self,
         addresses: &[String],
         begun: &Arc<Notify>,
-        call: &F,
-    ) -> Result<T, StorageError>
-    where
-        F: Fn(RemoteClient) -> Fut,
-        Fut: Future<Output = Result<T, CallError>>,
-    {
+        call: &RemoteCall<'_>,
+    ) -> Result<AnyAnswer, StorageError> {
         let mut last = "none of its queriers is known yet".to_owned();
         for address in addresses {
             let client =
@@ -230,9 +231,19 @@ impl RemoteQuerier {
     /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
     async fn ask<T, F, Fut>(&self, hedge: HedgePolicy, call: F) -> Result<T, StorageError>
     where
-        F: Fn(RemoteClient) -> Fut,
-        Fut: Future<Output = Result<T, CallError>>,
+        T: Send + 'static,
+        F: Fn(RemoteClient) -> Fut + Sync,
+        Fut: Future<Output = Result<T, CallError>> + Send,
     {
+        let call = |client| call(client).map_ok(AnyAnswer::new).boxed();
+        self.ask_for_any(hedge, &call).await.map(AnyAnswer::into_inner)
+    }
+
+    async fn ask_for_any(
+        &self,
+        hedge: HedgePolicy,
+        call: &RemoteCall<'_>,
+    ) -> Result<AnyAnswer, StorageError> {
         if let Some((kind, message)) = self.failed.get() {
             return Err(StorageError::new(*kind, message.clone()));
         }
@@ -242,11 +253,11 @@ impl RemoteQuerier {
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.
-            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, &call));
+            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, call));
             match self.status.addresses.as_slice() {
                 [_, others @ ..] if !others.is_empty() => {
                     let unheard = Arc::new(Notify::new());
-                    let second = Box::pin(self.in_turn(others, &unheard, &call));
+                    let second = Box::pin(self.in_turn(others, &unheard, call));
                     hedged((&self.entry.pace, hedge), &begun, self.entry.lost(), first, second).await
                 }
                 _ => first.await,
@@ -420,7 +431,7 @@ impl RemoteQuerier {
     /// Requests a list. A missing answer is a warning, as with targets, unless the caller cannot pass warnings on.
     pub(super) async fn list<M: PackableMessage>(
         &self,
-        call: impl Fn(RemoteClient) -> PendingList,
+        call: impl Fn(RemoteClient) -> PendingList + Sync,
     ) -> Result<(M, Vec<String>), StorageError> {
         let call = |client: RemoteClient| {
             let listing = call(client);

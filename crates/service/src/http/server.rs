@@ -33,6 +33,11 @@ const STREAMS_MAX: u32 = 250;
 
 type ConnectionBuilder = auto::Builder<TokioExecutor>;
 
+/// A connection, encrypted or not. It is boxed, so that the server's code is compiled once for all kinds.
+trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ClientStream for S {}
+
 /// Shared by all connections of a listener.
 struct ServerShared {
     router: Router,
@@ -71,22 +76,22 @@ async fn serve(connection: HttpConnection, served: Arc<ServerShared>) {
     builder.http2().max_header_list_size(HEADERS_BYTES_MAX).max_concurrent_streams(STREAMS_MAX);
     let rules = served.site.access.rules();
     let Some(tls) = rules.and_then(|rules| rules.tls.clone()) else {
-        return speak(RewrittenRequests::new(connection), &builder, client, served).await;
+        return speak(Box::new(RewrittenRequests::new(connection)), &builder, client, served).await;
     };
     let opened = served.closing.run_until_cancelled(tls::accept(connection, tls)).await;
     let Some(Some(stream)) = opened else { return };
     let (_, session) = stream.get_ref();
     client.has_certificate = session.peer_certificates().is_some();
     if session.alpn_protocol() == Some(tls::HTTP_2.as_bytes()) {
-        speak(stream, &builder.http2_only(), client, served).await;
+        speak(Box::new(stream), &builder.http2_only(), client, served).await;
     } else {
-        speak(RewrittenRequests::new(stream), &builder.http1_only(), client, served).await;
+        speak(Box::new(RewrittenRequests::new(stream)), &builder.http1_only(), client, served).await;
     }
 }
 
 /// Serves the requests of a connection.
 async fn speak(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Box<dyn ClientStream>,
     builder: &ConnectionBuilder,
     client: ClientIdentity,
     served: Arc<ServerShared>,
