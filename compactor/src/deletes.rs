@@ -13,7 +13,7 @@ use cluster::{
     BlockEntry, BlockState, ControlCommand, ControlState, DeleteAssessment, DeleteOrder, JobDelete,
     MemberRole, rendezvous,
 };
-use model::{BlockId, LabelSet, TimeRanges};
+use model::{BlockId, InsertAll as _, LabelSet, TimeRanges};
 use selection::{DeleteSet, ExternalLabels, SeriesDelete};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
@@ -61,7 +61,7 @@ impl JobErase {
             inputs.iter().for_each(|input| of_block.entry(*input).or_default().push(Arc::clone(&delete)));
         }
         let deletes = |deletes| DeleteSet::new(Arc::clone(&external), deletes);
-        Ok(Self(of_block.into_iter().map(|(block, all)| (block, deletes(all))).collect()))
+        Ok(Self(of_block.into_iter().map(|(block, all)| (block, deletes(all))).insert_all()))
     }
 }
 

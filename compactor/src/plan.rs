@@ -11,7 +11,7 @@ pub use retention::{ExpiredBlocks, RetentionRules, expired};
 pub use rewrite::rewrites;
 
 use cluster::{BlockState, Catalogue};
-use model::{BlockId, BlockMeta, TimestampMs};
+use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
 
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
@@ -32,7 +32,7 @@ pub fn deletable(
     let is_unread =
         |(_, version, _): &(TimestampMs, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);
     let (mut due, waiting): (Vec<_>, Vec<_>) = tombstoned.filter(is_due).partition(is_unread);
-    due.sort_by_key(|(at_ms, _, entry)| (*at_ms, entry.meta.id));
+    due.sort_shared_by_key(|(at_ms, _, entry)| (*at_ms, entry.meta.id));
     (due.into_iter().map(|(_, _, entry)| entry.meta.clone()).collect(), waiting.len())
 }
 

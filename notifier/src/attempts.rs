@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use alertmanager::{DueNotification, LogEntry, LogKey};
-use model::TimestampMs;
+use model::{InsertAll as _, TimestampMs};
 use tokio::time::Instant;
 
 /// The pause after the first failure; it doubles.
@@ -97,7 +97,7 @@ impl DeliveryAttempts {
             };
             (key.clone(), DeliveryFailure { reason: attempt.reason.clone(), again_at })
         };
-        failed.map(failure).collect()
+        failed.map(failure).insert_all()
     }
 
     /// Forgets the notifications that are no longer due.

@@ -27,6 +27,7 @@ use http::header::{
 };
 use http::{HeaderValue, Method, StatusCode};
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
+use model::SharedSort as _;
 use parking_lot::Mutex;
 use serde_json::json;
 use session::{ClusterSession, NOTIFIER_LEASE};
@@ -198,7 +199,7 @@ impl PushForwarder {
         }
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
-        members.sort_by_key(|member| {
+        members.sort_shared_by_key(|member| {
             let is_silent = silent.contains_key(&member.http_address);
             (is_silent, notifies != Some(member.node), member.zone != *zone)
         });

@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{ErrorKind, NodeId, ShardId, TimestampMs};
+use model::{ErrorKind, NodeId, ShardId, SharedSort as _, TimestampMs};
 use parking_lot::Mutex;
 use proto::connect::{Channel, noticing};
 use proto::error::leader_address;
@@ -95,7 +95,7 @@ impl DataFleet {
             Some((is_live, state.grpc_address(*node)?.to_owned()))
         });
         let mut replicas: Vec<(bool, String)> = known.collect();
-        replicas.sort_by_key(|(is_live, address)| {
+        replicas.sort_shared_by_key(|(is_live, address)| {
             (self.replicas.is_silent(address), leader.as_ref() != Some(address), !is_live)
         });
         replicas.into_iter().map(|(_, address)| address).collect()
@@ -226,7 +226,7 @@ impl DataFleet {
         };
         // A replica that is not the leader may still be up to date, so the first one is tried again.
         let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
-        others.sort_by_key(|address| self.replicas.is_silent(address));
+        others.sort_shared_by_key(|address| self.replicas.is_silent(address));
         let mut others = others.into_iter();
         let mut last = String::new();
         let mut latest = None;

@@ -17,7 +17,7 @@ use alerts::{
 use cluster::{ClusterLevel, LeaseFence, MemberRole, StateError};
 use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
-use model::{Epoch, LabelSet, TimestampMs};
+use model::{Epoch, InsertAll as _, LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
@@ -133,7 +133,7 @@ impl GroupAlerts {
                 let memory = RuleMemory::from_book(rule);
                 (*id, Arc::new(Mutex::new(memory)))
             });
-            left.memories = memories.collect();
+            left.memories = memories.insert_all();
         }
         self.left = left;
         let place = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(place, _)| *place);

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRange, TimeRanges, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, SharedSort as _, TimeRange, TimeRanges, TimestampMs};
 
 use super::RetentionRules;
 
@@ -81,7 +81,7 @@ pub fn downsamplings(
             found.push((window, JobOrder { inputs: vec![meta.id], level, outputs: 1, downsample }));
         }
     }
-    found.sort_by_key(|(window, order)| (*window, order.inputs[0]));
+    found.sort_shared_by_key(|(window, order)| (*window, order.inputs[0]));
     found.into_iter().map(|(_, order)| order).collect()
 }
 
@@ -101,7 +101,7 @@ impl<'a> ShardBlocks<'a> {
             shard.blocks.push(meta);
             shard.longest_ms = shard.longest_ms.max(meta.range.end.ms_since(meta.range.start));
         }
-        shards.values_mut().for_each(|shard| shard.blocks.sort_by_key(|meta| meta.range.start));
+        shards.values_mut().for_each(|shard| shard.blocks.sort_shared_by_key(|meta| meta.range.start));
         shards
     }
 

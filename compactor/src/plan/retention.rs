@@ -1,7 +1,7 @@
 //! Plans retention: selects blocks to delete, as a pure function of the catalogue and the time.
 
 use cluster::{BlockEntry, BlockState, Catalogue};
-use model::{BlockId, TimestampMs};
+use model::{BlockId, SharedSort as _, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS, can_be_reduced};
 
@@ -67,7 +67,7 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
     let until_ms = now_ms.min(newest_ms);
     let is_active = |entry: &&BlockEntry| entry.state == BlockState::Active;
     let mut blocks: Vec<&BlockEntry> = catalogue.iter().map(AsRef::as_ref).filter(is_active).collect();
-    blocks.sort_by_key(|entry| (entry.meta.range.end, entry.meta.id));
+    blocks.sort_shared_by_key(|entry| (entry.meta.range.end, entry.meta.id));
     let mut expired = ExpiredBlocks::default();
     let mut kept = Vec::new();
     for entry in blocks {

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use model::{LabelSet, TimestampMs};
+use model::{LabelSet, SharedSort as _, TimestampMs};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
 
 use crate::ApiError;
@@ -148,7 +148,7 @@ async fn evaluate(
 fn rank(expr: &Expr, part: SeriesPart, mut moved: Vec<Moved>, limit: usize) -> Ranked {
     let series = moved.len();
     moved.retain(|one| one.change() != 0.0 && one.change().is_finite());
-    moved.sort_by(|a, b| {
+    moved.sort_shared_by(|a, b| {
         let by_size = b.change().abs().partial_cmp(&a.change().abs()).unwrap_or(Ordering::Equal);
         by_size.then_with(|| a.labels.cmp(&b.labels))
     });
@@ -175,7 +175,7 @@ fn shared_labels(expr: &Expr, part: SeriesPart, moved: &[Moved], series: usize) 
     }
     let lead = |(change, count): (f64, usize)| change / total - count as f64 / series as f64;
     let mut found: Vec<_> = found.into_iter().filter(|(_, sums)| lead(*sums) >= LEAD_MIN).collect();
-    found.sort_by(|(a, of_a), (b, of_b)| {
+    found.sort_shared_by(|(a, of_a), (b, of_b)| {
         lead(*of_b).partial_cmp(&lead(*of_a)).unwrap_or(Ordering::Equal).then_with(|| a.cmp(b))
     });
     let shared = |((name, value), (change, series)): ((&str, &str), (f64, usize))| {

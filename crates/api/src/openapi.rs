@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::routing::{MethodRouter, get};
 use http::header;
+use model::InsertAll as _;
 use serde_json::{Map, Value, json};
 
 use crate::query_api::QueryApi;
@@ -289,7 +290,7 @@ pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
 
 fn document(external_url: &str) -> Value {
     let paths: Map<String, Value> =
-        ENDPOINTS.iter().map(|endpoint| (endpoint.path.to_owned(), path(endpoint))).collect();
+        ENDPOINTS.iter().map(|endpoint| (endpoint.path.to_owned(), path(endpoint))).insert_all();
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -318,7 +319,7 @@ fn path(endpoint: &Endpoint) -> Value {
         Methods::Changes => &["post", "put"],
     };
     let mut item: Map<String, Value> =
-        methods.iter().map(|method| ((*method).to_owned(), operation(endpoint, method))).collect();
+        methods.iter().map(|method| ((*method).to_owned(), operation(endpoint, method))).insert_all();
     let in_path = endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path: Vec<Value> = in_path
         .map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "minLength": 1}}))
@@ -355,8 +356,11 @@ fn operation(endpoint: &Endpoint, method: &str) -> Value {
         let parameter = |(name, kind, required): &(&str, Kind, bool)| json!({"name": name, "in": "query", "required": required, "schema": schema(*kind)});
         operation["parameters"] = endpoint.parameters.iter().map(parameter).collect();
     } else if !endpoint.parameters.is_empty() {
-        let properties: Map<String, Value> =
-            endpoint.parameters.iter().map(|(name, kind, _)| ((*name).to_owned(), schema(*kind))).collect();
+        let properties: Map<String, Value> = endpoint
+            .parameters
+            .iter()
+            .map(|(name, kind, _)| ((*name).to_owned(), schema(*kind)))
+            .insert_all();
         let required: Vec<&str> =
             endpoint.parameters.iter().filter(|(_, _, required)| *required).map(|(name, ..)| *name).collect();
         let form = json!({"type": "object", "properties": properties, "required": required});

@@ -18,6 +18,7 @@ mod tree;
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
+use model::SharedSort as _;
 use model::labels::quote;
 
 pub use self::inhibition::InhibitRule;
@@ -136,7 +137,7 @@ impl WrittenMatchers {
             }
             matchers.extend(parsed.matchers);
         }
-        matchers.sort();
+        matchers.sort_shared();
         matchers
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::NodeId;
+use model::{InsertAll as _, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -155,7 +155,7 @@ fn followers_of(
         let disk_is_full = follower_reports.disk_is_full(*node);
         (NodeId(*node), FollowerStatus { matched_index, silence, disk_is_full })
     };
-    matched.map(status).collect()
+    matched.map(status).insert_all()
 }
 
 impl RaftGroup {

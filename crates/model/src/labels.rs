@@ -62,8 +62,11 @@ impl LabelSet {
 
     /// Builds a set from pairs in any order; later pairs win over earlier ones of the same name, empty values remove.
     pub fn from_pairs<N: Into<String>, V: Into<String>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        let mut labels: Vec<(String, String)> =
-            pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        Self::from_owned_pairs(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    // Not generic, so that the sort is compiled once.
+    fn from_owned_pairs(mut labels: Vec<(String, String)>) -> Self {
         // The sort is stable, so the last pair of each name stays last.
         labels.sort_by(|a, b| a.0.cmp(&b.0));
         let is_last = |at: usize| labels.get(at + 1).is_none_or(|next| next.0 != labels[at].0);

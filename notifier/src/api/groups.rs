@@ -7,6 +7,7 @@ use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
 use axum::response::Response;
+use model::InsertAll as _;
 use serde_json::{Value, json};
 
 use super::alerts::AlertFilter;
@@ -66,7 +67,7 @@ fn groups(
             shown_alert(look.alerts[*place], hidden, &group.muted_by, &receivers[place])
         });
         let labels: TextMap =
-            group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+            group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all();
         json!({
             "alerts": shown.collect::<Vec<_>>(),
             "labels": labels,

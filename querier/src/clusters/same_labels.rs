@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
+use model::{ErrorKind, LabelSet, Samples, SharedSort as _, TimeRange, TimestampMs};
 use selection::{
     ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series,
 };
@@ -192,7 +192,7 @@ fn as_one(
         memory.grow(samples.len() as u64 * SAMPLE_BYTES)?;
         replicas.push(samples);
     }
-    replicas.sort_by_key(|samples| samples.timestamps.first().copied());
+    replicas.sort_shared_by_key(|samples| samples.timestamps.first().copied());
     let mut samples = merge_replicas(replicas, ReplicaDedup::Penalty, kind);
     // Another cluster continues from there; a copy that itself continues another must keep its beginning.
     let is_first = times.start <= range.start && times.end < range.end;

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{try_join, try_join_all};
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{
+    ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, SharedSort as _, TimeRange,
+};
 use promql::Engine;
 use proto::clusters::{CardinalityRequest, ExemplarsRequest, LabelsRequest, MetadataRequest, Scope};
 use proto::convert::{cardinality_from_wire, exemplars_from_wire, matchers_to_wire, metadata_from_wire};
@@ -384,7 +386,7 @@ impl Queryable for GlobalView {
             found.values.extend(part.values);
             found.warnings.extend(part.warnings);
         }
-        found.values.sort_by(|a, b| a.labels.cmp(&b.labels));
+        found.values.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
         Ok(found)
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::try_join;
-use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{InsertAll as _, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
 use selection::{SelectOnlyStorage, SeriesSelector as _};
 use storage::{
     ClusterLabels, ClusterRead, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse, QueryMemory,
@@ -48,7 +48,7 @@ impl FragmentEvaluator for SamplesOnly {
 fn labels_beside(clusters: &[SeriesPartition], stores: &[LabelSet]) -> Option<ClusterLabels> {
     let values = |name: &str| stores.iter().map(|set| set.get(name).to_owned()).collect::<BTreeSet<_>>();
     let names = clusters.first()?.cluster.as_ref()?.keys();
-    let labels: ClusterLabels = names.map(|name| (name.clone(), values(name))).collect();
+    let labels: ClusterLabels = names.map(|name| (name.clone(), values(name))).insert_all();
     let differs = |(name, theirs): (&String, &BTreeSet<String>)| {
         labels.get(name).is_some_and(|ours| ours.is_disjoint(theirs))
     };

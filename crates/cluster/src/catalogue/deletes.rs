@@ -3,7 +3,7 @@
 //! Invariant: every block in the catalogue, even a tombstoned one, has a note for each request that deletes any of its
 //! samples. So readers at any version since the request omit them.
 
-use model::TimestampMs;
+use model::{InsertAll as _, SharedSort as _, TimestampMs};
 
 use super::*;
 use crate::delete::{
@@ -16,7 +16,7 @@ impl Catalogue {
     /// Returns the requests that concern, or will concern, some block, oldest first.
     pub fn deletes(&self) -> impl Iterator<Item = &DeleteRequest> {
         let mut requests: Vec<&DeleteRequest> = self.deletes.values().collect();
-        requests.sort_by_key(|request| (request.at_ms, request.order.id));
+        requests.sort_shared_by_key(|request| (request.at_ms, request.order.id));
         requests.into_iter()
     }
 
@@ -81,7 +81,7 @@ impl Catalogue {
         let awaited = shards.iter().filter(unpublished);
         let awaits = awaited.filter_map(|taken| Some((taken.shard, (taken.index, taken.frozen_until_ms?))));
         let id = order.id;
-        let request = DeleteRequest { awaits: awaits.collect(), order, at_ms, clean: false };
+        let request = DeleteRequest { awaits: awaits.insert_all(), order, at_ms, clean: false };
         self.deletes.insert(id, request);
         for taken in shards {
             let index = self.deleted_until_index.entry(taken.shard).or_default();
@@ -134,7 +134,7 @@ impl Catalogue {
     /// Returns the deletes that a job must apply to each of its current inputs.
     pub(crate) fn deletes_of_inputs(&self, order: &JobOrder) -> BTreeMap<BlockId, BTreeSet<DeleteId>> {
         let noted = |id: &BlockId| {
-            let deletes: BTreeSet<DeleteId> = self.blocks.get(id)?.deletes.keys().copied().collect();
+            let deletes: BTreeSet<DeleteId> = self.blocks.get(id)?.deletes.keys().copied().insert_all();
             (!deletes.is_empty()).then_some((*id, deletes))
         };
         order.inputs.iter().filter_map(noted).collect()

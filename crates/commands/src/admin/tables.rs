@@ -4,6 +4,7 @@ use std::io::Write;
 
 use api::{ClusterStatus, MemberStatus, ReplicaStatus, ShardStatus};
 use cluster::ClusterLevel;
+use model::InsertAll as _;
 use serde_json::{Map, Value};
 
 use crate::cli::OutputFormat;
@@ -31,7 +32,7 @@ impl AdminTable {
         let key = |name: &&str| name.to_lowercase().replace(' ', "_");
         let value =
             |cell: &String| cell.parse::<u64>().map_or_else(|_| Value::from(cell.as_str()), Value::from);
-        let object = |row: &Vec<String>| self.heading.iter().map(key).zip(row.iter().map(value)).collect();
+        let object = |row: &Vec<String>| self.heading.iter().map(key).zip(row.iter().map(value)).insert_all();
         self.rows.iter().map(object).collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ImportUnit;
-use model::{BlockRange, LabelSet};
+use model::{BlockRange, InsertAll as _, LabelSet};
 use tsdb::TsdbMeta;
 
 /// How many sets of external labels an error lists.
@@ -86,7 +86,8 @@ impl AddedLabels {
         if self.0.is_empty() {
             return labels.clone();
         }
-        let mut pairs: BTreeMap<&str, &str> = self.0.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
+        let mut pairs: BTreeMap<&str, &str> =
+            self.0.iter().map(|(n, v)| (n.as_str(), v.as_str())).insert_all();
         pairs.extend(labels.iter());
         LabelSet::from_sorted(pairs).expect("sorted by the map, unique and without empty values")
     }

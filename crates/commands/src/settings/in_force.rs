@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use model::InsertAll as _;
 use model::time::format_duration_ms;
 
 use super::ProcessSettings;
@@ -40,6 +41,6 @@ impl ProcessSettings {
             ("web.route-prefix", route_prefix.to_owned()),
         ];
         let known = known.into_iter().map(|(name, value)| (name.to_owned(), value));
-        self.flags.clone().into_iter().chain(known).collect()
+        self.flags.clone().into_iter().chain(known).insert_all()
     }
 }

@@ -10,6 +10,7 @@ mod webhook;
 
 use std::collections::{BTreeMap, HashSet};
 
+use model::InsertAll as _;
 use model::labels::quote;
 
 pub use self::chat::{
@@ -118,7 +119,7 @@ pub(super) fn build_all(
             faults.at(&place.key("name"), &name, message);
         }
         let mut labels: BTreeMap<String, String> =
-            raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).collect();
+            raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).insert_all();
         if let Some(other) = labels.insert("name".to_owned(), name.value.clone())
             && other != name.value
         {

@@ -8,6 +8,8 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
+use model::{InsertAll as _, SharedSort as _};
+
 use self::keys::{ShownKey, ShownValue};
 use self::yaml::YamlOutput;
 use super::{AlertMatcher, YamlTree, intervals, parse_matchers};
@@ -153,7 +155,7 @@ fn hidden(values: &Values) -> Values {
         };
         (key.clone(), shown)
     };
-    values.iter().map(hide).collect()
+    values.iter().map(hide).insert_all()
 }
 
 /// Hides the passwords of URLs at any depth in the value of a key.
@@ -188,6 +190,6 @@ fn matchers(given: &YamlTree) -> Vec<YamlOutput> {
         _ => Vec::new(),
     };
     let mut all: Vec<AlertMatcher> = texts.iter().flat_map(parse).collect();
-    all.sort();
+    all.sort_shared();
     all.iter().map(|matcher| YamlOutput::text(&matcher.to_string())).collect()
 }

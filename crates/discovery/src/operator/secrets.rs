@@ -6,6 +6,7 @@ use std::collections::btree_map::Entry;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
+use model::InsertAll as _;
 use serde_json::Value;
 
 use crate::kubernetes::{KubernetesCluster, in_time, reason};
@@ -97,7 +98,7 @@ async fn read(cluster: &KubernetesCluster, (store, namespace, name): &(TextStore
             let data = secret.map_err(|error| format!("secret {name:?}: {}", reason(&error)))?.data;
             let text =
                 |(key, bytes): (String, ByteString)| (key, String::from_utf8_lossy(&bytes.0).into_owned());
-            Ok(data.unwrap_or_default().into_iter().map(text).collect())
+            Ok(data.unwrap_or_default().into_iter().map(text).insert_all())
         }
         TextStore::ConfigMap => {
             let map = in_time(Api::<ConfigMap>::namespaced(client, namespace).get(name)).await;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use model::SharedSort as _;
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
 use super::workers::on_workers;
@@ -219,7 +220,7 @@ impl QueryRun<'_> {
         }
         // The series and samples that other processes read are known only now.
         self.budget.within_cost(stats.series, stats.samples_read)?;
-        warnings.sort();
+        warnings.sort_shared();
         warnings.dedup();
         let (notes, infos) = annotations.into_texts(text, engine.config.annotations_max);
         warnings.extend(notes);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::InsertAll as _;
 use model::labels::quote;
 
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, defaults, text, text_or};
@@ -211,7 +212,12 @@ impl IntegrationContext<'_, '_> {
                 message: default(raw.message, "message"),
                 description: default(raw.description, "description"),
                 source: default(raw.source, "source"),
-                details: raw.details.into_iter().flatten().map(|(name, text)| (name, text.value)).collect(),
+                details: raw
+                    .details
+                    .into_iter()
+                    .flatten()
+                    .map(|(name, text)| (name, text.value))
+                    .insert_all(),
                 entity: text(raw.entity),
                 responders: responders.into_iter().map(|(place, raw)| self.responder(raw, &place)).collect(),
                 actions: text(raw.actions),
