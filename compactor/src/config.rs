@@ -24,7 +24,7 @@ pub struct CompactorConfig {
     /// Pause between retention rounds, and before a failed merge is retried.
     pub interval: Duration,
     /// Directory for the output of a merge until it is uploaded, in an anonymous file; created if missing.
-    /// Needs space for the largest block.
+    /// Needs space for the largest block and one of its row groups.
     pub spool_dir: PathBuf,
     /// Maximum size of a block; larger merges are split.
     pub split: SplitLimits,

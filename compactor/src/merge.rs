@@ -17,14 +17,13 @@
 use std::sync::Arc;
 
 use block::{
-    BlockError, BlockReader, DownsampleSpec, MergeOutput, MergedBlock, ObjectStoreReader, RangeReader,
-    SplitLimits,
+    BlockError, DownsampleSpec, MergeOutput, MergedBlock, ObjectStoreReader, RangeReader, SplitLimits,
+    StoredBlock,
 };
 use cluster::{
     BadBlock, BlockState, Catalogue, ControlCommand, ControlResponse, ControlState, DownsamplingOrder,
     JobDelete, JobId, JobOrder, StateError,
 };
-use futures::{StreamExt, TryStreamExt, stream};
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, SortRange, TimestampMs};
 use session::{ClusterSession, LiveMembership, SessionError};
 use tokio_util::sync::CancellationToken;
@@ -35,8 +34,6 @@ use crate::metrics::MergeMetrics;
 use crate::plan::{MergeRules, downsamplings, merges, rewrites};
 use crate::{CompactorConfig, CompactorError};
 
-/// Maximum number of inputs that are opened concurrently.
-const OPENS_MAX: usize = 4;
 /// Maximum number of failed jobs that are skipped until the next interval; beyond that, the worker pauses.
 const FAILED_MAX: usize = 100;
 
@@ -262,17 +259,8 @@ impl MergeWorker {
     ) -> Result<MergedBlock, CompactorError> {
         let reader = self.reader();
         let resolution_ms = inputs.first().map_or(0, |input| input.resolution_ms);
-        let open = |meta: BlockMeta| {
-            let reader = Arc::clone(&reader);
-            async move {
-                let block = meta.id;
-                let opened = BlockReader::open(reader, meta).await;
-                opened.map_err(|source| BlockError::Input { block, source: Box::new(source) })
-            }
-        };
-        let opened = stream::iter(inputs.into_iter().map(open)).buffered(OPENS_MAX).try_collect::<Vec<_>>();
-        let fault = |source| CompactorError::Merge { job: claim.job, source };
-        let inputs = opened.await.map_err(fault)?;
+        let stored = |meta| StoredBlock { reader: Arc::clone(&reader), meta };
+        let inputs: Vec<StoredBlock> = inputs.into_iter().map(stored).collect();
         let erase = Arc::new(JobErase::new(&self.session.state(), &claim.deletes, resolution_ms)?);
         let dir = &self.config.spool_dir;
         let made = match claim.order.downsample {
@@ -282,7 +270,7 @@ impl MergeWorker {
                 block::downsample(output, slotting, inputs, erase, dir).await
             }
         };
-        made.map_err(fault)
+        made.map_err(|source| CompactorError::Merge { job: claim.job, source })
     }
 
     /// Uploads one output, unless the membership of the claim has ended.

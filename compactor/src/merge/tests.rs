@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::tests::control::{CLUSTER, CONTROL_ADDRESS, MemControl};
 use ::tests::s3::{ACCESS_KEY, BUCKET, MemS3, REGION, SECRET_KEY};
-use block::{BlockInput, BlockSpec, ObjectStoreConfig, S3Config, S3Credentials, S3Options};
+use block::{BlockInput, BlockReader, BlockSpec, ObjectStoreConfig, S3Config, S3Credentials, S3Options};
 use cluster::MemberRole;
 use model::{BlockRange, LabelSet, Samples, ShardId, TimeRange};
 use object_store::ObjectStore;

@@ -165,7 +165,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let windows = [spec.range.start, spec.range.end];
     let mut hash = RowsHash::default();
     rows.iter().for_each(|row| hash.push(&table.label_set(*row as usize)));
-    let identity = identity(spec, &windows, &facts, hash.finish());
+    let identity = identity(spec, &windows, facts.iter(), hash.finish());
     let mut fault = None;
     let taken = rows.iter().map_while(|row| match values.take(*row) {
         Ok(value) => Some(vec![value]),
@@ -178,7 +178,7 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     // never touched.
     let columns = layout::chunk_columns(0, 1);
     let sink = sink(values_bytes);
-    let written = chunks::write(sink, spec.level, &columns, taken, || identity.key_values());
+    let written = chunks::write(sink, io::empty(), spec.level, &columns, taken, || identity.key_values());
     if let Some(error) = fault {
         return Err(not_spooled(error));
     }
@@ -190,13 +190,14 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
 }
 
 /// Returns the description of the block that both files carry, from the facts of all its rows.
-pub(crate) fn identity<'a>(
+pub(crate) fn identity<'a, 'f>(
     spec: &'a BlockSpec,
     windows: &'a [TimestampMs],
-    facts: &[SeriesRow],
+    facts: impl ExactSizeIterator<Item = &'f SeriesRow>,
     rows_xxh3: u128,
 ) -> BlockIdentity<'a> {
-    let samples = facts.iter().map(|row| row.samples as u64).sum();
+    let series = facts.len() as u64;
+    let samples = facts.map(|row| row.samples as u64).sum();
     BlockIdentity {
         id: spec.id,
         shard: spec.shard,
@@ -208,7 +209,7 @@ pub(crate) fn identity<'a>(
         sort_range: &spec.sort_range,
         external_labels: &spec.external_labels,
         windows,
-        stats: BlockStats { series: facts.len() as u64, samples },
+        stats: BlockStats { series, samples },
         rows_xxh3,
     }
 }
@@ -375,16 +376,16 @@ pub(crate) fn kinds(samples: &Samples) -> i32 {
 
 /// Hashes the labels of all rows in row order, each after its length.
 #[derive(Default)]
-struct RowsHash(Xxh3);
+pub(crate) struct RowsHash(Xxh3);
 
 impl RowsHash {
-    fn push(&mut self, labels: &LabelSet) {
+    pub(crate) fn push(&mut self, labels: &LabelSet) {
         let labels = labels.as_bytes();
         self.0.update(&(labels.len() as u64).to_le_bytes());
         self.0.update(labels);
     }
 
-    fn finish(&self) -> u128 {
+    pub(crate) fn finish(&self) -> u128 {
         self.0.digest128()
     }
 }

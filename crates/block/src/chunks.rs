@@ -6,6 +6,7 @@
 mod merge;
 mod pages;
 mod value;
+mod waiting;
 mod write;
 
 pub(crate) use merge::{clip_chunks, merge_chunks};

@@ -52,7 +52,9 @@ pub use index::LabelLayout;
 pub use inspect::{BlockInspection, ColumnLayout, FileLayout, SectionLayout, inspect};
 pub use labels::BlockLabels;
 pub use layout::object_keys;
-pub use merge::{DownsampleSpec, MergeOutput, MergedBlock, SplitLimits, downsample, merge, split};
+pub use merge::{
+    DownsampleSpec, MergeInput, MergeOutput, MergedBlock, SplitLimits, StoredBlock, downsample, merge, split,
+};
 pub use place::ObjectPlace;
 pub use range::{ObjectStoreReader, RangeReader, coalesce, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};

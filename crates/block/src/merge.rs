@@ -1,17 +1,19 @@
 //! Merges or downsamples blocks of one shard into one, streaming; or only a range of their series, when all would be
 //! too much for one block ([`split()`]).
 //!
-//! 1. Labels of all inputs, which their readers hold anyway, are joined and put in the order that the output has.
+//! 1. Inputs are opened in turn. The labels of each are joined with those before, and its index is freed. Then the
+//!    series are put in the order that the output has.
 //! 2. Rows are read in that order, a batch at a time, from all inputs at once, and handed to a writer on a blocking thread.
 //!    Inputs sort their rows by metric name first as the output does, so a batch touches few pages, hardly any twice.
 //! 3. The writer makes each row's chunks ([`crate::chunks::merge_chunks`]) and writes `chunks.parquet` to an
 //!    anonymous file, then `series.parquet` to memory.
-//!
 //! 4. Deleted samples are left out of each input; a series of which nothing remains is not written.
 //!
-//! Held at once: labels, three batches, one row group; never a whole input or output. Equal inputs give equal
+//! Held at once: the output's labels, and either the index of one large input or three batches. Equal inputs give equal
 //! bytes, in whatever order they are given. On equal timestamps the block with the lowest id wins.
 
+mod batches;
+mod input;
 mod rows;
 mod split;
 mod write;
@@ -23,26 +25,30 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{TryFutureExt, future};
 use model::{BlockId, BlockMeta, BlockRange, SortRange, TimeRange};
 use tokio::sync::mpsc;
 
+use crate::blocking::on_blocking_thread;
 use crate::build::BlockSpec;
 use crate::chunks::FileSink;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
-use crate::layout;
-use crate::reader::{BlockReader, RowColumns};
-use rows::OutputRows;
+use crate::layout::{self, ColumnContent};
+use crate::reader::RowColumns;
+use batches::{BATCHES_AHEAD_MAX, BatchReader, InputPages};
+use rows::RowJoiner;
 use write::MergeWork;
 
+pub use input::{MergeInput, StoredBlock};
 pub use split::{SplitLimits, split};
 
-/// About how much memory one batch takes.
-const BATCH_BYTES: u64 = 32 << 20;
-/// The memory that a row of an input takes in a batch besides its bytes: lists, counters and allocator overhead.
-const PART_BYTES: u64 = 200;
-/// How many batches wait for the writer.
-const BATCHES_WAITING_MAX: usize = 1;
+/// About how much memory one batch usually takes. With less, a merge waits for the store's latency.
+const BATCH_BYTES: u64 = 8 << 20;
+/// Maximum number of inputs that are open at once: opening a small one is mostly waiting for the store.
+const OPENS_MAX: u64 = 4;
+/// Several inputs are open at once only with at most this many rows together.
+const OPEN_ROWS_MAX: u64 = 256 << 10;
 
 /// A finished block in files, not uploaded yet: merged, or built by [`crate::build_in_files`].
 #[derive(Debug)]
@@ -81,7 +87,7 @@ pub struct MergeOutput {
     pub sort_range: SortRange,
 }
 
-/// Merges opened blocks of one shard into one block; `spool_dir` holds its samples until the merge ends.
+/// Merges blocks of one shard into one block; `spool_dir` holds its samples, and one row group more, until the merge ends.
 ///
 /// Samples that `erase` names are left out; when nothing remains, the output has no series. The range spans those of the
 /// inputs. Dropping the future stops the writer at the next batch.
@@ -94,7 +100,7 @@ pub struct MergeOutput {
 /// When there is no input.
 pub async fn merge(
     output: &MergeOutput,
-    inputs: Vec<BlockReader>,
+    inputs: Vec<impl MergeInput>,
     erase: Arc<dyn BlockDeletions>,
     spool_dir: &Path,
 ) -> Result<MergedBlock, BlockError> {
@@ -110,7 +116,7 @@ pub struct DownsampleSpec {
     pub window: BlockRange,
 }
 
-/// Downsamples opened blocks of one shard and resolution into one block; else as [`merge`].
+/// Downsamples blocks of one shard and resolution into one block; else as [`merge`].
 ///
 /// # Errors
 /// Fails like [`merge`]; [`BlockError::Unlike`] also when the blocks' slots do not make up those that are wanted.
@@ -120,13 +126,13 @@ pub struct DownsampleSpec {
 pub async fn downsample(
     output: &MergeOutput,
     slotting: DownsampleSpec,
-    inputs: Vec<BlockReader>,
+    inputs: Vec<impl MergeInput>,
     erase: Arc<dyn BlockDeletions>,
     spool_dir: &Path,
 ) -> Result<MergedBlock, BlockError> {
     let spec = spec(output, &inputs)?;
     let DownsampleSpec { resolution_ms, window } = slotting;
-    for input in inputs.iter().map(BlockReader::meta) {
+    for input in inputs.iter().map(MergeInput::meta) {
         let unlike = |reason| BlockError::Unlike { block: input.id, other: output.id, reason };
         let of_ms = input.resolution_ms;
         if resolution_ms <= of_ms || of_ms > 0 && resolution_ms % of_ms != 0 {
@@ -141,8 +147,8 @@ pub async fn downsample(
 }
 
 async fn write_in_batches(
-    spec: BlockSpec,
-    mut inputs: Vec<BlockReader>,
+    mut spec: BlockSpec,
+    mut inputs: Vec<impl MergeInput>,
     erase: Arc<dyn BlockDeletions>,
     spool_dir: &Path,
     batch_bytes: u64,
@@ -151,32 +157,65 @@ async fn write_in_batches(
     let fault =
         |e: &dyn std::fmt::Display| BlockError::Encode { file: layout::CHUNKS_FILE, reason: e.to_string() };
     let file = tempfile::tempfile_in(spool_dir).map_err(|e| fault(&e))?;
+    let spool = tempfile::tempfile_in(spool_dir).map_err(|e| fault(&e))?;
     let ended = |e: tokio::task::JoinError| fault(&e);
-    let shared = inputs.clone();
-    let erased = Arc::clone(&erase);
-    let part = spec.sort_range.clone();
-    let rows = tokio::task::spawn_blocking(move || OutputRows::join(&shared, &part, &*erased));
-    let rows = rows.await.map_err(ended)??;
-    let rows = Arc::new(rows);
-    let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
-    let ids: Vec<BlockId> = inputs.iter().map(|input| input.meta().id).collect();
     let of_ms = inputs[0].meta().resolution_ms;
+    let (joiner, inputs) = join(&mut spec, inputs, &erase).await?;
+    let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(ended)?;
     // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
-    let work = MergeWork { spec, inputs: ids, of_ms, erase };
-    let shared = Arc::clone(&rows);
-    let writer = tokio::task::spawn_blocking(move || work.write(&shared, receiver, file));
-    let read = feed(&inputs, &rows, time, sender, batch_bytes).await;
+    let work = MergeWork { spec, inputs: inputs.iter().map(|(id, _)| *id).collect(), of_ms, erase };
+    let reader = BatchReader { inputs, sources, contents: ColumnContent::of(of_ms), time, batch_bytes };
+    let (sender, receiver) = mpsc::channel(BATCHES_AHEAD_MAX);
+    let writer = tokio::task::spawn_blocking(move || work.write(rows, receiver, file, spool));
+    let read = reader.feed(sender).await;
     // The writer ends when its sender is gone; a read error is the root cause, so it comes first.
     let written = writer.await.map_err(ended)?;
     read?;
     written
 }
 
-/// Describes the output.
-fn spec(output: &MergeOutput, inputs: &[BlockReader]) -> Result<BlockSpec, BlockError> {
+/// Opens the inputs in turn, joins their rows, and adds their metadata to `spec`. Keeps only the pages of each.
+async fn join(
+    spec: &mut BlockSpec,
+    inputs: Vec<impl MergeInput>,
+    erase: &Arc<dyn BlockDeletions>,
+) -> Result<(RowJoiner, Vec<InputPages>), BlockError> {
+    let rows: Vec<u64> = inputs.iter().map(|input| input.meta().series).collect();
+    let all_rows = rows.iter().copied().fold(0, u64::saturating_add);
+    let all_rows = u32::try_from(all_rows).map_err(|_| BlockError::Encode {
+        file: layout::SERIES_FILE,
+        reason: format!("the inputs have {all_rows} rows, at most {} can be merged", u32::MAX),
+    })?;
+    let opens = (OPEN_ROWS_MAX / rows.into_iter().fold(1, u64::max)).clamp(1, OPENS_MAX);
+    let fault = |block| move |source| BlockError::Input { block, source: Box::new(source) };
+    let mut joiner = RowJoiner::new(all_rows);
+    let mut pages = Vec::with_capacity(inputs.len());
+    let mut inputs = inputs.into_iter().peekable();
+    while inputs.peek().is_some() {
+        let mut opening = Vec::new();
+        for input in inputs.by_ref().take(opens as usize) {
+            let block = input.meta().id;
+            opening.push(input.into_reader().map_err(fault(block)));
+        }
+        for reader in future::try_join_all(opening).await? {
+            let block = reader.meta().id;
+            let key = reader.meta().series_object.key.clone();
+            pages.push((block, reader.pages().clone()));
+            spec.metadata.extend_from_slice(reader.metadata());
+            let part = spec.sort_range.clone();
+            let erase = Arc::clone(erase);
+            let add = move || joiner.add(&reader, &part, &*erase).map(|()| joiner);
+            joiner = on_blocking_thread(&key, add).await.map_err(fault(block))?;
+        }
+    }
+    Ok((joiner, pages))
+}
+
+/// Describes the output, without the metadata of metric families: only opened inputs have that.
+fn spec(output: &MergeOutput, inputs: &[impl MergeInput]) -> Result<BlockSpec, BlockError> {
     let first = inputs.first().expect("there is something to merge").meta();
-    let metas = || inputs.iter().map(BlockReader::meta);
+    let metas = || inputs.iter().map(MergeInput::meta);
     for meta in metas() {
         let unlike = |reason| BlockError::Unlike { block: meta.id, other: first.id, reason };
         if meta.shard != first.shard {
@@ -202,75 +241,23 @@ fn spec(output: &MergeOutput, inputs: &[BlockReader]) -> Result<BlockSpec, Block
         resolution_ms: first.resolution_ms,
         sort_range: output.sort_range.clone(),
         external_labels: first.external_labels.clone(),
-        metadata: inputs.iter().flat_map(|input| input.metadata().iter().cloned()).collect(),
+        metadata: Vec::new(),
     })
-}
-
-/// Reads batch after batch for the writer, until all is read or the writer is gone.
-async fn feed(
-    inputs: &[BlockReader],
-    rows: &OutputRows,
-    time: TimeRange,
-    sender: mpsc::Sender<Vec<RowChunks>>,
-    batch_bytes: u64,
-) -> Result<(), BlockError> {
-    // Unpacked, a row takes more than its share of the object, about a byte per sample and more where bytes are incompressible.
-    let part_bytes = |input: &BlockReader| {
-        let meta = input.meta();
-        meta.chunks_object.size_bytes.max(meta.samples) / meta.series.max(1) + PART_BYTES
-    };
-    let part_bytes: Vec<u64> = inputs.iter().map(part_bytes).collect();
-    let mut next = 0;
-    while next < rows.len() {
-        let mut end = next;
-        let mut bytes = 0;
-        while end < rows.len() && bytes < batch_bytes {
-            bytes += rows.sources(end).iter().map(|source| part_bytes[source.input as usize]).sum::<u64>();
-            end += 1;
-        }
-        let batch = read_batch(inputs, rows, time, next..end).await?;
-        if sender.send(batch).await.is_err() {
-            return Ok(());
-        }
-        next = end;
-    }
-    Ok(())
-}
-
-/// Reads the chunks of some rows of the output from all inputs.
-async fn read_batch(
-    inputs: &[BlockReader],
-    rows: &OutputRows,
-    time: TimeRange,
-    range: Range<usize>,
-) -> Result<Vec<RowChunks>, BlockError> {
-    let read = inputs.iter().enumerate().map(|(number, input)| {
-        let sources = range.clone().flat_map(|row| rows.sources(row));
-        let mut wanted: Vec<u32> =
-            sources.filter(|source| source.input as usize == number).map(|source| source.row).collect();
-        wanted.sort_unstable();
-        async move {
-            let fault = |source| BlockError::Input { block: input.meta().id, source: Box::new(source) };
-            input.read_rows(wanted, time).await.map_err(fault)
-        }
-    });
-    let mut read = futures::future::try_join_all(read).await?;
-    let mut take = |source: &rows::SourceRow| {
-        let rows = &mut read[source.input as usize];
-        let at = rows.binary_search_by_key(&source.row, |(row, _)| *row).expect("every wanted row was read");
-        (source.input, std::mem::take(&mut rows[at].1))
-    };
-    Ok(range.map(|row| rows.sources(row).iter().map(&mut take).collect()).collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
     use model::{LabelSet, Samples, ShardId, TimestampMs};
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
 
     use super::*;
-    use crate::{BlockInput, NoDeletions, ObjectStoreReader, build as build_block, upload};
+    use crate::{
+        BlockInput, BlockReader, NoDeletions, ObjectStoreReader, RangeReader, build as build_block, upload,
+    };
 
     /// Opens a block whose rows have another order than its neighbour's: which label has fewer values differs.
     async fn block(store: &Arc<dyn ObjectStore>, number: i64) -> BlockReader {
@@ -319,5 +306,57 @@ mod tests {
             let batched = write_in_batches(spec, inputs.clone(), nothing(), &dir, batch_bytes).await;
             assert_eq!(batched.expect("undamaged").meta, whole, "{batch_bytes}");
         }
+    }
+
+    /// Counts the reads from a store.
+    struct CountingReader(ObjectStoreReader, AtomicUsize);
+
+    #[async_trait::async_trait]
+    impl RangeReader for CountingReader {
+        async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError> {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            self.0.read(key, range).await
+        }
+    }
+
+    #[tokio::test]
+    async fn a_batch_grows_rather_than_read_a_page_again() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let meta = block(&store, 1).await.meta().clone();
+        let output = MergeOutput { id: BlockId(9), level: 2, sort_range: SortRange::ALL };
+        let reader = Arc::new(CountingReader(ObjectStoreReader::new(store), AtomicUsize::new(0)));
+        let inputs = vec![StoredBlock { reader: reader.clone(), meta }];
+        let spec = spec(&output, &inputs).expect("one block");
+        // The block's only page has 50 rows, and five of them fill a batch that has not grown.
+        let dir = std::env::temp_dir();
+        write_in_batches(spec, inputs, Arc::new(NoDeletions), &dir, 1000).await.expect("undamaged");
+        assert_eq!(
+            reader.1.load(Ordering::Relaxed),
+            2 + 3,
+            "two reads open the block, and each batch has one"
+        );
+    }
+
+    #[tokio::test]
+    async fn stored_blocks_merge_like_opened_ones_and_a_missing_one_is_named() {
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
+        let mut opened = Vec::new();
+        let mut stored = Vec::new();
+        for number in (1..2 * OPENS_MAX as i64).rev() {
+            let input = block(&store, number).await;
+            stored.push(StoredBlock { reader: reader.clone(), meta: input.meta().clone() });
+            opened.push(input);
+        }
+        let dir = std::env::temp_dir();
+        let output = MergeOutput { id: BlockId(99), level: 2, sort_range: SortRange::ALL };
+        let expected = merge(&output, opened, Arc::new(NoDeletions), &dir).await.expect("undamaged");
+        // Boxed, so that the future must be `Send`, as the compactor's worker needs it.
+        let merged = merge(&output, stored.clone(), Arc::new(NoDeletions), &dir).boxed().await;
+        assert_eq!(merged.expect("undamaged").meta, expected.meta);
+        let missing = stored[0].meta.clone();
+        crate::delete(&*store, &missing).await.expect("the store answers");
+        let error = merge(&output, stored, Arc::new(NoDeletions), &dir).await.expect_err("one is missing");
+        assert!(matches!(error, BlockError::Input { block, .. } if block == missing.id), "{error}");
     }
 }

@@ -5,8 +5,6 @@
 //! values first. An absent label sorts before every value. With the alphabetical order a query for one namespace of one
 //! metric would touch most of the metric's pages.
 
-use std::borrow::Borrow;
-
 use hashbrown::{HashSet, HashTable};
 use model::labels::METRIC_NAME;
 use model::{LabelSet, SharedSort as _};
@@ -152,9 +150,10 @@ impl LabelTableBuilder {
 
 impl LabelTable {
     /// Numbers the labels of series.
-    pub(crate) fn new(series: impl Iterator<Item = impl Borrow<LabelSet>>) -> Self {
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn new<'a>(series: impl Iterator<Item = &'a LabelSet>) -> Self {
         let mut builder = LabelTableBuilder::default();
-        series.for_each(|labels| builder.push(labels.borrow()));
+        series.for_each(|labels| builder.push(labels));
         builder.finish()
     }
 
@@ -251,6 +250,50 @@ impl LabelTable {
         (rows, twins)
     }
 
+    /// Removes the labels of all other series, and the names and values that only those had. Series keep their
+    /// positions; names and values do not.
+    pub(crate) fn keep_only(&mut self, series: &[u32]) {
+        let mut is_kept = vec![false; self.len()];
+        series.iter().for_each(|series| is_kept[*series as usize] = true);
+        let mut start = 0;
+        let mut kept_cells = 0;
+        for (end, is_kept) in self.starts[1..].iter_mut().zip(is_kept) {
+            if is_kept {
+                self.cells.copy_within(start..*end, kept_cells);
+                kept_cells += *end - start;
+            }
+            start = std::mem::replace(end, kept_cells);
+        }
+        self.cells.truncate(kept_cells);
+        self.remove_unused_pairs();
+    }
+
+    fn remove_unused_pairs(&mut self) {
+        let mut is_used = vec![false; self.pairs.len()];
+        self.cells.iter().for_each(|pair| is_used[*pair as usize] = true);
+        let mut positions = Vec::with_capacity(self.pairs.len());
+        self.pairs.clear();
+        for (text, mut values) in
+            std::mem::take(&mut self.names).into_iter().zip(std::mem::take(&mut self.values))
+        {
+            let name = self.names.len() as u32;
+            let first = self.pairs.len();
+            values.retain(|_| {
+                let is_used = is_used[positions.len()];
+                positions.push(self.pairs.len() as u32);
+                if is_used {
+                    self.pairs.push(LabelCell { name, value: (self.pairs.len() - first) as u32 });
+                }
+                is_used
+            });
+            if !values.is_empty() {
+                self.names.push(text);
+                self.values.push(values);
+            }
+        }
+        self.cells.iter_mut().for_each(|pair| *pair = positions[*pair as usize]);
+    }
+
     /// Orders the pairs by name, in the order given, and then by value; and sorts the cells of each series.
     fn renumber(&mut self, names: &[u32]) {
         let mut firsts = vec![0; self.names.len()];
@@ -272,6 +315,8 @@ impl LabelTable {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn sorted(series: &[LabelSet]) -> Vec<String> {
@@ -330,5 +375,27 @@ mod tests {
         let series = [twin.clone(), LabelSet::from_pairs([("a", "2")]), twin];
         let mut table = LabelTable::new(series.iter());
         assert_eq!(table.rows(&table.sort_labels()).1, Some((0, 2)));
+    }
+
+    proptest! {
+        #[test]
+        fn a_table_that_keeps_some_series_is_like_one_made_of_them(
+            series in prop::collection::vec(
+                (prop::collection::vec(("[a-d]", "[w-z]"), 0..4).prop_map(LabelSet::from_pairs), any::<bool>()),
+                0..10,
+            )
+        ) {
+            let kept: Vec<u32> = (0..series.len() as u32).filter(|at| series[*at as usize].1).collect();
+            let expected = LabelTable::new(kept.iter().map(|at| &series[*at as usize].0));
+            let mut table = LabelTable::new(series.iter().map(|(labels, _)| labels));
+            table.keep_only(&kept);
+            for (position, at) in kept.iter().enumerate() {
+                prop_assert_eq!(table.pairs_of(*at as usize), expected.pairs_of(position));
+            }
+            prop_assert_eq!(table.names, expected.names);
+            prop_assert_eq!(table.values, expected.values);
+            prop_assert_eq!(table.pairs, expected.pairs);
+            prop_assert_eq!(table.cells, expected.cells);
+        }
     }
 }

@@ -8,6 +8,7 @@
 //! error names the location; only that part is lost.
 
 mod open_block;
+mod page_reader;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory};
 
 pub(crate) use self::open_block::OpenBlock;
-use self::open_block::{Fetch, SelectPlan, fetches};
+use self::open_block::SelectPlan;
+pub(crate) use self::page_reader::PageReader;
 use crate::blocking;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
@@ -67,7 +69,7 @@ pub struct SelectLimits {
 /// An opened block: its series in memory, its samples in the store. Cheap to clone.
 #[derive(Clone)]
 pub struct BlockReader {
-    reader: Arc<dyn RangeReader>,
+    pages: PageReader,
     block: Arc<OpenBlock>,
 }
 
@@ -99,7 +101,8 @@ impl BlockReader {
             }
             read => read?,
         };
-        Ok(Self { reader, block: Arc::new(block) })
+        let pages = PageReader { reader, table: Arc::clone(&block.pages) };
+        Ok(Self { pages, block: Arc::new(block) })
     }
 
     /// Returns the block's entry in the catalogue.
@@ -174,7 +177,7 @@ impl BlockReader {
         let SelectPlan { labels, fetches, mut held } =
             blocking::run(WorkSize::small_if(is_small), key, plan).await?;
         let fetches = stream::iter(fetches).map(|(fetch, mut held)| async move {
-            let rows = self.fetch(fetch, range).await?;
+            let rows = self.pages.fetch(fetch, range).await?;
             held.resize(rows.iter().map(|(.., chunks)| chunks_bytes(chunks)).sum())?;
             Ok::<_, BlockError>((rows, held))
         });
@@ -198,17 +201,8 @@ impl BlockReader {
         blocking::run(WorkSize::small_if(is_small), key, sort).await
     }
 
-    /// Returns the chunks of some rows, which ascend, that overlap a range, in row order and grouped by
-    /// content. Cancel-safe.
-    pub(crate) async fn read_rows(
-        &self,
-        rows: Vec<u32>,
-        range: TimeRange,
-    ) -> Result<Vec<(u32, RowColumns)>, BlockError> {
-        let contents = ColumnContent::of(self.block.meta.resolution_ms);
-        let fetches = fetches(self.block.pages.pages_of(rows, contents, &range));
-        let fetches = stream::iter(fetches).map(|fetch| self.fetch(fetch, range));
-        Ok(by_row(fetches.buffer_unordered(READS_IN_FLIGHT_MAX).try_collect().await?))
+    pub(crate) fn pages(&self) -> &PageReader {
+        &self.pages
     }
 
     pub(crate) fn opened(&self) -> &Arc<OpenBlock> {
@@ -237,37 +231,7 @@ impl BlockReader {
         };
         let Some(page) = page.cloned() else { return Ok(()) };
         let rows = page.rows.clone().collect();
-        self.fetch(vec![(page, rows)], TimeRange::ALL).await.map(drop)
-    }
-
-    /// Reads some pages; once more when one of them is damaged.
-    async fn fetch(&self, fetch: Fetch, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
-        let fetch = Arc::new(fetch);
-        match self.fetch_once(Arc::clone(&fetch), range).await {
-            Err(error) if error.kind() == ErrorKind::Corrupt => {
-                for (page, _) in &*fetch {
-                    self.reader.forget(&self.block.meta.chunks_object.key, page.bytes.clone()).await;
-                }
-                self.fetch_once(fetch, range).await
-            }
-            read => read,
-        }
-    }
-
-    async fn fetch_once(&self, fetch: Arc<Fetch>, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
-        let block = Arc::clone(&self.block);
-        let key = &self.block.meta.chunks_object.key;
-        let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
-        let parts = self.reader.read_parts(key, &ranges).await?;
-        let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
-        blocking::run(WorkSize::small_if(is_small), key, move || {
-            let mut rows = Vec::new();
-            for ((page, wanted), bytes) in fetch.iter().zip(parts) {
-                block.read_page(page, wanted, bytes, &range, &mut rows)?;
-            }
-            Ok(rows)
-        })
-        .await
+        self.pages.fetch(vec![(page, rows)], TimeRange::ALL).await.map(drop)
     }
 
     /// Returns the label sets of the selected series, ascending; with a limit the first this many. Omits series

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use block::{
-    BlockReader, BlockSpec, DownsampleSpec, MergeOutput, NoDeletions, ObjectStoreReader, SeriesInput, build,
+    BlockSpec, DownsampleSpec, MergeOutput, NoDeletions, ObjectStoreReader, SeriesInput, StoredBlock, build,
     downsample, merge, upload, upload_merged,
 };
 use chunk::ChunkError;
@@ -115,11 +115,9 @@ async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs:
     let began_cpu = cpu_seconds()?;
     let mut merged = Vec::new();
     for (number, group) in metas.chunks(inputs.max(1)).enumerate() {
-        let mut readers = Vec::new();
-        for meta in group {
-            let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
-            readers.push(BlockReader::open(reader, meta.clone()).await?);
-        }
+        let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
+        let stored = |meta: &BlockMeta| StoredBlock { reader: reader.clone(), meta: meta.clone() };
+        let inputs: Vec<StoredBlock> = group.iter().map(stored).collect();
         let end_ms = group.iter().map(|meta| meta.range.end.0).max().unwrap_or_default();
         let start_ms = group.iter().map(|meta| meta.range.start.0).min().unwrap_or_default();
         let (level, resolution_ms) = match made {
@@ -131,11 +129,11 @@ async fn run(dir: &Path, store: Arc<dyn ObjectStore>, made: MergeTarget, inputs:
         let output = MergeOutput { id, level, sort_range: model::SortRange::ALL };
         let erase = Arc::new(NoDeletions);
         let block = match made {
-            MergeTarget::Merged(_) => merge(&output, readers, erase, dir).await?,
+            MergeTarget::Merged(_) => merge(&output, inputs, erase, dir).await?,
             MergeTarget::Slots(_) => {
                 let slotting =
                     DownsampleSpec { resolution_ms, window: BlockRange::from_ms(start_ms, end_ms) };
-                downsample(&output, slotting, readers, erase, dir).await?
+                downsample(&output, slotting, inputs, erase, dir).await?
             }
         };
         upload_merged(&*store, &block).await?;

@@ -28,6 +28,15 @@ pub(crate) struct ColumnPage {
     pub(crate) bytes: Range<u64>,
     /// The checksum that its bytes must have.
     crc32c: u32,
+    /// About how large it is unpacked.
+    unpacked_bytes: u32,
+}
+
+impl ColumnPage {
+    /// Returns about how many bytes this many of its values take unpacked.
+    pub(crate) fn values_bytes(&self, values: usize) -> u64 {
+        u64::from(self.unpacked_bytes) * values as u64 / self.rows.len() as u64
+    }
 }
 
 /// All pages of one `chunks.parquet`.
@@ -79,6 +88,17 @@ impl PageTable {
         let columns =
             with_pages(columns, &metadata, &series.page_crcs, series.index.rows()).map_err(corrupt)?;
         Ok(Self { key: object.key.clone(), columns })
+    }
+
+    /// Returns the key of the object.
+    pub(crate) fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the pages that hold a row's values in the windows that overlap `range`.
+    pub(crate) fn pages_of_row(&self, row: u32, range: TimeRange) -> impl Iterator<Item = &ColumnPage> {
+        let columns = self.columns.iter().filter(move |column| column.range.overlaps(&range));
+        columns.map(move |column| &column.pages[column.pages.partition_point(|page| page.rows.end <= row)])
     }
 
     /// Returns the pages of some contents that hold the rows, which ascend, in the windows that overlap
@@ -228,6 +248,8 @@ fn with_pages(
                 .page_locations(number)
                 .ok_or_else(|| format!("row group {group_number} has no offset index"))?;
             let ends = locations.iter().skip(1).map(|next| next.first_row_index).chain([group.num_rows()]);
+            // The writer ends all pages at about the same unpacked size.
+            let unpacked_bytes = group.column(number).uncompressed_size() / locations.len().max(1) as i64;
             for (location, end) in locations.iter().zip(ends) {
                 let crc32c = *crcs.next().ok_or("more pages than checksums")?;
                 let row = |row: i64| u32::try_from(group_start + row).map_err(|e| e.to_string());
@@ -237,7 +259,9 @@ fn with_pages(
                 if rows.is_empty() {
                     return Err(format!("page {} has no rows", column.pages.len()));
                 }
-                column.pages.push(ColumnPage { column: number, rows, bytes: start..start + length, crc32c });
+                let bytes = start..start + length;
+                let unpacked_bytes = unpacked_bytes.clamp(length as i64, u32::MAX.into()) as u32;
+                column.pages.push(ColumnPage { column: number, rows, bytes, crc32c, unpacked_bytes });
             }
         }
         group_start += group.num_rows();

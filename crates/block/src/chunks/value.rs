@@ -67,6 +67,10 @@ pub(crate) fn decode_value(
     while !cursor.is_at_end() {
         let chunk = decode_chunk(window_start_ms, &mut cursor).map_err(|e| format!("chunk list {e}"))?;
         if chunk.start_ms <= range.end && range.start <= chunk.end_ms {
+            // Many values have one chunk, and a list's first growth would make room for four.
+            if cursor.is_at_end() {
+                chunks.reserve_exact(1);
+            }
             chunks.push(chunk);
         }
     }

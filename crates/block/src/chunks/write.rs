@@ -1,7 +1,7 @@
 //! Writes `chunks.parquet`: row groups of compressed pages, with a checksum per page.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -12,9 +12,10 @@ use parquet::data_type::{ByteArray, ByteArrayType};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{KeyValue, ParquetMetaData};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
-use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::types::Type;
 
+use super::waiting::WaitingColumns;
 use crate::error::BlockError;
 use crate::layout::{self, ChunksFacts};
 use crate::series::WrittenChunks;
@@ -77,24 +78,26 @@ impl<S: Write> Write for ChecksumSink<S> {
 /// Writes one value per row and column, in row order, to an empty sink; returns the sink and the facts that the other
 /// file records.
 ///
-/// Values of the first column are freed soon after they were taken, those of the others with their row group,
-/// and only one row group is held. The metadata is asked for after the last value.
+/// Values are freed soon after they were taken. Those of all columns but the first wait in `spool`, which needs room for
+/// one row group; with one column it is not used. The metadata is asked for after the last value.
 ///
 /// # Errors
-/// [`BlockError::Encode`] when the library or the sink refuses.
+/// [`BlockError::Encode`] when the library, the sink or the spool refuses.
 pub(crate) fn write<S: FileSink>(
     sink: S,
+    spool: impl Read + Write + Seek,
     level: u8,
     columns: &[String],
     values: impl Iterator<Item = Vec<Bytes>>,
     key_values: impl FnOnce() -> Vec<KeyValue>,
 ) -> std::result::Result<(S, WrittenChunks), BlockError> {
-    write_file(sink, level, columns, values, key_values)
+    write_file(sink, spool, level, columns, values, key_values)
         .map_err(|e| BlockError::Encode { file: layout::CHUNKS_FILE, reason: e.to_string() })
 }
 
 fn write_file<S: FileSink>(
     sink: S,
+    mut spool: impl Read + Write + Seek,
     level: u8,
     columns: &[String],
     values: impl Iterator<Item = Vec<Bytes>>,
@@ -113,7 +116,7 @@ fn write_file<S: FileSink>(
     let mut writer = SerializedFileWriter::new(&mut summed, Arc::new(schema), properties)?;
     let mut values = values.peekable();
     while values.peek().is_some() {
-        write_group(&mut writer, columns.len(), &mut values)?;
+        write_group(&mut writer, &mut spool, columns.len(), &mut values)?;
     }
     key_values().into_iter().for_each(|entry| writer.append_key_value_metadata(entry));
     let tail_start = writer.bytes_written() as u64;
@@ -146,48 +149,66 @@ fn properties(pages: PageStyle) -> Result<WriterProperties> {
 /// Writes rows until the row group is full or none is left.
 fn write_group<W: Write + Send>(
     writer: &mut SerializedFileWriter<W>,
+    spool: impl Read + Write + Seek,
     columns: usize,
     rows: &mut impl Iterator<Item = Vec<Bytes>>,
 ) -> Result<()> {
     let mut group = writer.next_row_group()?;
-    // The file has one column after the other, so all but the first wait.
-    let mut waiting: Vec<Vec<ByteArray>> = vec![Vec::new(); columns.saturating_sub(1)];
-    let mut count = 0;
+    let later_columns = columns.saturating_sub(1);
+    let mut waiting = WaitingColumns::new(spool, later_columns);
+    let mut first = ColumnWriter::open(&mut group)?;
     let mut bytes = 0;
-    let first = std::iter::from_fn(|| {
-        let row = (count < GROUP_ROWS && bytes < GROUP_BYTES).then(|| rows.next()).flatten()?;
-        count += 1;
+    for mut row in rows.take(GROUP_ROWS) {
         bytes += row.iter().map(Bytes::len).sum::<usize>();
-        let mut values = row.into_iter().map(ByteArray::from);
-        let first = values.next()?;
-        waiting.iter_mut().zip(values).for_each(|(column, value)| column.push(value));
-        Some(first)
-    });
-    write_column(&mut group, first)?;
-    for column in waiting {
-        write_column(&mut group, column.into_iter())?;
+        waiting.push(&row[1..])?;
+        first.push(row.swap_remove(0))?;
+        if bytes >= GROUP_BYTES {
+            break;
+        }
+    }
+    first.close()?;
+    for column in 0..later_columns {
+        let mut later = ColumnWriter::open(&mut group)?;
+        waiting.drain(column, |value| later.push(value))?;
+        later.close()?;
     }
     group.close()?;
     Ok(())
 }
 
-fn write_column<W: Write + Send>(
-    group: &mut SerializedRowGroupWriter<'_, W>,
-    values: impl Iterator<Item = ByteArray>,
-) -> Result<()> {
-    let column = group.next_column()?;
-    let mut column =
-        column.ok_or_else(|| ParquetError::General("the schema has no such column".to_owned()))?;
-    let mut batch = Vec::with_capacity(BATCH_VALUES);
-    for value in values {
-        batch.push(value);
-        if batch.len() == BATCH_VALUES {
-            column.typed::<ByteArrayType>().write_batch(&batch, None, None)?;
-            batch.clear();
-        }
+/// Writes one column of a row group, [`BATCH_VALUES`] at a time.
+struct ColumnWriter<'a> {
+    column: SerializedColumnWriter<'a>,
+    batch: Vec<ByteArray>,
+}
+
+impl<'a> ColumnWriter<'a> {
+    /// Opens the group's next column.
+    fn open<W: Write + Send>(group: &'a mut SerializedRowGroupWriter<'_, W>) -> Result<Self> {
+        let column = group.next_column()?;
+        let column =
+            column.ok_or_else(|| ParquetError::General("the schema has no such column".to_owned()))?;
+        Ok(Self { column, batch: Vec::with_capacity(BATCH_VALUES) })
     }
-    column.typed::<ByteArrayType>().write_batch(&batch, None, None)?;
-    column.close()
+
+    fn push(&mut self, value: Bytes) -> Result<()> {
+        self.batch.push(value.into());
+        if self.batch.len() == BATCH_VALUES {
+            self.write_batch()?;
+        }
+        Ok(())
+    }
+
+    fn write_batch(&mut self) -> Result<()> {
+        self.column.typed::<ByteArrayType>().write_batch(&self.batch, None, None)?;
+        self.batch.clear();
+        Ok(())
+    }
+
+    fn close(mut self) -> Result<()> {
+        self.write_batch()?;
+        self.column.close()
+    }
 }
 
 fn page_crcs(sink: &impl FileSink, metadata: &ParquetMetaData) -> Result<Vec<u32>> {

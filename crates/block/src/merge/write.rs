@@ -11,12 +11,11 @@ use tokio::sync::mpsc;
 
 use super::rows::OutputRows;
 use super::{MergedBlock, RowChunks};
-use crate::build::{self, BlockSpec, RowOrder};
+use crate::build::{self, BlockSpec, RowOrder, RowsHash};
 use crate::chunks::{self, clip_chunks, join_value, merge_chunks};
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
-use crate::layout::{self, ColumnContent};
-use crate::order::LabelTable;
+use crate::layout::{self, BlockIdentity, ColumnContent};
 use crate::place::ObjectPlace;
 use crate::reader::RowColumns;
 use crate::series::SeriesRow;
@@ -43,75 +42,102 @@ struct ValueSpan {
 /// The values of a row, one per column, and their span; `None` when the row has no samples.
 type WrittenRow<E> = Result<Option<(ValueSpan, Vec<Bytes>)>, E>;
 
+/// What is known of the rows that are written; series of which nothing is left are not among them.
+struct KeptRows {
+    /// Positions of their series in the table of labels.
+    series: Vec<u32>,
+    /// By position in the table of labels; meaningless for series that are not written.
+    facts: Vec<SeriesRow>,
+    hash: RowsHash,
+}
+
+impl KeptRows {
+    fn new(series_max: usize) -> Self {
+        let blank =
+            SeriesRow { kinds: 0, first_ms: TimestampMs::ZERO, last_ms: TimestampMs::ZERO, samples: 0 };
+        Self {
+            series: Vec::with_capacity(series_max),
+            facts: vec![blank; series_max],
+            hash: RowsHash::default(),
+        }
+    }
+
+    fn push(&mut self, series: u32, labels: &LabelSet, facts: SeriesRow) {
+        self.series.push(series);
+        self.facts[series as usize] = facts;
+        self.hash.push(labels);
+    }
+
+    fn identity<'a>(&self, spec: &'a BlockSpec, windows: &'a [TimestampMs]) -> BlockIdentity<'a> {
+        let facts = self.series.iter().map(|series| &self.facts[*series as usize]);
+        build::identity(spec, windows, facts, self.hash.finish())
+    }
+}
+
 impl MergeWork {
-    /// Writes both files from the batches.
+    /// Writes both files from the batches: `chunks.parquet` to `file`, by way of `spool`.
     pub(super) fn write(
         &self,
-        rows: &OutputRows,
+        rows: OutputRows,
         mut batches: mpsc::Receiver<Vec<RowChunks>>,
         file: File,
+        spool: File,
     ) -> Result<MergedBlock, BlockError> {
-        // Filled while the values are taken, read once they are written: facts of rows that are kept, and their numbers.
-        let facts = RefCell::new(Vec::with_capacity(rows.len()));
-        let kept = RefCell::new(Vec::new());
+        let OutputRows { mut table, order, kinds, sort_names } = rows;
+        // Filled while the values are taken, read once they are written.
+        let kept = RefCell::new(KeptRows::new(order.len()));
         let mut row = 0;
-        let fault = RefCell::new(None);
+        let mut fault = None;
         let spec = &self.spec;
         let windows = match spec.resolution_ms {
             0 => layout::windows_of(spec.range, spec.level),
             resolution_ms => layout::slot_windows_of(spec.range, resolution_ms),
         };
-        let mut batch = Vec::new().into_iter();
+        let mut received = std::iter::from_fn(|| batches.blocking_recv()).flatten();
         let values = std::iter::from_fn(|| {
             loop {
-                let Some(parts): Option<RowChunks> = batch.next() else {
-                    batch = batches.blocking_recv()?.into_iter();
-                    continue;
-                };
-                let written = self.row(&windows, rows, row, parts);
+                let parts = received.next()?;
+                let series = order[row];
                 row += 1;
-                let written = written.map_err(|error| *fault.borrow_mut() = Some(error)).ok()?;
-                if let Some((row_facts, values)) = written {
-                    facts.borrow_mut().push(row_facts);
-                    kept.borrow_mut().push(row - 1);
+                let labels = table.label_set(series as usize);
+                let written = self.row(&windows, &labels, kinds[series as usize], parts);
+                if let Some((facts, values)) = written.map_err(|error| fault = Some(error)).ok()? {
+                    kept.borrow_mut().push(series, &labels, facts);
                     return Some(values);
                 }
             }
         });
-        let hash = || build::rows_hash(kept.borrow().iter().map(|row| rows.labels(*row)));
-        let key_values = || build::identity(spec, &windows, &facts.borrow(), hash()).key_values();
+        let key_values = || kept.borrow().identity(spec, &windows).key_values();
         let columns = layout::chunk_columns(spec.resolution_ms, windows.len() - 1);
-        let written = chunks::write(file, spec.level, &columns, values.fuse(), key_values);
-        if let Some(fault) = fault.into_inner() {
+        let written = chunks::write(file, spool, spec.level, &columns, values.fuse(), key_values);
+        if let Some(fault) = fault {
             return Err(fault);
         }
         let (file, written) = written?;
-        let hash = hash();
-        let facts = facts.into_inner();
-        if row != rows.len() {
-            let reason = format!("{row} of {} series were read", rows.len());
+        if row != order.len() {
+            let reason = format!("{row} of {} series were read", order.len());
             return Err(BlockError::Encode { file: layout::CHUNKS_FILE, reason });
         }
-        let table = LabelTable::new(kept.into_inner().into_iter().map(|row| rows.labels(row)));
+        let kept = kept.into_inner();
+        table.keep_only(&kept.series);
         let order = RowOrder {
-            rows: &(0..facts.len() as u32).collect::<Vec<_>>(),
+            rows: &kept.series,
             // Rows keep the order that was computed before deleted rows were dropped.
-            sort_labels: &table.positions(rows.sort_names.iter().map(String::as_str)),
+            sort_labels: &table.positions(sort_names.iter().map(String::as_str)),
         };
-        let identity = build::identity(spec, &windows, &facts, hash);
-        let (meta, series_bytes) = build::seal(spec, &identity, &table, order, &facts, &written)?;
-        Ok(MergedBlock { meta, series_bytes, chunks: Arc::new(file) })
+        let identity = kept.identity(spec, &windows);
+        let (meta, series_bytes) = build::seal(spec, &identity, &table, order, &kept.facts, &written)?;
+        Ok(MergedBlock::new(meta, series_bytes, file))
     }
 
     /// Builds one series; returns its value in each column, `None` when nothing is left of it.
     fn row(
         &self,
         windows: &[TimestampMs],
-        rows: &OutputRows,
-        row: usize,
+        labels: &LabelSet,
+        kinds: u8,
         parts: RowChunks,
     ) -> Result<Option<(SeriesRow, Vec<Bytes>)>, BlockError> {
-        let labels = &rows.labels(row);
         let is_merge = self.of_ms == self.spec.resolution_ms;
         let parts = self.leave_out(labels, parts)?;
         if is_merge {
@@ -135,7 +161,7 @@ impl MergeWork {
             series: labels.to_string(),
             reason: format!("has {samples} samples, at most {} can be stored", i32::MAX),
         })?;
-        let kinds = i32::from(rows.kinds[row]);
+        let kinds = i32::from(kinds);
         Ok(Some((SeriesRow { kinds, first_ms, last_ms, samples }, values)))
     }
 

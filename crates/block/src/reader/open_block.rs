@@ -1,13 +1,15 @@
-//! What a reader keeps of a block in memory, and the CPU-bound steps of a select: choosing rows and pages, decoding a page.
+//! What a reader keeps of a block in memory, and the CPU-bound steps of a select: choosing rows and pages.
+
+use std::sync::Arc;
 
 use chunk::EncodedChunk;
 use model::{BlockMeta, LabelSet, Matcher, SlotAggregate, TimeRange};
 use roaring::RoaringBitmap;
 use storage::{MemoryReservation, QueryMemory};
 
-use super::{BlockSeries, RowColumns, RowPart, SelectLimits, tail_of};
+use super::{BlockSeries, RowColumns, SelectLimits, tail_of};
 use crate::blocking::on_blocking_thread;
-use crate::chunks::{ColumnPage, PageTable, decode_value};
+use crate::chunks::{ColumnPage, PageTable};
 use crate::error::BlockError;
 use crate::layout::ColumnContent;
 use crate::place::ObjectPlace;
@@ -22,7 +24,7 @@ const SPARSE_ROWS: u64 = 16;
 pub(crate) struct OpenBlock {
     pub(super) meta: BlockMeta,
     pub(crate) series: SeriesFile,
-    pub(super) pages: PageTable,
+    pub(super) pages: Arc<PageTable>,
 }
 
 /// Pages that are read together, each with its wanted rows.
@@ -62,7 +64,7 @@ impl OpenBlock {
         let meta = meta.clone();
         on_blocking_thread(&series.key, move || {
             let series = SeriesFile::decode(&meta, &series_bytes)?;
-            let pages = PageTable::decode(&meta, &series, &tail)?;
+            let pages = Arc::new(PageTable::decode(&meta, &series, &tail)?);
             Ok(Self { meta, series, pages })
         })
         .await
@@ -167,27 +169,5 @@ impl OpenBlock {
 
     pub(crate) fn corrupt_index(&self, reason: String) -> BlockError {
         BlockError::corrupt(&self.meta.series_object.key, ObjectPlace::Section("index"), reason)
-    }
-
-    /// Decodes one page and appends the wanted rows of it, each with its chunks of the range.
-    pub(super) fn read_page(
-        &self,
-        page: &ColumnPage,
-        wanted: &[u32],
-        bytes: bytes::Bytes,
-        range: &TimeRange,
-        rows: &mut Vec<RowPart>,
-    ) -> Result<(), BlockError> {
-        let values = self.pages.decode_page(page, bytes)?;
-        for row in wanted {
-            let value = &values[(row - page.rows.start) as usize];
-            let start_ms = self.pages.window(page).start;
-            let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
-                let place = ObjectPlace::Value { column: self.pages.column_name(page), row: *row };
-                BlockError::corrupt(&self.meta.chunks_object.key, place, e)
-            })?;
-            rows.push((*row, self.pages.content(page), chunks));
-        }
-        Ok(())
     }
 }

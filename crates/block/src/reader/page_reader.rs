@@ -1,0 +1,90 @@
+//! Fetches and decodes pages of `chunks.parquet`. It knows rows by number only, so a merge can keep it and free the
+//! block's index.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use model::{ErrorKind, TimeRange};
+use service::WorkSize;
+
+use super::open_block::{Fetch, fetches};
+use super::{INLINE_PAGE_BYTES_MAX, READS_IN_FLIGHT_MAX, RowColumns, RowPart, by_row};
+use crate::blocking;
+use crate::chunks::{ColumnPage, PageTable, decode_value};
+use crate::error::BlockError;
+use crate::place::ObjectPlace;
+use crate::range::RangeReader;
+
+/// The samples of an opened block. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct PageReader {
+    pub(super) reader: Arc<dyn RangeReader>,
+    pub(crate) table: Arc<PageTable>,
+}
+
+impl PageReader {
+    /// Returns the chunks that overlap a range of the wanted rows of pages, which come in file order; in row order
+    /// and grouped by content. Cancel-safe.
+    pub(crate) async fn read_rows(
+        &self,
+        pages: Vec<(&ColumnPage, Vec<u32>)>,
+        range: TimeRange,
+    ) -> Result<Vec<(u32, RowColumns)>, BlockError> {
+        let fetches = stream::iter(fetches(pages)).map(|fetch| self.fetch(fetch, range));
+        Ok(by_row(fetches.buffer_unordered(READS_IN_FLIGHT_MAX).try_collect().await?))
+    }
+
+    /// Reads some pages; once more when one of them is damaged.
+    pub(super) async fn fetch(&self, fetch: Fetch, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
+        let fetch = Arc::new(fetch);
+        match self.fetch_once(Arc::clone(&fetch), range).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt => {
+                for (page, _) in &*fetch {
+                    self.reader.forget(self.table.key(), page.bytes.clone()).await;
+                }
+                self.fetch_once(fetch, range).await
+            }
+            read => read,
+        }
+    }
+
+    async fn fetch_once(&self, fetch: Arc<Fetch>, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
+        let table = Arc::clone(&self.table);
+        let key = self.table.key();
+        let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
+        let parts = self.reader.read_parts(key, &ranges).await?;
+        let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
+        blocking::run(WorkSize::small_if(is_small), key, move || {
+            let mut rows = Vec::new();
+            for ((page, wanted), bytes) in fetch.iter().zip(parts) {
+                read_page(&table, page, wanted, bytes, &range, &mut rows)?;
+            }
+            Ok(rows)
+        })
+        .await
+    }
+}
+
+/// Decodes one page and appends the wanted rows of it, each with its chunks of the range.
+fn read_page(
+    table: &PageTable,
+    page: &ColumnPage,
+    wanted: &[u32],
+    bytes: Bytes,
+    range: &TimeRange,
+    rows: &mut Vec<RowPart>,
+) -> Result<(), BlockError> {
+    let values = table.decode_page(page, bytes)?;
+    for row in wanted {
+        let value = &values[(row - page.rows.start) as usize];
+        let start_ms = table.window(page).start;
+        let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
+            let place = ObjectPlace::Value { column: table.column_name(page), row: *row };
+            BlockError::corrupt(table.key(), place, e)
+        })?;
+        rows.push((*row, table.content(page), chunks));
+    }
+    Ok(())
+}
