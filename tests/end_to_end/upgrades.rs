@@ -30,7 +30,9 @@ const NODES: [&str; 9] = [
 /// The pause between two queries.
 const QUERY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Asks for ever, and another querier only when one refuses the connection, as clients behind a Service do.
+/// Asks for ever, and another querier only when one refuses or resets the connection.
+///
+/// Only queriers of the release before are stopped here, and they reset connections that they have not read from yet.
 async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     // A kept connection could be closed by a querier that stops just when the next request is sent.
     let client = reqwest::Client::builder().pool_max_idle_per_host(0).build().expect("a client");
@@ -39,7 +41,7 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     while !stop.load(Ordering::Relaxed) {
         let url = |querier: usize| format!("http://{}/api/v1/query?query=count(load)", queriers[querier]);
         let mut answer = client.get(url(first)).send().await;
-        if answer.as_ref().is_err_and(reqwest::Error::is_connect) {
+        if answer.as_ref().is_err_and(reqwest::Error::is_request) {
             first = 1 - first;
             answer = client.get(url(first)).send().await;
         }
