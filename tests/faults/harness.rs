@@ -38,6 +38,9 @@ pub(crate) use wait::until;
 use std::fmt::Display;
 use std::io::Write as _;
 
+/// The ports that these tests listen on. The end-to-end tests have others, so that both can run at once.
+const PORTS: std::ops::Range<u16> = 26_000..32_000;
+
 /// Returns the wall clock, ms since the epoch.
 pub(crate) fn now_ms() -> i64 {
     model::TimestampMs::now().0

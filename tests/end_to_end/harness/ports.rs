@@ -3,8 +3,10 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-const FIRST: u16 = 10_000;
-const COUNT: u16 = 22_000;
+use super::PORTS;
+
+const FIRST: u16 = PORTS.start;
+const COUNT: u16 = PORTS.end - PORTS.start;
 /// Test runners may run each test in a process of its own: each begins somewhere else.
 const A_PROCESS: u16 = 128;
 
