@@ -1,6 +1,7 @@
 //! Compiles the .proto files with protox, so that no protoc is needed, and lists their methods.
 
-use std::path::Path;
+use std::fs;
+use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
@@ -35,10 +36,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "/// The paths of all methods that the processes of a cluster call, as requests have them.\npub const METHODS: [&str; {}] = {methods:#?};\n",
         methods.len()
     );
-    std::fs::write(Path::new(&std::env::var("OUT_DIR")?).join("methods.rs"), text)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    fs::write(out.join("methods.rs"), text)?;
     tonic_prost_build::configure()
         .codec_path("crate::codec::WeighedCodec")
         .bytes(".norn")
         .compile_fds(set)?;
+    // The generator has no option for these types; src/calls.rs says why they are replaced.
+    for entry in fs::read_dir(out)? {
+        let path = entry?.path();
+        let code = fs::read_to_string(&path)?.replace("tonic::client::Grpc<", "crate::calls::CallSender<");
+        let code = code.replace("tonic::client::Grpc::", "crate::calls::CallSender::");
+        fs::write(path, code.replace("tonic::server::Grpc::", "crate::calls::CallReceiver::"))?;
+    }
     Ok(())
 }

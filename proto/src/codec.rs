@@ -1,11 +1,13 @@
 //! The gRPC codec of all generated clients and servers: protobuf, with lists weighed before they are decoded.
 
+use std::marker::PhantomData;
+
 use bytes::Buf as _;
 use model::ErrorKind;
 use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use tonic_prost::{ProstCodec, ProstEncoder};
 
 use crate::error::status;
 use crate::weight::{WeightError, check_list};
@@ -14,7 +16,7 @@ use crate::weight::{WeightError, check_list};
 pub(crate) struct WeighedCodec<T, U>(ProstCodec<T, U>);
 
 /// Reads one message.
-pub(crate) struct WeighedDecoder<U>(ProstDecoder<U>);
+pub(crate) struct WeighedDecoder<U>(PhantomData<U>);
 
 impl<T, U> Default for WeighedCodec<T, U> {
     fn default() -> Self {
@@ -37,7 +39,7 @@ where
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        WeighedDecoder(self.0.decoder())
+        WeighedDecoder(PhantomData)
     }
 }
 
@@ -46,11 +48,16 @@ impl<U: Message + Default + 'static> Decoder for WeighedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        assert_eq!(buffer.chunk().len(), buffer.remaining(), "tonic keeps a message in one piece");
-        check_list::<U>(buffer.chunk()).map_err(|error| match error {
-            WeightError::TooLarge => status(ErrorKind::LimitExceeded, error.to_string()),
-            WeightError::Malformed(_) => Status::internal(error.to_string()),
-        })?;
-        self.0.decode(buffer)
+        decode(buffer).map(Some)
     }
+}
+
+/// Reads one message, unless it would take too much memory.
+pub(crate) fn decode<M: Message + Default + 'static>(buffer: &mut DecodeBuf<'_>) -> Result<M, Status> {
+    assert_eq!(buffer.chunk().len(), buffer.remaining(), "tonic keeps a message in one piece");
+    check_list::<M>(buffer.chunk()).map_err(|error| match error {
+        WeightError::TooLarge => status(ErrorKind::LimitExceeded, error.to_string()),
+        WeightError::Malformed(_) => Status::internal(error.to_string()),
+    })?;
+    M::decode(buffer).map_err(|error| Status::internal(error.to_string()))
 }
