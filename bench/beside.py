@@ -2,7 +2,7 @@
 """Runs Norn and its peers on the same remote-write load, one after the other, and prints CPU, memory and disk side by side.
 
     bench/beside.py --promload PATH [--norn PATH] [--prometheus PATH] [--victoria-metrics PATH]
-                    [--series 100000] [--minutes 120] [--rounds 1]
+                    [--series 100000] [--minutes 120] [--merge] [--rounds 1]
 
 promload is the neutral load generator (any program with its `ingest` and `verify` commands will do). Each server gets a fresh
 directory and a free port on 127.0.0.1; only processes started here are stopped. Absolute figures mean little on a shared machine:
@@ -109,7 +109,8 @@ def measure(args, name, work):
         wait_ready(process, url + ready)
         empty_mb = memory_mb(process.pid)[1]
         cpu_before, began = cpu_seconds(process.pid), time.time()
-        start = (int(time.time()) - args.minutes * 60 - START_SECONDS) // MERGED_SECONDS * MERGED_SECONDS + START_SECONDS
+        offset = START_SECONDS + (MERGED_SECONDS // 2 if args.merge else 0)
+        start = (int(time.time()) - args.minutes * 60 - offset) // MERGED_SECONDS * MERGED_SECONDS + offset
         journal = os.path.join(work, f"{name}.journal")
         code, result = promload(args, "ingest", "--url", url + "/api/v1/write", "--series", args.series,
                                 "--duration", f"{args.minutes}m", "--start", start, "--rate", 0, "--journal", journal)
@@ -146,6 +147,7 @@ def main():
     parser.add_argument("--victoria-metrics", default=shutil.which("victoria-metrics"))
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--minutes", type=int, default=120)
+    parser.add_argument("--merge", action="store_true", help="begin two windows before the end of a merged block, so that they are merged")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--settle", type=float, default=15.0, help="seconds after the last request before CPU is read")
     parser.add_argument("--only", action="append", help="measure only this system")
