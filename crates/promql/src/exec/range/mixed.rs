@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::{FloatHistogram, SharedSort as _, TimestampMs};
+use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use super::over_time::total;
@@ -70,7 +70,7 @@ impl<'a> RangeWindow<'a> {
             point: WindowSample::Histogram(&values[index]),
         });
         let mut points: Vec<_> = floats.chain(histograms).collect();
-        points.sort_shared_by_key(|point| point.time_ms);
+        points.sort_by_key(|point| point.time_ms);
         points
     }
 }

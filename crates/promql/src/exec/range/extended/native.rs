@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::histogram::CounterResetHint;
-use model::{FloatHistogram, SharedSort as _, TimestampMs};
+use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use super::super::cursor::WindowCursor;
@@ -221,7 +221,7 @@ fn points<'a>(
         StartedSample { time_ms: all.times[index], start_ms: start(all.starts, index), point }
     });
     let mut points: Vec<_> = of_floats.chain(of_histograms).collect();
-    points.sort_shared_by_key(|point| point.time_ms);
+    points.sort_by_key(|point| point.time_ms);
     let inside = points.partition_point(|point| point.time_ms <= ends.start_ms);
     if inside == points.len() { Vec::new() } else { points.split_off(inside.saturating_sub(1)) }
 }
