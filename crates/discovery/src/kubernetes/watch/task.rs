@@ -174,8 +174,8 @@ impl WatchTask {
         // A connection that breaks, or is silent for too long, ends like one that was closed.
         while let Ok(Some(Ok(line))) = tokio::time::timeout(silence_max, lines.next()).await {
             let Some(event) = event_of(&line)? else { continue };
-            *pause = PAUSE_MIN;
             version = self.apply(&event)?;
+            *pause = PAUSE_MIN;
         }
         Ok(version)
     }
