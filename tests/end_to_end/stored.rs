@@ -172,7 +172,7 @@ async fn stores_a_directory() {
     let target = stored().join(format!("{release}-level-{level}"));
     fs::create_dir_all(&target).expect("a directory");
     let packed = File::create(target.join(DATA)).expect("a file");
-    let mut archive = tar::Builder::new(zstd::Encoder::new(packed, 19).expect("a writer"));
+    let mut archive = tar::Builder::new(zstd::Encoder::new(packed, 3).expect("a writer"));
     archive.append_dir_all("data", dir.path().join("data")).expect("the directory is readable");
     archive.into_inner().and_then(zstd::Encoder::finish).expect("it is written");
     fs::write(target.join(ANSWERS), format!("{answers:#}\n")).expect("a file");

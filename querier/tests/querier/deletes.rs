@@ -1,6 +1,5 @@
 //! A delete of series in a cluster in this process: which peers receive it, in which order, and when it is acknowledged.
 
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 

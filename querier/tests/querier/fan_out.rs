@@ -1,10 +1,8 @@
 //! The querier against a cluster in this process: which peers are asked for what, how the answers are merged, and what is
 //! reported when a peer does not answer.
 
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 mod overview;
 mod pushdown;
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Which replica of a shard answers when the leader does not, and what the answer says of it.
 
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

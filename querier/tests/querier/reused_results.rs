@@ -1,6 +1,5 @@
 //! Range queries answer the same with and without earlier results, whatever happens to the samples in between.
 
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

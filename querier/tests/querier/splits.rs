@@ -1,6 +1,5 @@
 //! Queries over shards that were split answer as if they never had been.
 
-#[allow(dead_code, reason = "this test uses a part of the cluster")]
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! The log, on real files.
+//! The log, as Raft uses it, with crashes and damage.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
 
