@@ -30,7 +30,7 @@ const STEP_SLOTS: u32 = 128;
 /// At this many gathered bytes, the snapshot's writer passes them on.
 const WRITE_BYTES: usize = 1 << 20;
 /// At this many gathered bytes, a change of the head writes them itself: the snapshot's writer is too slow.
-const GATHERED_BYTES_MAX: usize = 16 << 20;
+const GATHERED_BYTES_MAX: usize = 4 << 20;
 
 /// The state that a head keeps for a freeze until all slots are copied.
 #[derive(Debug)]
