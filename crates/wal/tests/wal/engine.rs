@@ -130,16 +130,20 @@ fn a_full_disk_refuses_appends_and_takes_votes() {
     let wal = open(&disk).unwrap();
     let log = wal.create_group(BUSY).unwrap();
     append(&wal, &log, vec![entry(1, 0, "first")]).unwrap();
+    let spares = wal.stats().spares;
     disk.set_full(true);
     let mut index = 1;
     let mut warned = false;
     let refusal = loop {
-        let outcome = log.append(vec![entry(1, index, vec![0; 1500])], Box::new(|done| done.unwrap()));
-        match outcome {
+        match log.append(vec![entry(1, index, vec![0; 1500])], Box::new(|done| done.unwrap())) {
             Ok(()) => index += 1,
-            // Meanwhile the queue is written, and files are used up.
-            Err(WalError::QueueFull) => vote(&log, PROMISE).unwrap(),
             Err(error) => break error,
+        }
+        // It returns once the entry before it is written.
+        vote(&log, PROMISE).unwrap();
+        // Another thread finds that a spare cannot be replaced.
+        while wal.stats().spares < spares && wal.health() != WalHealth::DiskFull {
+            std::thread::yield_now();
         }
         warned |= wal.health() == WalHealth::DiskFull;
     };
