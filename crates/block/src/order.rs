@@ -150,7 +150,7 @@ impl LabelTableBuilder {
 
 impl LabelTable {
     /// Numbers the labels of series.
-    #[cfg(any(test, fuzzing))]
+    #[cfg(test)]
     pub(crate) fn new<'a>(series: impl Iterator<Item = &'a LabelSet>) -> Self {
         let mut builder = LabelTableBuilder::default();
         series.for_each(|labels| builder.push(labels));
