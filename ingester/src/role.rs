@@ -148,7 +148,7 @@ impl IngesterRole {
 
     /// Returns the gRPC services: Raft, control, appends, reads.
     pub fn grpc_routes(&self) -> Routes {
-        let raft = RaftService::new(self.founding, self.node, self.host.clone());
+        let raft = RaftService::new(self.founding, self.node, self.host.clone(), self.context.shutdown());
         let (has_seen_cluster, disk_id) = {
             let data = self.data.lock();
             (data.has_seen_cluster(), data.disk_id())

@@ -42,7 +42,7 @@ async fn slow_and_failing_disks_lose_nothing() {
             let victim = (cluster.leader(1).await + offset) % INGESTERS;
             let broken = load.now();
             cluster.switch(victim, switch, value);
-            let last = cluster.ended(victim).await;
+            let last = last_line(&cluster.ended(victim).await);
             assert!(last.contains(says), "{last}");
             let gap = load.writable_since(broken).await;
             tell(format_args!("faults: {what} at a {who}: writable after {gap:.2?}"));
@@ -120,7 +120,7 @@ async fn a_disk_that_forgot_is_filled_anew() {
     cluster.kill(victim);
     damage(&segments(&cluster, victim, "0")[0], DAMAGED_AT);
     cluster.begin(victim);
-    let last = cluster.ended(victim).await;
+    let last = last_line(&cluster.ended(victim).await);
     assert!(last.contains("is damaged at offset"), "{last}");
     tell(format_args!("faults: a flipped bit in a log: {last}"));
     load.writable_since(load.now()).await;
@@ -139,4 +139,8 @@ async fn a_disk_that_forgot_is_filled_anew() {
     cluster.begin(other);
     cluster.ready(other).await;
     tell(format_args!("faults: forgetful disks: {}", load.finish(&cluster).await));
+}
+
+fn last_line(log: &str) -> String {
+    log.lines().last().unwrap_or_default().to_owned()
 }

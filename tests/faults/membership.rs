@@ -38,7 +38,8 @@ async fn a_rolling_restart_is_not_noticed() {
     load.writable_since(load.now()).await;
     for index in 0..INGESTERS {
         cluster.process(index).signal("TERM");
-        cluster.ended(index).await;
+        let log = cluster.ended(index).await;
+        assert!(log.contains("msg=stopped") && !log.contains("did not stop in time"), "{log}");
         cluster.begin(index);
         cluster.ready(index).await;
         cluster.caught_up(index).await;

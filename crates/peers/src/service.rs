@@ -10,6 +10,7 @@ use model::{ErrorKind, NodeId};
 use proto::error::status;
 use proto::raft::raft_server::Raft;
 use proto::raft::{CallRequest, CallResponse};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Passes messages to the groups of this node.
@@ -17,6 +18,7 @@ pub struct RaftService {
     founding: u64,
     node: NodeId,
     host: Arc<RaftHost>,
+    shutdown: CancellationToken,
 }
 
 #[tonic::async_trait]
@@ -41,17 +43,23 @@ impl Raft for RaftService {
         self.check(&first)?;
         // A broken stream is treated as an ended one: the sender knows which messages were answered.
         let others = requests.scan((), |(), request| ready(request.ok().map(|request| request.body)));
+        let others = others.take_until(self.shutdown.clone().cancelled_owned());
         let messages = stream::iter([first.body]).chain(others).boxed();
         let answers = self.host.handle_stream(GroupId(first.group), messages).await;
         let answers = answers.map_err(|error| status(error.kind(), error.to_string()))?;
-        Ok(Response::new(answers.map(answered).boxed()))
+        let shutdown = self.shutdown.clone();
+        let stopping = stream::iter([Err(status(ErrorKind::Unavailable, "this node is stopping"))]);
+        let stopping = stopping.filter(move |_| ready(shutdown.is_cancelled()));
+        Ok(Response::new(answers.map(answered).chain(stopping).boxed()))
     }
 }
 
 impl RaftService {
     /// Creates the service of a node. Messages with another `founding` hash come from another cluster, and are refused.
-    pub fn new(founding: u64, node: NodeId, host: Arc<RaftHost>) -> Self {
-        Self { founding, node, host }
+    ///
+    /// Streams end at `shutdown`: a leader never closes its own, and the server would wait for them.
+    pub fn new(founding: u64, node: NodeId, host: Arc<RaftHost>, shutdown: CancellationToken) -> Self {
+        Self { founding, node, host, shutdown }
     }
 
     fn check(&self, request: &CallRequest) -> Result<(), Status> {

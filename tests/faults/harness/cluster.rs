@@ -195,11 +195,11 @@ impl FaultsCluster {
         self.nodes[index].process.as_mut().expect("it runs")
     }
 
-    /// Waits until a process exits, and returns the end of its log.
+    /// Waits until a process exits, and returns its log.
     pub(crate) async fn ended(&mut self, index: usize) -> String {
         let mut process = self.nodes[index].process.take().expect("it runs");
         process.ended().await;
-        process.log_text().lines().last().unwrap_or_default().to_owned()
+        process.log_text()
     }
 
     /// Enables a fault of a process; 0 disables it.

@@ -15,6 +15,7 @@ use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::raft::raft_server::RaftServer;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
 /// Any number will do, as long as all have the same.
@@ -60,7 +61,8 @@ pub(crate) async fn start(directory: &Path, groups: u32) -> Vec<BenchNode> {
         let config = HostConfig::new(*node, directory.join(node.to_string()));
         let host = RaftHost::open(config, Arc::new(transport)).await.expect("a fresh directory opens");
         let host = Arc::new(host);
-        let server = tokio::spawn(serve(RaftService::new(CLUSTER_HASH, *node, host.clone()), listener));
+        let service = RaftService::new(CLUSTER_HASH, *node, host.clone(), CancellationToken::new());
+        let server = tokio::spawn(serve(service, listener));
         nodes.push(BenchNode { host, groups: Vec::new(), server });
     }
     for group in 1..=groups {
