@@ -22,6 +22,7 @@ mod ingest_service;
 mod limits;
 mod membership;
 mod metrics;
+mod peer_status;
 mod pushes;
 mod reads;
 mod role;

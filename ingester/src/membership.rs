@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use crate::control::feed::ControlFeed;
+use crate::peer_status::replicas_at;
 
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
@@ -131,14 +132,24 @@ impl GroupMembership {
                     .await?;
             }
             MembershipStep::GiveWay(node) => {
-                info!(group = %self.name, to = %node, "giving way to another leader");
-                self.group.transfer_leader(node).await?;
+                if self.takes_calls(node).await {
+                    info!(group = %self.name, to = %node, "giving way to another leader");
+                    self.group.transfer_leader(node).await?;
+                }
                 // There is nothing to decide until the transfer has succeeded or failed.
                 tokio::time::sleep(ROUND_QUIET).await;
             }
             MembershipStep::Wait | MembershipStep::Rest => {}
         }
         Ok(())
+    }
+
+    /// A node that has begun to stop still looks caught up. A transfer to it would leave the group without a leader until an
+    /// election.
+    async fn takes_calls(&self, node: NodeId) -> bool {
+        let state = self.feed.state();
+        let Some(address) = state.grpc_address(node) else { return false };
+        replicas_at(&self.session, address).await.is_some()
     }
 }
 

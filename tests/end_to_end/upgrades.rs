@@ -2,6 +2,7 @@
 //!
 //! `NORN_TEST_RELEASED` names the binary of release 0.1.0; without it the test says that it was skipped.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,6 +28,8 @@ const NODES: [&str; 9] = [
     "scraper-1",
     "compactor",
 ];
+/// Counts the 100 series of the load.
+const ALL_SERIES: &str = "count(last_over_time(load[1h]))";
 /// The pause between two queries.
 const QUERY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -39,7 +42,7 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     let mut failures = Vec::new();
     let mut first = 0;
     while !stop.load(Ordering::Relaxed) {
-        let url = |querier: usize| format!("http://{}/api/v1/query?query=count(load)", queriers[querier]);
+        let url = |querier: usize| format!("http://{}/api/v1/query?query={ALL_SERIES}", queriers[querier]);
         let mut answer = client.get(url(first)).send().await;
         if answer.as_ref().is_err_and(reqwest::Error::is_request) {
             first = 1 - first;
@@ -49,7 +52,7 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
             Ok(answer) if answer.status() == 200 => {
                 let text = answer.text().await.unwrap_or_default();
                 let body: Value = serde_json::from_str(&text).unwrap_or_default();
-                let is_whole = body["warnings"].is_null() && body["status"] == "success";
+                let is_whole = body["warnings"].is_null() && body["data"]["result"][0]["value"][1] == "100";
                 failures.extend((!is_whole).then_some(text));
             }
             Ok(answer) => failures.push(format!("{}: {:?}", answer.status(), answer.text().await)),
@@ -108,6 +111,14 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     let load = SteadyLoad::on(&cluster, &NODES[..3]);
     let writing = tokio::spawn(load.clone().run());
     load.more().await;
+    // A leader of the release before gives way to the preferred one even while that is stopping, and an election follows.
+    until("a leader on each ingester", async || {
+        let groups = cluster.status("ingester-0").await?.groups;
+        let leaders: BTreeSet<u64> =
+            groups.iter().filter(|group| group.group > 0).map(|group| group.leader).collect();
+        if leaders == [1, 2, 3].into() { Ok(()) } else { Err(format!("{leaders:?}")) }
+    })
+    .await;
     let stop = Arc::new(AtomicBool::new(false));
     let asking = tokio::spawn(ask([cluster.node("querier").http.clone(), second], stop.clone()));
 

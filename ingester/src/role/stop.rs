@@ -14,20 +14,18 @@ use consensus::RaftGroup;
 use discovery::kubernetes::AfterStop;
 use futures::future::join_all;
 use model::NodeId;
-use proto::control::control_client::ControlClient;
-use proto::control::{GroupStatus, StatusRequest};
+use proto::control::GroupStatus;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::IngesterRole;
+use crate::peer_status::replicas_at;
 
 /// How long the others may take to be ready for the stop. Kubernetes gives a pod of the chart 300 seconds, a few of which pass
 /// before this begins and after it ends.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(240);
 /// How often the others are asked.
 const ROUND: Duration = Duration::from_millis(500);
-/// How long one of them may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for others to take over what it leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many entries a replica may lag and still count as available: it catches up on that many at once.
@@ -128,10 +126,7 @@ impl IngesterRole {
             .filter(|node| *node != self.node)
             .collect();
         let answers = join_all(voters.into_iter().map(|node| async move {
-            let channel = self.session.connector().channel(&self.addresses.get(node)?).ok()?;
-            let mut client = ControlClient::new(channel);
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.status(StatusRequest {})).await;
-            Some((node, answer.ok()?.ok()?.into_inner().groups))
+            Some((node, replicas_at(&self.session, &self.addresses.get(node)?).await?))
         }));
         answers.await.into_iter().flatten().collect()
     }
@@ -142,7 +137,10 @@ impl IngesterRole {
             *node != self.node
                 && state.members.get(node).is_some_and(|member| member.live && !member.draining)
         };
-        let Some(next) = group.members().voters.into_iter().find(may_lead) else { return };
+        let voters = group.members().voters.into_iter().filter(may_lead);
+        // One that has just restarted may need longer to catch up than the transfer waits.
+        let lags = |node: &NodeId| group.lag_of(*node).is_none_or(|lag| lag > LAG_MAX);
+        let Some(next) = voters.min_by_key(lags) else { return };
         let mut leadership = group.leadership();
         if group.transfer_leader(next).await.is_ok() {
             // An error means that the group has stopped, which is as good.
