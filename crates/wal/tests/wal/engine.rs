@@ -142,9 +142,7 @@ fn a_full_disk_refuses_appends_and_takes_votes() {
         // It returns once the entry before it is written.
         vote(&log, PROMISE).unwrap();
         // Another thread finds that a spare cannot be replaced.
-        while wal.stats().spares < spares && wal.health() != WalHealth::DiskFull {
-            std::thread::yield_now();
-        }
+        crate::support::until(|| wal.stats().spares >= spares || wal.health() == WalHealth::DiskFull);
         warned |= wal.health() == WalHealth::DiskFull;
     };
     assert!(matches!(refusal, WalError::DiskFull), "{refusal:?}");

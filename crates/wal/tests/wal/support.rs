@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use wal::memory::MemoryDisk;
@@ -24,6 +25,16 @@ pub(crate) fn wait<T>(what: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(what)
 }
 
+/// Blocks until another thread has made a condition true; panics when that seems to hang.
+pub(crate) fn until(is_met: impl Fn() -> bool) {
+    const HUNG: Duration = Duration::from_secs(180);
+    let began = Instant::now();
+    while !is_met() {
+        assert!(began.elapsed() < HUNG, "waited in vain");
+        std::thread::yield_now();
+    }
+}
+
 pub(crate) fn open(disk: &MemoryDisk) -> Result<Wal, WalError> {
     Wal::open_on(Arc::new(disk.clone()), small())
 }
@@ -37,7 +48,7 @@ pub(crate) fn entry(term: u64, index: u64, payload: impl Into<Bytes>) -> LogEntr
 }
 
 /// How long to wait for room before an append is retried.
-const ROOM_PATIENCE: std::time::Duration = std::time::Duration::from_millis(20);
+const ROOM_PATIENCE: Duration = Duration::from_millis(20);
 
 /// Appends, waiting for room and then for durability.
 pub(crate) fn append(wal: &Wal, log: &GroupLog, entries: Vec<LogEntry>) -> Result<(), WalError> {
