@@ -47,7 +47,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let path = entry?.path();
         let code = fs::read_to_string(&path)?.replace("tonic::client::Grpc<", "crate::calls::CallSender<");
         let code = code.replace("tonic::client::Grpc::", "crate::calls::CallSender::");
-        fs::write(path, code.replace("tonic::server::Grpc::", "crate::calls::CallReceiver::"))?;
+        let code = code.replace("tonic::server::Grpc::", "crate::calls::CallReceiver::");
+        if code.contains("_client {") && !(code.contains("CallSender") && code.contains("CallReceiver")) {
+            return Err(format!("{}: tonic's types are spelt differently now", path.display()).into());
+        }
+        fs::write(path, code)?;
     }
     Ok(())
 }
