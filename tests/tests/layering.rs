@@ -26,7 +26,19 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 /// Lowest first; a crate may import only crates of lower layers.
 const LAYERS: [&[&str]; 8] = [
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
+    &[
+        "proto",
+        "chunk",
+        "wal",
+        "storage",
+        "batch",
+        "config",
+        "templates",
+        "tsdb",
+        "alerts",
+        "aws_profile",
+        "json_writer",
+    ],
     &[
         "head",
         "block",

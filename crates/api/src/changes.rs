@@ -9,12 +9,12 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use json_writer::JsonWriter;
 use model::{LabelSet, SharedSort as _, TimestampMs};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query::{options, reach};
 use crate::query_api::QueryApi;

@@ -15,9 +15,10 @@
 
 use std::sync::Arc;
 
+use json_writer::{JsonWriter, Members};
+
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::{BlockStatus, ClusterStatus, ReplicaStatus, SeriesLimits};

@@ -15,9 +15,9 @@ use flate2::write::GzEncoder;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderValue};
+use json_writer::JsonWriter;
 
 use crate::ApiError;
-use crate::json::JsonWriter;
 use crate::origin::RequestOrigin;
 use crate::params::Params;
 use crate::query::reach;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use json_writer::{JsonWriter, Members};
 use model::TimestampMs;
 use promql::{
     EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
@@ -10,7 +11,6 @@ use storage::ClusterRead;
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::{options, reach, steps};
 use crate::query_api::QueryApi;

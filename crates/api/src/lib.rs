@@ -5,7 +5,7 @@
 //!
 //! Read in this order: [`sources`] (the ports), [`queries`] (which query runs when), `params` (request parameters),
 //! `endpoint` (from a request to an answer), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`,
-//! `targets`, `rules`, `status`, `cluster`, `admin`; `json` writes the bytes. Then [`Intake`], which all push
+//! `targets`, `rules`, `status`, `cluster`, `admin`. Then [`Intake`], which all push
 //! protocols share, and `write` (remote write), `otlp` (OpenTelemetry) and `pushed` (Pushgateway).
 //!
 //! Source: Prometheus `web/api/v1/api.go`, and its error texts.
@@ -29,7 +29,6 @@ mod federate;
 mod form;
 mod hints;
 mod intake;
-mod json;
 mod labels;
 mod notifications;
 mod openapi;

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use json_writer::{JsonWriter, Members};
 use model::samples::SampleValue;
 use model::{LabelSet, MatchOp, Matcher, MetricType};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::{JsonWriter, Members};
 use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 

@@ -2,22 +2,24 @@
 
 pub(crate) mod cost;
 mod options;
+mod result;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use json_writer::JsonWriter;
 use model::TimestampMs;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
 use storage::StorageError;
 
 use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
-use crate::json::{JsonWriter, write_value};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
 use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
 use crate::{ApiError, TRUNCATED, explain};
 use cost::When;
 pub(crate) use options::options;
+use result::write_value;
 
 /// The first step of a query and the distance of its steps, ms.
 type Grid = (TimestampMs, i64);

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use json_writer::{JsonWriter, Members};
 use model::{Matcher, TimestampMs};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::clusters;
 use crate::query_api::QueryApi;

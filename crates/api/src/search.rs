@@ -14,11 +14,11 @@ use axum::extract::Request;
 use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use http::header;
+use json_writer::JsonWriter;
 use model::{MatchOp, Matcher, SharedSort as _, TimeRange, regexp};
 use storage::{LabelRequest, LabelResponse, Queryable};
 
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
-use crate::json::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query::reach;
 use crate::query_api::QueryApi;

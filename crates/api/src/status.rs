@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use json_writer::JsonWriter;
+
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::targets::rfc3339;

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use json_writer::{JsonWriter, Members};
 use model::TimestampMs;
 
 use crate::ApiError;
 use crate::endpoint::{ApiAnswer, INLINE_WEIGHT_MAX};
-use crate::json::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query_api::QueryApi;
 use crate::sources::{ClusterStatus, OtherCluster};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use json_writer::JsonWriter;
 use model::{ErrorKind, TimestampMs};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::JsonWriter;
 use crate::params::{Params, parsing, selector};
 use crate::query::clusters;
 use crate::query_api::QueryApi;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use json_writer::JsonWriter;
 use model::cardinality::NameCount;
 use model::{SeriesCardinality, SharedSort as _};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::JsonWriter;
 use crate::params::Params;
 use crate::query::reach;
 use crate::query_api::QueryApi;

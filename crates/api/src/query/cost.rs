@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use json_writer::JsonWriter;
 use model::TimestampMs;
 use promql::{CostEstimate, QueryOptions, QueryStats};
 use storage::Queryable;
@@ -9,7 +10,6 @@ use storage::Queryable;
 use super::{options, reach, steps};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
-use crate::json::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query_api::QueryApi;
 

@@ -1,12 +1,10 @@
 //! A query's value as Prometheus's `resultType` and `result`, in this order: readers that stream need the type first.
 
+use json_writer::{JsonWriter, write_histogram};
 use promql::{MatrixSeries, QueryValue, VectorSample};
 
-use super::JsonWriter;
-use super::histogram::write_histogram;
-
 /// Writes `"resultType":...,"result":...` without the object's brackets.
-pub(crate) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
+pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
     let kind = match value {
         QueryValue::Scalar { .. } => "scalar",
         QueryValue::String { .. } => "string",

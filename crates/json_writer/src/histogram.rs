@@ -6,14 +6,15 @@
 use model::FloatHistogram;
 use model::histogram::HistogramBucket;
 
-use super::JsonWriter;
+use crate::JsonWriter;
 
 const UPPER_INCLUSIVE: i64 = 0;
 const LOWER_INCLUSIVE: i64 = 1;
 const OPEN: i64 = 2;
 const BOTH_INCLUSIVE: i64 = 3;
 
-pub(super) fn write_histogram(json: &mut JsonWriter, histogram: &FloatHistogram) {
+/// Writes a native histogram as an object of count, sum and buckets.
+pub fn write_histogram(json: &mut JsonWriter, histogram: &FloatHistogram) {
     json.raw("{\"count\":");
     json.value(histogram.count);
     json.raw(",\"sum\":");

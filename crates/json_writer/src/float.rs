@@ -8,7 +8,7 @@ const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 const PLAIN_FRACTIONS: std::ops::Range<f64> = 1e-4..1e15;
 
 /// Appends a float's text; `NaN`, `+Inf` and `-Inf` included.
-pub(super) fn push(out: &mut Vec<u8>, value: f64) {
+pub(crate) fn push(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() {
         out.extend_from_slice(b"NaN");
     } else if value.is_infinite() {
@@ -21,7 +21,7 @@ pub(super) fn push(out: &mut Vec<u8>, value: f64) {
 }
 
 /// Appends an integer with its sign.
-pub(super) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, value: u64) {
+pub(crate) fn push_unsigned(out: &mut Vec<u8>, is_negative: bool, value: u64) {
     if is_negative {
         out.push(b'-');
     }
