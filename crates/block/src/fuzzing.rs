@@ -58,8 +58,9 @@ pub fn index(raw: &[u8]) {
     let _ = index::sizes(raw);
     let Ok(rows) = ByteCursor::new(raw).u32() else { return };
     let Ok(index) = LabelIndex::decode(raw, rows.min(ROWS_MAX)) else { return };
+    let mut labels = index.row_labels();
     for row in 0..index.rows() {
-        let _ = index.labels(row);
+        let _ = labels.of(row);
     }
     let names: Vec<String> = index.names().map(str::to_owned).collect();
     for name in names {

@@ -9,6 +9,7 @@
 
 mod postings;
 mod read;
+mod row_labels;
 mod row_pairs;
 mod select;
 mod sizes;
@@ -67,10 +68,12 @@ mod tests {
         }
 
         #[test]
-        fn gives_every_row_its_labels_back(series in label_sets()) {
+        fn gives_every_row_its_labels_back(series in label_sets(), picks: Vec<prop::sample::Index>) {
             let (rows, index) = build(&series);
-            for (row, labels) in rows.iter().enumerate() {
-                prop_assert_eq!(&index.labels(row as u32).expect("valid"), labels);
+            let picked = picks.iter().filter(|_| !rows.is_empty()).map(|pick| pick.index(rows.len()));
+            let mut labels = index.row_labels();
+            for row in (0..rows.len()).chain(picked) {
+                prop_assert_eq!(&labels.of(row as u32).expect("valid"), &rows[row]);
             }
             let mut names: Vec<&str> = rows.iter().flatten().map(|(name, _)| name).collect();
             names.sort_unstable();
@@ -89,8 +92,9 @@ mod tests {
             let position = position.index(bytes.len());
             bytes[position] ^= bits;
             if let Ok(index) = LabelIndex::decode(&bytes, rows.len() as u32) {
+                let mut labels = index.row_labels();
                 for row in 0..rows.len() as u32 {
-                    let _ = index.labels(row);
+                    let _ = labels.of(row);
                 }
                 let _ = index.select(&[Matcher::new(MatchOp::Regex, "a", "x.*").expect("valid")]);
             }

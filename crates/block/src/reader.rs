@@ -213,10 +213,6 @@ impl BlockReader {
         &self.block.series
     }
 
-    pub(crate) fn labels(&self, row: u32) -> Result<LabelSet, BlockError> {
-        self.block.labels(row)
-    }
-
     /// Reads the bytes at a location and checks them. Locations that were checked when the block was opened
     /// need no new check. Cancel-safe.
     ///
@@ -255,12 +251,13 @@ impl BlockReader {
             rows.select_nth_unstable_by(limit, by_labels);
             rows.truncate(limit);
         }
-        rows.sort_unstable_by(by_labels);
+        self.block.series.index.sort_rows(&mut rows);
+        let mut labels_of = self.block.row_labels();
         for row in rows {
             if found.len() == limit {
                 break;
             }
-            let labels = self.block.labels(row)?;
+            let labels = labels_of(row)?;
             let held = TimeRange::new(first_ms[row as usize], last_ms[row as usize]);
             if !erase.is_nothing() && erase.erased(self.block.meta.id, &labels).covers(&held.intersect(range))
             {
@@ -279,8 +276,9 @@ impl BlockReader {
     pub fn erased_samples(&self, erase: &dyn BlockDeletions) -> Result<u64, BlockError> {
         let SeriesFile { first_ms, last_ms, index, .. } = &self.block.series;
         let mut series = 0.0;
+        let mut labels_of = self.block.row_labels();
         for row in 0..index.rows() {
-            let erased = erase.erased(self.block.meta.id, &self.block.labels(row)?);
+            let erased = erase.erased(self.block.meta.id, &labels_of(row)?);
             series += share(&erased, &TimeRange::new(first_ms[row as usize], last_ms[row as usize]));
         }
         let samples = series * self.block.meta.samples as f64 / f64::from(index.rows().max(1));

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fst::Streamer;
-use model::LabelSet;
 use model::varint::{ByteCursor, ReadError};
 
 use super::postings;
+use super::row_labels::RowLabels;
 use super::row_pairs::{RowPairs, RunVisitor};
 
 /// The minimum size of a name's entry: its length, how many values it has, and the lengths of the two lists.
@@ -182,19 +182,24 @@ impl LabelIndex {
         self.row_pairs.compare(a, b)
     }
 
-    /// Returns the name of a pair.
-    pub(crate) fn name_of(&self, pair: u32) -> &str {
-        let position = self.names.partition_point(|entry| entry.pairs.end <= pair);
-        &self.names[position].name
+    /// Sorts rows as [`LabelIndex::compare_rows`] orders them.
+    pub(crate) fn sort_rows(&self, rows: &mut [u32]) {
+        self.row_pairs.sort(rows);
     }
 
-    /// Returns the labels of a row.
-    ///
-    /// # Errors
-    /// A message when a row has two values of one label.
-    pub(crate) fn labels(&self, row: u32) -> Result<LabelSet, String> {
-        let pairs = self.pairs_of_row(row).map(|pair| (self.name_of(pair), self.value(pair)));
-        LabelSet::from_sorted(pairs).map_err(|e| format!("row {row}: {e}"))
+    /// Returns the entry of a pair's name.
+    pub(super) fn entry_of(&self, pair: u32) -> &NameEntry {
+        &self.names[self.names.partition_point(|entry| entry.pairs.end <= pair)]
+    }
+
+    /// Returns the name of a pair.
+    pub(crate) fn name_of(&self, pair: u32) -> &str {
+        &self.entry_of(pair).name
+    }
+
+    /// Returns a reader of the rows' label sets.
+    pub(crate) fn row_labels(&self) -> RowLabels<'_> {
+        RowLabels::new(self)
     }
 
     /// Returns about how many bytes the index takes in memory.

@@ -73,6 +73,18 @@ impl RowPairs {
         self.codes_of(a).cmp(self.codes_of(b))
     }
 
+    /// Sorts rows by their pairs. The first eight bytes of their codes decide most comparisons, and are compared as a number.
+    pub(super) fn sort(&self, rows: &mut [u32]) {
+        let keyed = |row: &u32| {
+            let mut start = [0; 8];
+            start.iter_mut().zip(self.codes_of(*row)).for_each(|(byte, code)| *byte = *code);
+            (u64::from_be_bytes(start), *row)
+        };
+        let mut keyed: Vec<(u64, u32)> = rows.iter().map(keyed).collect();
+        keyed.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| self.compare(a.1, b.1)));
+        rows.iter_mut().zip(keyed).for_each(|(row, (_, sorted))| *row = sorted);
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         size_of_val(&*self.ends) + self.codes.len()
     }
@@ -148,6 +160,11 @@ mod tests {
                     prop_assert_eq!(inverted.compare(row, other), pairs.cmp(others));
                 }
             }
+            let mut order: Vec<u32> = (0..rows.len() as u32).collect();
+            inverted.sort(&mut order);
+            let mut sorted: Vec<_> = rows.iter().collect();
+            sorted.sort();
+            prop_assert_eq!(order.iter().map(|row| &rows[*row as usize]).collect::<Vec<_>>(), sorted);
         }
     }
 }

@@ -84,8 +84,9 @@ impl RowJoiner {
     ) -> Result<(), BlockError> {
         let file = reader.series_file();
         let mut series_of_rows = vec![LEFT_OUT; file.rows() as usize];
+        let mut labels_of = reader.opened().row_labels();
         for (row, series) in series_of_rows.iter_mut().enumerate() {
-            let labels = reader.labels(row as u32)?;
+            let labels = labels_of(row as u32)?;
             let hash = labels.stable_hash();
             if !part.contains(labels.metric_name(), || hash) {
                 continue;

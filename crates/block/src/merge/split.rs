@@ -120,8 +120,9 @@ impl AllSeries {
             BlockError::corrupt(&meta.series_object.key, ObjectPlace::Section("index"), reason)
         };
         let bytes = meta.chunks_object.size_bytes / meta.series.max(1);
+        let mut row_labels = file.index.row_labels();
         for row in 0..file.index.rows() {
-            let labels = file.index.labels(row).map_err(corrupt)?;
+            let labels = row_labels.of(row).map_err(corrupt)?;
             let metric = self.number(labels.get(METRIC_NAME));
             self.rows.push(SplitRow { metric, hash: labels.stable_hash(), bytes });
         }

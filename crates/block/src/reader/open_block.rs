@@ -97,8 +97,9 @@ impl OpenBlock {
         let mut held = memory.empty();
         let mut labels = Vec::new();
         held.make_room(&mut labels, rows.len() as usize)?;
+        let mut labels_of = self.row_labels();
         for row in &rows {
-            let set = self.labels(row)?;
+            let set = labels_of(row)?;
             held.grow((size_of::<BlockSeries>() + set.as_bytes().len()) as u64)?;
             labels.push(set);
         }
@@ -158,13 +159,15 @@ impl OpenBlock {
         }
         slots::view(aggregate, columns).map_err(|e| {
             let labels =
-                self.labels(row).map_or_else(|_| format!("of row {row}"), |labels| labels.to_string());
+                self.row_labels()(row).map_or_else(|_| format!("of row {row}"), |labels| labels.to_string());
             BlockError::corrupt(&self.meta.chunks_object.key, ObjectPlace::Series(labels), e.to_string())
         })
     }
 
-    pub(super) fn labels(&self, row: u32) -> Result<LabelSet, BlockError> {
-        self.series.index.labels(row).map_err(|e| self.corrupt_index(e))
+    /// Returns a function from a row to its labels.
+    pub(crate) fn row_labels(&self) -> impl FnMut(u32) -> Result<LabelSet, BlockError> {
+        let mut labels = self.series.index.row_labels();
+        move |row| labels.of(row).map_err(|e| self.corrupt_index(e))
     }
 
     pub(crate) fn corrupt_index(&self, reason: String) -> BlockError {

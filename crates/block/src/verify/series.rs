@@ -27,8 +27,8 @@ pub(super) fn check(meta: &BlockMeta, series: &SeriesFile, bytes: &Bytes) -> (Ve
     };
     let samples = read_column::<Int32Type>(&file, layout::SAMPLES_COLUMN, series.rows());
     let entries = key_values(file.metadata());
-    let labels: Result<Vec<LabelSet>, String> =
-        (0..series.rows()).map(|row| series.index.labels(row)).collect();
+    let mut labels = series.index.row_labels();
+    let labels: Result<Vec<LabelSet>, String> = (0..series.rows()).map(|row| labels.of(row)).collect();
     let mut checks = vec![(ObjectPlace::Metadata, described(meta, entries))];
     match &labels {
         Ok(labels) => {
