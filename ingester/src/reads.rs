@@ -108,6 +108,6 @@ fn recent_enough(replica: &ShardReplica, scope: &ShardScope) -> Option<Duration>
     let age = replica.group.staleness()?;
     let is_taken =
         scope.consistency() == Consistency::Replica && age <= Duration::from_millis(scope.age_ms_max);
-    let holds_seen = replica.group.status().applied_index.unwrap_or(0) >= scope.seen_index;
+    let holds_seen = replica.group.applied_index().unwrap_or(0) >= scope.seen_index;
     (is_taken && holds_seen).then_some(age)
 }

@@ -228,6 +228,11 @@ impl RaftGroup {
         receiver
     }
 
+    /// Returns [`GroupStatus::applied_index`], without the cost of the whole status.
+    pub fn applied_index(&self) -> Option<u64> {
+        self.inner.running.raft.metrics().borrow_watched().last_applied.map(|id| id.index)
+    }
+
     /// Returns the status of the group on this node.
     pub fn status(&self) -> GroupStatus {
         let metrics = self.inner.running.raft.metrics().borrow_watched().clone();

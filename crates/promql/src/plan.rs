@@ -12,14 +12,19 @@ mod slots;
 
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
-use model::{Matcher, TimeRange, TimestampMs};
-use storage::{DownsampledSpan, SelectRequest, WantedSamples};
+use model::{MatchOp, Matcher, SlotAggregate, TimeRange, TimestampMs};
+use storage::{DownsampledSpan, ResolutionRange, SelectRequest, WantedSamples};
 
 pub(crate) use self::node::NodePlan;
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
+
+/// What equal selects have in common.
+type SelectKey =
+    (TimeRange, WantedSamples, SlotAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
 
 /// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;
@@ -376,13 +381,16 @@ impl QueryPlan {
         id: NodeId,
         matchers: Vec<Matcher>,
         wanted: WantedSamples,
-        known: &mut HashMap<String, usize>,
+        known: &mut HashMap<SelectKey, usize>,
     ) {
         let NodePlan { reference, grid, slots, .. } = &self[id];
         let range = reference.covered(grid);
         let aggregate = slots.aggregate;
         let resolution = self.resolution_of(expr, id);
-        let key = format!("{range:?}{wanted:?}{aggregate:?}{resolution:?}{matchers:?}");
+        let texts = matchers
+            .iter()
+            .map(|matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value)));
+        let key = (range, wanted, aggregate, resolution, texts.collect());
         let select = *known.entry(key).or_insert_with(|| {
             self.selects.push(SelectRequest {
                 matchers,

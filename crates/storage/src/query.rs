@@ -59,7 +59,7 @@ pub struct DownsampledSpan {
 }
 
 /// How coarse samples may be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ResolutionRange {
     /// The coarsest resolution that is as good as raw samples, ms; 0 for raw ones. Finer data is used where there is
     /// none this coarse.
@@ -76,7 +76,7 @@ impl Default for ResolutionRange {
 }
 
 /// Which samples of its range a selector looks at.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum WantedSamples {
     /// All samples in the range.
     #[default]

@@ -70,7 +70,7 @@ impl ShardReplica {
     /// Returns an upper bound on the log index that reads of the head have seen so far.
     pub(crate) fn seen_index(&self) -> u64 {
         // Entries from a snapshot never count as begun, and a begun entry may not count as applied yet.
-        let applied = self.group.status().applied_index.unwrap_or(0);
+        let applied = self.group.applied_index().unwrap_or(0);
         applied.max(self.shared.begun_index.load(Ordering::Acquire))
     }
 
