@@ -32,6 +32,8 @@ WINDOW_SECONDS = 7200
 END_MINUTES = 65
 SEAM = "norn-seam"
 SEAM_END_MINUTES = 37
+# Quick queries are repeated until Norn's turn takes this long: the median of a few runs of 0.3 ms varies by a third.
+TURN_MS_MIN = 100
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
@@ -117,18 +119,18 @@ def sets(args):
         yield name, [line for line in lines if args.match in line.split("\t")[0]]
 
 
-def ask(args, server, at, line):
+def ask(args, server, at, line, repeat=1):
     """Runs one query and returns its row, with CPU milliseconds per execution."""
     with tempfile.NamedTemporaryFile("w", suffix=".tsv") as one:
         one.write(line + "\n")
         one.flush()
         server.forget_peak()
         before = cpu_seconds(server.pid)
-        _, result = promload(args, "query", "--url", server.url, "--file", one.name, "--at", at, "--repeat", args.repeat,
+        _, result = promload(args, "query", "--url", server.url, "--file", one.name, "--at", at, "--repeat", repeat,
                              "--param", "nocache=1")
         used = cpu_seconds(server.pid) - before
     row = result["queries"][0]
-    row["cpu_ms"] = used * 1000 / (args.repeat + 1)
+    row["cpu_ms"] = used * 1000 / (repeat + 1)
     row["peak_mb"] = memory_mb(server.pid)[0]
     return row
 
@@ -145,14 +147,16 @@ def measure(args, servers, ends, lines):
     """Returns the rows of a set by system and query."""
     rows = {name: {} for name in servers}
     for line in lines:
-        rounds = [[ask(args, servers[name], ends[name], line) for name in servers] for _ in range(args.rounds)]
+        once_ms = ask(args, servers["norn"], ends["norn"], line).get("p50_ms", TURN_MS_MIN)
+        repeat = max(args.repeat, int(TURN_MS_MIN / once_ms))
+        rounds = [[ask(args, servers[name], ends[name], line, repeat) for name in servers] for _ in range(args.rounds)]
         for name, of_system in zip(servers, zip(*rounds)):
             rows[name][line.split("\t")[0]] = combined(of_system)
     return rows
 
 
 def cell(row):
-    return "error" if "error" in row else f"{row['p50_ms']:.1f} ({row['cpu_ms']:.0f})"
+    return "error" if "error" in row else f"{row['p50_ms']:.{2 if row['p50_ms'] < 1 else 1}f} ({row['cpu_ms']:.0f})"
 
 
 def verdict(row, reference):
@@ -196,7 +200,7 @@ def main():
     parser.add_argument("--victoria-metrics", default=shutil.which("victoria-metrics"))
     parser.add_argument("--series", type=int, default=100_000)
     parser.add_argument("--minutes", type=int, default=120)
-    parser.add_argument("--repeat", type=int, default=5)
+    parser.add_argument("--repeat", type=int, default=5, help="runs of a query in a turn; more of a quick one")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", help="beside Norn, measure only this system")
     parser.add_argument("--set", action="append", choices=["standard", "heavy"], help="only this set")
