@@ -31,7 +31,7 @@ const NODES: [&str; 9] = [
 /// Counts the 100 series of the load.
 const ALL_SERIES: &str = "count(last_over_time(load[1h]))";
 /// The pause between two queries.
-const QUERY_PAUSE: Duration = Duration::from_millis(20);
+const QUERY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Asks for ever, and another querier only when one refuses or resets the connection.
 ///

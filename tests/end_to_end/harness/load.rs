@@ -20,6 +20,8 @@ const SERIES: usize = 25;
 const STEPS_BETWEEN: i64 = 25;
 /// Time between two steps' samples; so short that a fast machine does not reach the future.
 const STEP_MS: i64 = 250;
+/// Steps begin at most this often, so that the load leaves processor time to other tests.
+const PACE: Duration = Duration::from_millis(50);
 /// The pause before a request that was not acknowledged is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -52,7 +54,7 @@ impl SteadyLoad {
                 let load = self.clone();
                 parts.spawn(async move { load.send(writer, step).await });
             }
-            parts.join_all().await;
+            tokio::join!(parts.join_all(), tokio::time::sleep(PACE));
             self.steps.fetch_add(1, Ordering::Relaxed);
         }
     }
