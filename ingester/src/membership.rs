@@ -132,7 +132,7 @@ impl GroupMembership {
                     .await?;
             }
             MembershipStep::GiveWay(node) => {
-                if self.takes_calls(node).await {
+                if self.can_take_over(node).await {
                     info!(group = %self.name, to = %node, "giving way to another leader");
                     self.group.transfer_leader(node).await?;
                 }
@@ -144,9 +144,24 @@ impl GroupMembership {
         Ok(())
     }
 
-    /// A node that has begun to stop still looks caught up. A transfer to it would leave the group without a leader until an
-    /// election.
-    async fn takes_calls(&self, node: NodeId) -> bool {
+    /// A node that has begun to stop, or has just restarted, still looks caught up. A transfer to it would leave the group without
+    /// a leader until an election.
+    async fn can_take_over(&self, node: NodeId) -> bool {
+        let began = Instant::now();
+        let last_index = self.group.status().last_log_index;
+        let has_confirmed = || {
+            self.group.status().followers.get(&node).is_some_and(|told| {
+                told.matched_index >= last_index
+                    && told.silence.is_some_and(|silence| silence <= began.elapsed())
+            })
+        };
+        while !has_confirmed() {
+            if began.elapsed() >= SILENCE_MAX {
+                return false;
+            }
+            tokio::time::sleep(ROUND_BUSY).await;
+        }
+        // A stopping node of release 0.1.0 confirms entries to its end, but takes no new calls.
         let state = self.feed.state();
         let Some(address) = state.grpc_address(node) else { return false };
         replicas_at(&self.session, address).await.is_some()

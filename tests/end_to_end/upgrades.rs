@@ -2,7 +2,6 @@
 //!
 //! `NORN_TEST_RELEASED` names the binary of release 0.1.0; without it the test says that it was skipped.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -72,6 +71,27 @@ async fn change(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str, relea
     load.more().await;
 }
 
+/// Upgrades the first ingester, and waits until each ingester leads its shard again.
+///
+/// Until then leaders of the release before move shards, also to a node that is stopping or starting: queries may warn of an election.
+async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: [String; 2]) {
+    let stop = Arc::new(AtomicBool::new(false));
+    let asking = tokio::spawn(ask(queriers, stop.clone()));
+    change(cluster, load, NODES[0], BinaryRelease::Today).await;
+    until("each shard's preferred leader", async || {
+        let groups = cluster.status(NODES[1]).await?.groups;
+        let mut shards = groups.iter().filter(|group| group.group > 0);
+        let is_settled = shards.all(|group| group.leader == u64::from(group.group));
+        if is_settled { Ok(()) } else { Err(format!("{groups:?}")) }
+    })
+    .await;
+    stop.store(true, Ordering::Relaxed);
+    let mut failures = asking.await.expect("it does not panic");
+    failures
+        .retain(|answer| !(answer.contains(r#""100"]"#) && answer.contains("has no leader at the moment")));
+    assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
+}
+
 /// Has the configuration of a node name the cluster key, which the release before does not know.
 fn give_key(cluster: &LocalCluster, name: &str, release: BinaryRelease<'_>) {
     let file = cluster.configuration(name);
@@ -111,18 +131,12 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     let load = SteadyLoad::on(&cluster, &NODES[..3]);
     let writing = tokio::spawn(load.clone().run());
     load.more().await;
-    // A leader of the release before gives way to the preferred one even while that is stopping, and an election follows.
-    until("a leader on each ingester", async || {
-        let groups = cluster.status("ingester-0").await?.groups;
-        let leaders: BTreeSet<u64> =
-            groups.iter().filter(|group| group.group > 0).map(|group| group.leader).collect();
-        if leaders == [1, 2, 3].into() { Ok(()) } else { Err(format!("{leaders:?}")) }
-    })
-    .await;
+    let queriers = [cluster.node("querier").http.clone(), second];
+    change_first_ingester(&mut cluster, &load, queriers.clone()).await;
     let stop = Arc::new(AtomicBool::new(false));
-    let asking = tokio::spawn(ask([cluster.node("querier").http.clone(), second], stop.clone()));
+    let asking = tokio::spawn(ask(queriers, stop.clone()));
 
-    for name in NODES {
+    for name in &NODES[1..] {
         change(&mut cluster, &load, name, BinaryRelease::Today).await;
     }
     // The other querier is of the release before: the level waits for it, and everybody can go back.
