@@ -72,11 +72,17 @@ async fn the_bucket_alone_is_enough_to_go_on() {
     let mut cluster = FaultsCluster::start_as(SHAPE, dir.path(), ProcessHost::local(PROCESSES)).await;
     let mut times_ms = vec![now_ms()];
     write(&cluster, times_ms[0]).await;
-    cluster.published(times_ms[0]).await;
+    let bucket = format!("--objstore.dir={}", dir.path().join("objects").display());
+    // The bucket's manifest is written a moment after a block is published.
+    until("all samples in the bucket", async || {
+        let table = cluster.command(&["recover", "bucket", &bucket]).await?;
+        let samples = table.lines().filter_map(|row| row.split_whitespace().nth(2)?.parse::<usize>().ok());
+        if samples.sum::<usize>() == SERIES { Ok(()) } else { Err(table) }
+    })
+    .await;
     (0..INGESTERS).for_each(|index| cluster.kill(index));
     (0..INGESTERS).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
 
-    let bucket = format!("--objstore.dir={}", dir.path().join("objects").display());
     let said = cluster.command(&["recover", "bucket", &bucket, "--yes"]).await.expect("it reads the bucket");
     for index in 0..INGESTERS {
         cluster.begin(index);
