@@ -1,7 +1,7 @@
 //! Builds the label sets of rows from the index.
 //!
-//! Neighbouring rows mostly have the same names, and begin with the same labels. What the row before had is therefore kept:
-//! looking up each pair's name was the largest part of listing a block's series.
+//! Neighbouring rows mostly have the same names, and begin with the same labels. Keeping what the row before had
+//! saves most searches for a pair's name.
 
 use model::LabelSet;
 use model::varint::push_bytes;
