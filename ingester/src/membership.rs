@@ -22,8 +22,8 @@ use crate::peer_status::replicas_at;
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
 const ROUND_QUIET: Duration = Duration::from_secs(1);
-/// How many entries a node may lag and still become a voter or the leader: it catches up on that many at once.
-const LAG_MAX: u64 = 64;
+/// How many entries a replica may lag and still count as caught up: it receives that many at once.
+pub(crate) const LAG_MAX: u64 = 64;
 /// How recently a node must have answered to count as reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a leader leads before it yields to a preferred one. A returning node must not take over all groups at once, and
@@ -88,7 +88,7 @@ impl GroupMembership {
             let members = self.group.members();
             let step = self.next(&self.feed.state(), &members, since.elapsed() >= LEAD_MIN);
             round = if step == MembershipStep::Rest { ROUND_QUIET } else { ROUND_BUSY };
-            if let Err(error) = self.act(step.clone(), &members).await {
+            if let Some(Err(error)) = shutdown.run_until_cancelled(self.act(step.clone(), &members)).await {
                 debug!(group = %self.name, ?step, %error, "a change of members failed; it is tried again");
             }
         }
@@ -114,11 +114,11 @@ impl GroupMembership {
     async fn act(&self, step: MembershipStep, members: &GroupMembers) -> Result<(), StepError> {
         match step {
             MembershipStep::AddLearner(node) => {
-                info!(group = %self.name, %node, "a node begins to learn");
+                info!(group = %self.name, %node, "adding a learner");
                 self.group.add_learner(node).await?;
             }
             MembershipStep::RemoveLearner(node) => {
-                info!(group = %self.name, %node, "a node learns no more");
+                info!(group = %self.name, %node, "removing a learner");
                 self.group.remove_learner(node).await?;
             }
             MembershipStep::ChangeVoters(voters) => {

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::IngesterRole;
+use crate::membership::LAG_MAX;
 use crate::peer_status::replicas_at;
 
 /// How long the others may take to be ready for the stop. Kubernetes gives a pod of the chart 300 seconds, a few of which pass
@@ -28,8 +29,6 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(240);
 const ROUND: Duration = Duration::from_millis(500);
 /// How long a stopping node waits for others to take over what it leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many entries a replica may lag and still count as available: it catches up on that many at once.
-const LAG_MAX: u64 = 64;
 
 impl IngesterRole {
     /// Prepares the others for the stop of this node, as far as the time allows.
