@@ -133,7 +133,8 @@ fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -
     }
     if let Some(origin) = &report.origin {
         let RequestOrigin { client_ip, method, path } = &**origin;
-        line["httpRequest"] = json!({ "clientIP": client_ip, "method": method, "path": path });
+        let client_ip = client_ip.map(|ip| ip.to_string()).unwrap_or_default();
+        line["httpRequest"] = json!({ "clientIP": client_ip, "method": method.as_str(), "path": path });
     }
     format!("{line}\n")
 }
@@ -190,8 +191,8 @@ mod tests {
         log.write_to(Some(file.clone()));
         log.note(&range);
         let origin = RequestOrigin {
-            client_ip: "10.0.0.7".to_owned(),
-            method: "POST".to_owned(),
+            client_ip: Some([10, 0, 0, 7].into()),
+            method: http::Method::POST,
             path: "/api/v1/query".to_owned(),
         };
         log.note(&QueryReport {

@@ -6,9 +6,9 @@
 
 use std::convert::Infallible;
 
-use axum::body::Bytes;
-use axum::extract::Request;
+use axum::body::{Body, Bytes};
 use http::header;
+use http::request::Parts;
 
 /// The largest form body, as in Go's `ParseForm`.
 const FORM_BYTES_MAX: usize = 10 << 20;
@@ -21,8 +21,7 @@ type Pairs = Vec<(String, String)>;
 ///
 /// # Errors
 /// A message when the body or the URL is invalid.
-pub(crate) async fn read(request: Request) -> Result<Pairs, String> {
-    let (parts, body) = request.into_parts();
+pub(crate) async fn read(parts: &Parts, body: Body) -> Result<Pairs, String> {
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type.unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -33,7 +32,7 @@ pub(crate) async fn read(request: Request) -> Result<Pairs, String> {
             let body = body().await?;
             parse(std::str::from_utf8(&body).map_err(|error| error.to_string())?, &mut pairs)?;
         }
-        "multipart/form-data" => parse_parts(content_type, body().await?, &mut pairs).await?,
+        "multipart/form-data" => Box::pin(parse_parts(content_type, body().await?, &mut pairs)).await?,
         _ => {}
     }
     parse(parts.uri.query().unwrap_or_default(), &mut pairs)?;
@@ -97,7 +96,7 @@ fn percent_decode(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
+    use http::Request;
 
     use super::*;
 
@@ -132,7 +131,8 @@ mod tests {
         ] {
             let request =
                 Request::builder().method(method).uri("/?b=2").header(header::CONTENT_TYPE, content_type);
-            let pairs = read(request.body(Body::from(body)).expect("a request")).await.expect(content_type);
+            let (parts, body) = request.body(Body::from(body)).expect("a request").into_parts();
+            let pairs = read(&parts, body).await.expect(content_type);
             let pairs: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
             assert_eq!(pairs.join(" "), expected, "{method} {content_type}");
         }

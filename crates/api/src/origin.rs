@@ -1,18 +1,19 @@
 //! The origin of the current request, for the query log.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, Request};
+use http::Method;
 
 /// An HTTP request, as the query log records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestOrigin {
-    /// The address at the other end of the connection, which may be a proxy's; empty if unknown.
-    pub client_ip: String,
+    /// The address at the other end of the connection, which may be a proxy's; `None` if unknown.
+    pub client_ip: Option<IpAddr>,
     /// HTTP method, such as `POST`.
-    pub method: String,
+    pub method: Method,
     /// The path, without any route prefix.
     pub path: String,
 }
@@ -25,8 +26,8 @@ impl RequestOrigin {
     pub(crate) fn of(request: &Request) -> Self {
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
         Self {
-            client_ip: peer.map(|peer| peer.0.ip().to_canonical().to_string()).unwrap_or_default(),
-            method: request.method().to_string(),
+            client_ip: peer.map(|peer| peer.0.ip().to_canonical()),
+            method: request.method().clone(),
             path: request.uri().path().to_owned(),
         }
     }

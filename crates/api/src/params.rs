@@ -6,8 +6,7 @@
 
 pub(crate) mod parsing;
 
-use axum::RequestExt;
-use axum::extract::{Path, Request};
+use axum::extract::{FromRequestParts as _, RawPathParams, Request};
 use http::HeaderMap;
 use model::{Matcher, TimeRange, TimestampMs};
 use promql::ParserOptions;
@@ -33,11 +32,13 @@ pub(crate) struct Params {
 
 impl Params {
     /// Reads the parameters of a request.
-    pub(crate) async fn read(mut request: Request) -> Result<Self, ApiError> {
-        let path = request.extract_parts::<Path<String>>().await.map_or(String::new(), |Path(name)| name);
-        let headers = request.headers().clone();
+    pub(crate) async fn read(request: Request) -> Result<Self, ApiError> {
+        let (mut parts, body) = request.into_parts();
+        let variable = RawPathParams::from_request_parts(&mut parts, &()).await;
+        let path = variable.ok().and_then(|variable| Some(variable.iter().next()?.1.to_owned()));
         let fault = |reason| ApiError::BadData(format!("error parsing form values: {reason}"));
-        Ok(Self { pairs: form::read(request).await.map_err(fault)?, path, headers })
+        let pairs = form::read(&parts, body).await.map_err(fault)?;
+        Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers })
     }
 
     /// Returns a header's first value, `""` when it is not there or no text.

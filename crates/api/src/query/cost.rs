@@ -57,7 +57,7 @@ pub(super) async fn asked(
 ) -> Result<Option<CostEstimate>, ApiError> {
     match (params.get("cost"), parse_bool(params.get("cost"))) {
         ("", _) | (_, Some(false)) => Ok(None),
-        (_, Some(true)) => estimate(served, params, when, options).await.map(Some),
+        (_, Some(true)) => Box::pin(estimate(served, params, when, options)).await.map(Some),
         (_, None) => Err(ApiError::parameter("cost", "must be a boolean")),
     }
 }
