@@ -8,23 +8,18 @@ mod counts;
 pub(crate) mod info;
 mod modifier;
 mod node;
+mod selects;
 mod slots;
 
-use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
-use std::sync::Arc;
 
-use model::{MatchOp, Matcher, SlotAggregate, TimeRange, TimestampMs};
-use storage::{DownsampledSpan, ResolutionRange, SelectRequest, WantedSamples};
+use model::{TimeRange, TimestampMs};
+use storage::{DownsampledSpan, SelectRequest};
 
 pub(crate) use self::node::NodePlan;
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
-
-/// What equal selects have in common.
-type SelectKey =
-    (TimeRange, WantedSamples, SlotAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
 
 /// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;
@@ -236,30 +231,6 @@ impl QueryPlan {
         self.select_wanted(expr);
     }
 
-    /// Records the selects of the wanted selectors; equal ones are merged.
-    fn select_wanted(&mut self, expr: &Expr) {
-        self.selects.clear();
-        self.nodes.iter_mut().for_each(|node| node.select = None);
-        let infos = info::InfoCalls::find(expr);
-        let mut known = HashMap::new();
-        for (id, node) in expr.nodes() {
-            match &node.kind {
-                NodeKind::Selector(selector) if self[id].is_wanted && !infos.data_selectors.contains(&id) => {
-                    let one_sample =
-                        !self[id].is_ranged && selector.mode.is_none() && self[id].grid.steps == 1;
-                    let wanted = if one_sample { WantedSamples::Newest } else { WantedSamples::All };
-                    self.select(expr, id, selector.matchers.clone(), wanted, &mut known);
-                }
-                _ => {}
-            }
-        }
-        for (id, args) in &infos.calls {
-            if self[*id].is_wanted {
-                self.select(expr, *id, info::matchers(expr, args), WantedSamples::All, &mut known);
-            }
-        }
-    }
-
     fn resolve(&self, duration: &DurationSpec) -> Result<i64, QueryError> {
         let range_ms = self.query_end_ms.ms_since(self.query.start_ms);
         duration.resolve(self.query.step_ms, range_ms).map_err(|error| QueryError::Invalid(error.to_string()))
@@ -372,36 +343,5 @@ impl QueryPlan {
             return Err(QueryError::Execution(format!("{text} {SUBQUERY_STEPS_MAX} steps at most")));
         }
         Ok(StepGrid { start_ms, step_ms, steps: steps as usize })
-    }
-
-    /// Records the select of a selector or a call of `info`; equal ones are merged.
-    fn select(
-        &mut self,
-        expr: &Expr,
-        id: NodeId,
-        matchers: Vec<Matcher>,
-        wanted: WantedSamples,
-        known: &mut HashMap<SelectKey, usize>,
-    ) {
-        let NodePlan { reference, grid, slots, .. } = &self[id];
-        let range = reference.covered(grid);
-        let aggregate = slots.aggregate;
-        let resolution = self.resolution_of(expr, id);
-        let texts = matchers
-            .iter()
-            .map(|matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value)));
-        let key = (range, wanted, aggregate, resolution, texts.collect());
-        let select = *known.entry(key).or_insert_with(|| {
-            self.selects.push(SelectRequest {
-                matchers,
-                range,
-                wanted,
-                aggregate,
-                resolution,
-                series_limit: None,
-            });
-            self.selects.len() - 1
-        });
-        self[id].select = Some(select);
     }
 }

@@ -33,7 +33,8 @@ impl fmt::Display for Expr {
 impl Expr {
     /// Returns a node with all its descendants, as PromQL.
     pub fn text_of(&self, id: NodeId) -> String {
-        let mut text = String::new();
+        let span = self.node(id).span;
+        let mut text = String::with_capacity(span.end.saturating_sub(span.start) as usize);
         print(self, id, &mut text).expect("writing to a string cannot fail");
         text
     }
@@ -208,25 +209,23 @@ fn ends_early(offset: &str) -> bool {
 }
 
 fn selector_text(selector: &VectorSelector, range: Option<&DurationSpec>, names: FeatureGate) -> String {
-    let mut text = selector.name.as_deref().unwrap_or("").to_owned();
+    let name = selector.name.as_deref().unwrap_or("");
     let inside = &selector.matchers[usize::from(selector.name.is_some())..];
-    if !inside.is_empty() || selector.name.is_none() {
-        let mut matchers: Vec<String> = inside.iter().map(|matcher| matcher_text(matcher, names)).collect();
-        matchers.sort_unstable();
-        text.push_str(&format!("{{{}}}", matchers.join(",")));
-    }
+    let mut matchers: Vec<String> = inside.iter().map(|matcher| matcher_text(matcher, names)).collect();
+    matchers.sort_unstable();
+    let matchers = matchers.join(",");
+    let (open, close) = if inside.is_empty() && selector.name.is_some() { ("", "") } else { ("{", "}") };
     let mode = selector.mode.map(|mode| format!(" {}", mode.as_str())).unwrap_or_default();
     let at = at_text(selector.at);
     let offset = offset_text(selector.offset.as_ref());
     match range {
-        Some(range) => text.push_str(&format!("[{range}]{mode}{at}{offset}")),
-        None => text.push_str(&format!("{at}{mode}{offset}")),
+        Some(range) => format!("{name}{open}{matchers}{close}[{range}]{mode}{at}{offset}"),
+        None => [name, open, &matchers, close, &at, &mode, &offset].concat(),
     }
-    text
 }
 
 fn matcher_text(matcher: &model::Matcher, names: FeatureGate) -> String {
-    format!("{}{}{}", label_name(&matcher.name, names), matcher.op.as_str(), quote(&matcher.value))
+    [&label_name(&matcher.name, names), matcher.op.as_str(), &quote(&matcher.value)].concat()
 }
 
 /// Returns the text after a subquery's expression.

@@ -99,7 +99,7 @@ impl QueryPushdown<'_> {
             for (at, run) in cuts[&division.seams].iter().enumerate() {
                 // Spans alternate with the steps that cross the seams between them.
                 let evaluator = (at % 2 == 0).then(|| &division.spans[at / 2]);
-                asked.push(self.ask(evaluator, division, run));
+                asked.extend(run.as_ref().map(|run| self.ask(evaluator, division, run)));
             }
         }
         let answers: Vec<FragmentAnswer> = try_join_all(asked).await?;
@@ -108,8 +108,9 @@ impl QueryPushdown<'_> {
         }
         let series_max = self.series_max as u64;
         let mut parts = answers.iter().map(|answer| &*answer.selected);
+        let asked = |of: &SeriesPartition| cuts[&of.seams].iter().flatten().count();
         let divisions: Vec<Vec<&[u64]>> =
-            divisions.iter().map(|of| parts.by_ref().take(2 * of.seams.len() + 1).collect()).collect();
+            divisions.iter().map(|of| parts.by_ref().take(asked(of)).collect()).collect();
         match matched(&divisions) {
             SeriesBounds { least, .. } if least > series_max => {
                 return Err(StorageError::too_many_series(self.series_max).into());
@@ -144,33 +145,25 @@ impl QueryPushdown<'_> {
         SpanPlan { tasks, plan }: &SpanPlan,
     ) -> Result<FragmentAnswer, QueryError> {
         let start = Instant::now();
-        let mut run = PushedRun { owner: PushedRun::HERE.to_owned(), ..PushedRun::default() };
-        let mut parts = Vec::new();
-        let mut selected = Vec::new();
+        let mut run = PushedRun::default();
         let cluster = division.cluster.as_ref().unwrap_or(&self.fragment.cluster);
-        if !tasks.is_empty() {
-            let frames = match evaluator {
-                Some(evaluator) => {
-                    let tasks = tasks.iter().map(|task| self.of_whole(*task, plan)).collect();
-                    let fragment =
-                        PushdownFragment { tasks, cluster: cluster.clone(), ..self.fragment.clone() };
-                    self.frames(evaluator.as_ref(), plan, &fragment).await?
-                }
-                None => None,
-            };
-            let read = match frames {
-                Some(frames) => self.read(frames, tasks, plan, &mut run).await?,
-                None => None,
-            };
-            parts = match read {
-                Some(parts) => {
-                    run.owner = evaluator.map_or(String::new(), |evaluator| evaluator.name());
-                    parts
-                }
-                None => vec![self.here(division, cluster, plan, tasks).await?],
-            };
-            selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
+        let mut read = None;
+        if let Some(evaluator) = evaluator {
+            let of_whole = tasks.iter().map(|task| self.of_whole(*task, plan)).collect();
+            let fragment =
+                PushdownFragment { tasks: of_whole, cluster: cluster.clone(), ..self.fragment.clone() };
+            if let Some(frames) = self.frames(evaluator.as_ref(), plan, &fragment).await? {
+                read = self.read(frames, tasks, plan, &mut run).await?.map(|parts| (evaluator.name(), parts));
+            }
         }
+        let parts;
+        (run.owner, parts) = match read {
+            Some(read) => read,
+            None => {
+                (PushedRun::HERE.to_owned(), vec![Box::pin(self.here(division, cluster, plan, tasks)).await?])
+            }
+        };
+        let selected = plan.nodes.iter().map(|node| series_of(&parts, node)).collect();
         run.seconds = start.elapsed().as_secs_f64();
         run.take(tasks, &parts);
         Ok(FragmentAnswer { tasks: tasks.clone(), parts, selected, run })
@@ -305,9 +298,7 @@ fn gather(nodes: &[NodeToPush], answers: Vec<FragmentAnswer>) -> PushdownResults
         report: PushReport::default(),
     };
     for FragmentAnswer { tasks, parts, run, .. } in answers {
-        if !tasks.is_empty() {
-            gathered.report.runs.push(run);
-        }
+        gathered.report.runs.push(run);
         for mut part in parts {
             for (task, table) in tasks.iter().zip(std::mem::take(&mut part.tables)) {
                 let node = gathered.nodes.iter_mut().find(|pushed| pushed.node == task.node);

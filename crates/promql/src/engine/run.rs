@@ -55,6 +55,8 @@ impl<'a> PlannedQuery<'a> {
             let run = QueryRun { query: self, budget: Arc::clone(&budget), timeout, began: Instant::now() };
             let stop = StopOnDrop(Some(Arc::clone(&budget)));
             tokio::select! {
+                // A result that is ready at once needs no timer.
+                biased;
                 result = run.result() => {
                     stop.disarm();
                     result

@@ -30,7 +30,8 @@ impl QueryParser<'_> {
     pub(super) fn selector(&mut self, name: Option<PositionRange>) -> Result<NodeId, ParseError> {
         let start = name.unwrap_or(self.token.span).start;
         let name = name.map(|span| self.text(span));
-        let mut matchers: Vec<Matcher> = name.map(|n| Matcher::equal(METRIC_NAME, n)).into_iter().collect();
+        let mut matchers = Vec::new();
+        matchers.extend(name.map(|name| Matcher::equal(METRIC_NAME, name)));
         if self.accept(TokenKind::LeftBrace) {
             self.matchers(&mut matchers)?;
         }

@@ -284,7 +284,7 @@ fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<C
 /// Returns a hash of a tree that is the same in all processes: over its printed form and the position of each node.
 pub(crate) fn hash_of(expr: &Expr) -> u64 {
     let mut hash = Xxh3Default::new();
-    hash.update(expr.to_string().as_bytes());
+    hash.update(expr.text_of(expr.root()).as_bytes());
     for (_, node) in expr.nodes() {
         hash.update(&node.span.start.to_le_bytes());
         hash.update(&node.span.end.to_le_bytes());

@@ -25,8 +25,8 @@ pub(super) struct SpanPlan {
 }
 
 /// By the seams of a division: the steps before the first one, across it, after it, and so on for each further
-/// one. Steps that cross two at once count with the first.
-pub(super) type Cuts = BTreeMap<Vec<Seam>, Vec<SpanPlan>>;
+/// one; `None` where there is no such step. Steps that cross two at once count with the first.
+pub(super) type Cuts = BTreeMap<Vec<Seam>, Vec<Option<SpanPlan>>>;
 
 /// Cuts nodes at the seams of all divisions.
 pub(super) fn cut(
@@ -39,8 +39,11 @@ pub(super) fn cut(
     let mut cuts = Cuts::new();
     for seams in divisions {
         let run = |tasks: Vec<NodeTask>| {
+            if tasks.is_empty() {
+                return Ok(None);
+            }
             let plan = Arc::new(plan.part(expr, &tasks, config)?);
-            Ok::<_, QueryError>(SpanPlan { tasks, plan })
+            Ok::<_, QueryError>(Some(SpanPlan { tasks, plan }))
         };
         let runs: Result<_, _> = tasks_at(expr, plan, config, &seams, nodes)?.into_iter().map(run).collect();
         cuts.insert(seams, runs?);

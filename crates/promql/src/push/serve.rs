@@ -74,6 +74,8 @@ impl Engine {
                 on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
             };
             tokio::select! {
+                // Frames that are ready at once need no timer.
+                biased;
                 frames = work => frames.map(Some),
                 () = tokio::time::sleep(timeout) => {
                     budget.stop(StopReason::Timeout);

@@ -57,6 +57,9 @@ pub(crate) enum FrameError {
     Memory(#[from] MemoryError),
 }
 
+/// The room that a frame of rows starts with: enough for one series of an instant query.
+const FRAME_BYTES_FIRST: usize = 512;
+
 /// Returns the frames of an evaluation.
 pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     let mut frames = Vec::new();
@@ -86,7 +89,8 @@ fn rows_of_frame(table: &VectorRows, first: usize) -> usize {
 }
 
 fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>, forms: RowForms) -> Bytes {
-    let mut out = vec![ROWS];
+    let mut out = Vec::with_capacity(FRAME_BYTES_FIRST);
+    out.push(ROWS);
     let mut sparse = Vec::new();
     push_unsigned(&mut out, task as u64);
     push_unsigned(&mut out, table.steps as u64);

@@ -1,0 +1,89 @@
+//! The selects of a plan: one for each wanted selector and call of `info`, and equal ones only once.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use model::{MatchOp, Matcher, SlotAggregate, TimeRange};
+use storage::{ResolutionRange, SelectRequest, WantedSamples};
+
+use super::{NodePlan, QueryPlan, info};
+use crate::ast::{Expr, NodeId, NodeKind};
+
+/// What equal selects have in common.
+type SelectKey =
+    (TimeRange, WantedSamples, SlotAggregate, ResolutionRange, Vec<(Arc<str>, MatchOp, Arc<str>)>);
+
+fn key_of(request: &SelectRequest) -> SelectKey {
+    let texts = |matcher: &Matcher| (Arc::clone(&matcher.name), matcher.op, Arc::clone(&matcher.value));
+    let matchers = request.matchers.iter().map(texts).collect();
+    (request.range, request.wanted, request.aggregate, request.resolution, matchers)
+}
+
+/// Selects in the order of their first use, each once.
+#[derive(Default)]
+struct DistinctSelects {
+    requests: Vec<SelectRequest>,
+    /// Empty until a second select is added: most plans have only one.
+    places: HashMap<SelectKey, usize>,
+}
+
+impl DistinctSelects {
+    /// Adds a select unless an equal one is there; returns its place.
+    fn add(&mut self, request: SelectRequest) -> usize {
+        let next = self.requests.len();
+        if let Some(first) = self.requests.first() {
+            if self.places.is_empty() {
+                self.places.insert(key_of(first), 0);
+            }
+            let place = *self.places.entry(key_of(&request)).or_insert(next);
+            if place < next {
+                return place;
+            }
+        }
+        self.requests.push(request);
+        next
+    }
+}
+
+impl QueryPlan {
+    /// Replaces the selects by those of the wanted nodes.
+    pub(super) fn select_wanted(&mut self, expr: &Expr) {
+        self.nodes.iter_mut().for_each(|node| node.select = None);
+        let infos = info::InfoCalls::find(expr);
+        let mut selects = DistinctSelects::default();
+        for (id, node) in expr.nodes() {
+            let NodeKind::Selector(selector) = &node.kind else { continue };
+            if self[id].is_wanted && !infos.data_selectors.contains(&id) {
+                let one_sample = !self[id].is_ranged && selector.mode.is_none() && self[id].grid.steps == 1;
+                let wanted = if one_sample { WantedSamples::Newest } else { WantedSamples::All };
+                let request = self.request(expr, id, selector.matchers.clone(), wanted);
+                self[id].select = Some(selects.add(request));
+            }
+        }
+        for (id, args) in &infos.calls {
+            if self[*id].is_wanted {
+                let request = self.request(expr, *id, info::matchers(expr, args), WantedSamples::All);
+                self[*id].select = Some(selects.add(request));
+            }
+        }
+        self.selects = selects.requests;
+    }
+
+    fn request(
+        &self,
+        expr: &Expr,
+        id: NodeId,
+        matchers: Vec<Matcher>,
+        wanted: WantedSamples,
+    ) -> SelectRequest {
+        let NodePlan { reference, grid, slots, .. } = &self[id];
+        SelectRequest {
+            matchers,
+            range: reference.covered(grid),
+            wanted,
+            aggregate: slots.aggregate,
+            resolution: self.resolution_of(expr, id),
+            series_limit: None,
+        }
+    }
+}
