@@ -169,13 +169,11 @@ impl Store for StoreService {
         let frames = async move {
             let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
             let frames = evaluated.map_err(|error| status(error.kind(), error.to_string()))?;
-            let frames =
-                frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, served: Vec::new() });
+            let mut frames = frames.unwrap_or_default();
             let served = heads.iter().map(HeadRead::served).collect();
-            Ok(frames
-                .chain([EvaluateFrame { served, ..EvaluateFrame::default() }])
-                .map(Ok)
-                .collect::<Vec<_>>())
+            let last = EvaluateFrame { frame: frames.pop().unwrap_or_default(), served };
+            let frames = frames.into_iter().map(|frame| EvaluateFrame { frame, served: Vec::new() });
+            Ok(frames.chain([last]).map(Ok).collect::<Vec<_>>())
         };
         let frames = futures::stream::once(frames);
         let frames =

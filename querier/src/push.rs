@@ -105,7 +105,7 @@ fn grouped(
     let none = BTreeSet::new();
     let mut groups: Vec<ShardGroup> = Vec::new();
     for head in heads {
-        let leader = view.fleet.replicas_of(head.shard).into_iter().next();
+        let leader = view.fleet.presumed_leader(head.shard);
         let gateways = view.fleet.owners.order(&view.state, &none, head.shard, view.turn);
         let fits = |group: &&mut ShardGroup| {
             alike(group, &head) && group.leader == leader && group.gateways.first() == gateways.first()
@@ -150,8 +150,8 @@ impl SpanOwner {
     fn name(&self) -> String {
         match self {
             Self::Heads(group) => {
-                let leader = group.view.fleet.replicas_of(group.heads[0].shard).into_iter().next();
-                leader.map_or_else(|| "an ingester".to_owned(), |leader| format!("ingester at {leader}"))
+                let leader = group.view.fleet.presumed_leader(group.heads[0].shard);
+                leader.map_or_else(|| "an ingester".to_owned(), |leader| ["ingester at ", &leader].concat())
             }
             Self::Blocks(group) => {
                 let member = group.gateways.first().and_then(|node| group.view.state.members.get(node));
@@ -176,7 +176,7 @@ impl SpanOwner {
     ) -> Result<PeerFrames, StorageError> {
         match self {
             Self::Heads(group) => from_heads(group, fragment, needed, memory).await,
-            Self::Blocks(group) => from_blocks(group, fragment, needed, memory).await,
+            Self::Blocks(group) => Box::pin(from_blocks(group, fragment, needed, memory)).await,
         }
     }
 }
@@ -229,7 +229,7 @@ async fn from_heads(
         evaluate(client, group.request(fragment.clone(), scope), memory.clone())
     };
     if let (Some(leader), [_, _, ..]) = (leader, heads.as_slice()) {
-        let together = view.fleet.ask_together(view.terms(), leader, heads, &call).await;
+        let together = Box::pin(view.fleet.ask_together(view.terms(), leader, heads, &call)).await;
         if let Some(answer) = view.settle(together).await? {
             return Ok(answer);
         }

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::ControlState;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -87,18 +88,32 @@ impl DataFleet {
     /// Returns the replicas of a shard in the order in which they are asked: the last known leader, then live ones.
     pub(crate) fn replicas_of(&self, shard: ShardId) -> Vec<String> {
         let state = self.session.state();
+        let mut replicas: Vec<_> = self.ranked_replicas(&state, shard).collect();
+        replicas.sort_shared_by_key(|(rank, _)| *rank);
+        replicas.iter().map(|(_, address)| (*address).to_owned()).collect()
+    }
+
+    /// Returns the first of [`DataFleet::replicas_of`].
+    pub(crate) fn presumed_leader(&self, shard: ShardId) -> Option<String> {
+        let state = self.session.state();
+        let first = self.ranked_replicas(&state, shard).min_by_key(|(rank, _)| *rank);
+        first.map(|(_, address)| address.to_owned())
+    }
+
+    /// Returns the addresses of a shard's replicas with their ranks; the lowest is asked first.
+    fn ranked_replicas<'a>(
+        &'a self,
+        state: &'a ControlState,
+        shard: ShardId,
+    ) -> impl Iterator<Item = (impl Copy + Ord, &'a str)> {
         let leader = self.replicas.leaders.get(shard);
         let nodes =
             state.shard_map.shards.get(&shard).map(|shard| shard.replicas.as_slice()).unwrap_or_default();
-        let known = nodes.iter().filter_map(|node| {
+        nodes.iter().filter_map(move |node| {
+            let address = state.grpc_address(*node)?;
             let is_live = state.members.get(node).is_some_and(|member| member.live);
-            Some((is_live, state.grpc_address(*node)?.to_owned()))
-        });
-        let mut replicas: Vec<(bool, String)> = known.collect();
-        replicas.sort_shared_by_key(|(is_live, address)| {
-            (self.replicas.is_silent(address), leader.as_ref() != Some(address), !is_live)
-        });
-        replicas.into_iter().map(|(_, address)| address).collect()
+            Some(((self.replicas.is_silent(address), leader.as_deref() != Some(address), !is_live), address))
+        })
     }
 
     /// Asks a shard's head, wherever it can be read.

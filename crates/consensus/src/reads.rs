@@ -33,7 +33,7 @@ impl RaftGroup {
             let applied = wait.applied_index_at_least(Some(index), "read barrier").await;
             applied.map(|_| ()).map_err(|error| self.inner.running.stopped(error))
         };
-        let waited = tokio::time::timeout(timeout, waiting).await;
+        let waited = Box::pin(tokio::time::timeout(timeout, waiting)).await;
         waited.unwrap_or(Err(ConsensusError::Timeout { group: self.id(), timeout }))
     }
 

@@ -98,6 +98,9 @@ impl Postings {
     /// Adds all slots to a set.
     pub(crate) fn add_to(&self, set: &mut RoaringBitmap) {
         match self.as_list() {
+            Ok(list) if set.is_empty() => {
+                set.append(list.iter().copied()).expect("lists are sorted");
+            }
             Ok(list) => set.extend(list),
             Err(bitmap) => *set |= bitmap,
         }

@@ -25,6 +25,8 @@ const SELECTOR_SHARE: u64 = 2;
 const SERIES_BYTES_USUAL: u64 = 300;
 /// The size of a cached series besides the bytes of its labels.
 const SERIES_OVERHEAD_BYTES: usize = size_of::<(LabelSet, SeriesRef)>() + 32;
+/// The usual size of a selector's key.
+const KEY_BYTES_USUAL: usize = 256;
 /// The size of an entry besides its key and its series.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
@@ -75,7 +77,8 @@ struct SelectorKey(Arc<[u8]>);
 
 impl SelectorKey {
     fn new(head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Self {
-        let mut bytes = vec![b's'];
+        let mut bytes = Vec::with_capacity(KEY_BYTES_USUAL);
+        bytes.push(b's');
         push_unsigned(&mut bytes, head.id);
         push_bytes(&mut bytes, defaults.as_bytes());
         for matcher in matchers {
