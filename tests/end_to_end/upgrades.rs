@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
+use tokio::task::JoinHandle;
 
 use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, free_ports, until};
 
@@ -32,7 +33,28 @@ const ALL_SERIES: &str = "count(last_over_time(load[1h]))";
 /// The pause between two queries.
 const QUERY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Asks for ever, and another querier only when one refuses or resets the connection.
+/// Queries that go on beside an upgrade.
+struct SteadyQueries {
+    stop: Arc<AtomicBool>,
+    asking: JoinHandle<Vec<String>>,
+}
+
+impl SteadyQueries {
+    fn start(queriers: &[String; 2]) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        Self { asking: tokio::spawn(ask(queriers.clone(), Arc::clone(&stop))), stop }
+    }
+
+    /// Stops, and makes sure that every answer was complete or is excused.
+    async fn check(self, is_excused: impl Fn(&str) -> bool) {
+        self.stop.store(true, Ordering::Relaxed);
+        let mut failures = self.asking.await.expect("it does not panic");
+        failures.retain(|answer| !is_excused(answer));
+        assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
+    }
+}
+
+/// Asks until it is stopped, and another querier only when one refuses or resets the connection.
 ///
 /// Only queriers of the release before are stopped here, and they reset connections that they have not read from yet.
 async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
@@ -74,9 +96,8 @@ async fn change(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str, relea
 /// Upgrades the first ingester, and waits until each ingester leads its shard again.
 ///
 /// Until then leaders of the release before move shards, also to a node that is stopping or starting: queries may warn of an election.
-async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: [String; 2]) {
-    let stop = Arc::new(AtomicBool::new(false));
-    let asking = tokio::spawn(ask(queriers, stop.clone()));
+async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: &[String; 2]) {
+    let queries = SteadyQueries::start(queriers);
     change(cluster, load, NODES[0], BinaryRelease::Today).await;
     until("each shard's preferred leader", async || {
         let groups = cluster.status(NODES[1]).await?.groups;
@@ -85,11 +106,9 @@ async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, qu
         if is_settled { Ok(()) } else { Err(format!("{groups:?}")) }
     })
     .await;
-    stop.store(true, Ordering::Relaxed);
-    let mut failures = asking.await.expect("it does not panic");
-    failures
-        .retain(|answer| !(answer.contains(r#""100"]"#) && answer.contains("has no leader at the moment")));
-    assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
+    queries
+        .check(|answer| answer.contains(r#""100"]"#) && answer.contains("has no leader at the moment"))
+        .await;
 }
 
 /// Has the configuration of a node name the cluster key, which the release before does not know.
@@ -132,9 +151,8 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     let writing = tokio::spawn(load.clone().run());
     load.more().await;
     let queriers = [cluster.node("querier").http.clone(), second];
-    change_first_ingester(&mut cluster, &load, queriers.clone()).await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let asking = tokio::spawn(ask(queriers, stop.clone()));
+    change_first_ingester(&mut cluster, &load, &queriers).await;
+    let queries = SteadyQueries::start(&queriers);
 
     for name in &NODES[1..] {
         change(&mut cluster, &load, name, BinaryRelease::Today).await;
@@ -151,9 +169,7 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     }
     cluster.again("querier-1").signal("TERM");
     cluster.again("querier-1").ended().await;
-    stop.store(true, Ordering::Relaxed);
-    let failures = asking.await.expect("it does not panic");
-    assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
+    queries.check(|_| false).await;
 
     admin_level(&cluster, "raise");
     until("the newest level", async || match status(&cluster).await?["level"].as_u64() {
