@@ -87,3 +87,32 @@ impl QueryPlan {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::TimestampMs;
+
+    use super::*;
+    use crate::engine::EngineConfig;
+    use crate::parser::parse;
+    use crate::plan::StepGrid;
+
+    #[test]
+    fn equal_selectors_share_a_select() {
+        for (query, expected) in [
+            ("1", &[][..]),
+            ("a", &[0]),
+            ("a + a", &[0, 0]),
+            ("a + b + a + b + c", &[0, 1, 0, 1, 2]),
+            ("a + a offset 1m + a{b='c'} + rate(a[1m]) + a", &[0, 1, 2, 3, 0]),
+        ] {
+            let expr = parse(query).expect(query);
+            let grid = StepGrid { start_ms: TimestampMs::ZERO, step_ms: 0, steps: 1 };
+            let plan = QueryPlan::new(&expr, grid, grid.start_ms, (300_000, None), &EngineConfig::default());
+            let plan = plan.expect(query);
+            let places: Vec<usize> = plan.nodes.iter().filter_map(|node| node.select).collect();
+            assert_eq!(places, expected, "{query}");
+            assert_eq!(plan.selects.len(), places.iter().max().map_or(0, |last| last + 1), "{query}");
+        }
+    }
+}
