@@ -11,8 +11,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// jemalloc's settings, which it reads at the start. Threads of three pools allocate and free a query's memory: with the
 /// default of four arenas per CPU, each arena keeps pages that no query uses any more. With few arenas the threads share them,
 /// and pages that stay unused for five seconds go back to the system. Sooner, the buffers of writes would be faulted in again and again.
+/// A thread trims its cache after each MiB that it allocates; with the default of 64 KiB it would do so for each HTTP request.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub(crate) static MALLOC_CONF: &[u8; 47] = b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0\0";
+pub(crate) static MALLOC_CONF: &[u8; 76] =
+    b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576\0";
 
 fn main() -> ExitCode {
     norn::main()

@@ -70,7 +70,7 @@ pub(super) async fn measure(State(metrics): State<HttpMetrics>, request: Request
     let started = Instant::now();
     let path = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str);
     // Prometheus writes path parameters as `:name`.
-    let handler = path.replace('{', ":").replace('}', "");
+    let handler = if path.contains('{') { path.replace('{', ":").replace('}', "") } else { path.to_owned() };
     let span = info_span!(
         target: spans::TARGET,
         "request",
@@ -85,8 +85,9 @@ pub(super) async fn measure(State(metrics): State<HttpMetrics>, request: Request
         (StatusCode::INTERNAL_SERVER_ERROR, "the request failed unexpectedly, see the log\n").into_response()
     });
     span.record("http.response.status_code", response.status().as_u16());
-    let labels = HandlerLabels { handler: handler.clone() };
+    let labels = HandlerLabels { handler };
     metrics.durations.get_or_create(&labels).observe(started.elapsed().as_secs_f64());
-    metrics.requests.get_or_create(&RequestLabels { handler, code: response.status().as_u16() }).inc();
+    let labels = RequestLabels { handler: labels.handler, code: response.status().as_u16() };
+    metrics.requests.get_or_create(&labels).inc();
     response
 }
