@@ -15,7 +15,7 @@ use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
 use proto::alerts::alert_book_server::AlertBookServer;
-use proto::connect::MESSAGE_BYTES_MAX;
+use proto::connect::{InProcessStore, MESSAGE_BYTES_MAX};
 use proto::control::control_server::ControlServer;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
@@ -74,6 +74,7 @@ pub struct IngesterRole {
     /// The series limits from the current configuration.
     limits: Arc<ArcSwap<SeriesLimits>>,
     series_use: Arc<SeriesUse>,
+    store: Arc<StoreService>,
     metrics: IngesterMetrics,
     founding: u64,
     chunks_dir: PathBuf,
@@ -123,8 +124,16 @@ impl IngesterRole {
             writer,
         );
         let shards = Arc::<HostedShards>::default();
+        let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
+        let store = Arc::new(StoreService {
+            reads: ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() },
+            engine: config.engine.clone(),
+            selections: Arc::new(SelectionCache::new(SELECTION_CACHE_BYTES_MAX)),
+            series_use: series_use.clone(),
+        });
         Ok(Self {
-            series_use: SeriesUse::new(shards.clone(), metrics.limits.clone()),
+            series_use,
+            store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             context: context.clone(),
             host: Arc::new(host),
@@ -183,16 +192,6 @@ impl IngesterRole {
             series_use: self.series_use.clone(),
             shutdown: self.context.shutdown(),
         };
-        let store = StoreService {
-            reads: ReadAdmission {
-                node: self.node,
-                shards: self.shards.clone(),
-                addresses: self.addresses.clone(),
-            },
-            engine: self.config.engine.clone(),
-            selections: Arc::new(SelectionCache::new(SELECTION_CACHE_BYTES_MAX)),
-            series_use: self.series_use.clone(),
-        };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
         let limit = MESSAGE_BYTES_MAX;
         Routes::new(RaftServer::new(raft).max_decoding_message_size(limit).max_encoding_message_size(limit))
@@ -202,7 +201,12 @@ impl IngesterRole {
             .add_service(IngestServer::new(ingest).max_decoding_message_size(limit))
             .add_service(DigestsServer::new(digests))
             .add_service(self.pushes.otlp_service())
-            .add_service(StoreServer::new(store).max_encoding_message_size(limit))
+            .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
+    }
+
+    /// Returns the service that reads the heads, for a querier in the same process.
+    pub fn store(&self) -> InProcessStore {
+        self.store.clone()
     }
 
     /// Reloads the series limits; they apply once this node leads the control group.

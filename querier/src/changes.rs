@@ -71,7 +71,7 @@ async fn ask(
     let terms = ViewTerms { reads: &reads, ..view.terms() };
     let mut by_leader: BTreeMap<Option<String>, Vec<HeadScope>> = BTreeMap::new();
     for head in heads {
-        let leader = view.fleet.replicas_of(head.shard).into_iter().next();
+        let leader = view.fleet.presumed_leader(head.shard);
         by_leader.entry(leader).or_default().push(head);
     }
     let call = &call;

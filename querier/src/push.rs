@@ -9,16 +9,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt as _};
 use model::{ErrorKind, NodeId, TimeRange, TimestampMs};
-use proto::connect::Channel;
+use proto::connect::{Channel, InProcessStore};
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
-use proto::store::{EvaluateRequest, Scope};
+use proto::store::{EvaluateFrame, EvaluateRequest, Scope};
 use storage::{
     FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, Seam, SeriesPartition,
     StorageError,
 };
-use tonic::Status;
+use tonic::{Request, Status};
 
 use crate::families::{ShardFamily, families};
 use crate::fleet::{CallError, ServedAnswer};
@@ -228,11 +229,20 @@ async fn from_heads(
     let call = |client: StoreClient<Channel>, scope| {
         evaluate(client, group.request(fragment.clone(), scope), memory.clone())
     };
-    if let (Some(leader), [_, _, ..]) = (leader, heads.as_slice()) {
-        let together = Box::pin(view.fleet.ask_together(view.terms(), leader, heads, &call)).await;
-        if let Some(answer) = view.settle(together).await? {
-            return Ok(answer);
+    let in_process =
+        leader.as_ref().and_then(|leader| view.fleet.session.connector().store_in_process(leader));
+    let together = match (in_process, leader) {
+        (Some(store), _) => {
+            let call = |scope| evaluate_in_process(store, group.request(fragment.clone(), scope), memory);
+            view.fleet.ask_as_leader(view.terms(), heads, call).await
         }
+        (None, Some(leader)) if heads.len() > 1 => {
+            Box::pin(view.fleet.ask_together(view.terms(), leader, heads, &call)).await
+        }
+        (None, _) => Ok(None),
+    };
+    if let Some(answer) = view.settle(together).await? {
+        return Ok(answer);
     }
     let asked = heads.iter().map(|head| view.fleet.ask_head(view.terms(), *head, &call));
     let answers = futures::future::try_join_all(asked).await;
@@ -284,24 +294,40 @@ fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
     all
 }
 
-/// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
+/// Evaluates a fragment on one peer.
 async fn evaluate(
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
     memory: QueryMemory,
 ) -> Result<ServedAnswer<PeerFrames>, CallError> {
-    let mut stream = client.evaluate(request).await.map_err(own_fault)?.into_inner();
+    receive(&mut client.evaluate(request).await.map_err(own_fault)?.into_inner(), &memory).await
+}
+
+/// Evaluates a fragment at a store of this process (`docs/decisions/0005-in-process-channels.md`).
+async fn evaluate_in_process(
+    store: InProcessStore,
+    request: EvaluateRequest,
+    memory: &QueryMemory,
+) -> Result<ServedAnswer<PeerFrames>, CallError> {
+    receive(&mut store.evaluate(Request::new(request)).await.map_err(own_fault)?.into_inner(), memory).await
+}
+
+/// Collects the frames of an evaluation. The engine's deadline bounds the total time; the silence timeout applies between frames.
+async fn receive(
+    stream: &mut (dyn Stream<Item = Result<EvaluateFrame, Status>> + Send + Unpin),
+    memory: &QueryMemory,
+) -> Result<ServedAnswer<PeerFrames>, CallError> {
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut held = memory.empty();
     // The first frame arrives only after the whole evaluation has finished.
-    let mut next = stream.message().await.map_err(own_fault)?;
+    let mut next = stream.try_next().await.map_err(own_fault)?;
     while let Some(mut message) = next {
         let refused = |error: MemoryError| CallError::Local(error.into());
         held.grow(message.frame.len() as u64).map_err(refused)?;
         served.append(&mut message.served);
         frames.extend(Some(message.frame).filter(|frame| !frame.is_empty()));
-        next = in_time(stream.message()).await?;
+        next = in_time(stream.try_next()).await?;
     }
     Ok(((!frames.is_empty()).then_some((frames, held)), served))
 }

@@ -190,7 +190,8 @@ pub(crate) async fn build(
                 if let Some(routes) = &part.grpc {
                     builder.connector.serve_in_process(&in_process_address(role), routes.clone());
                 }
-                if role == MemberRole::Ingester {
+                if let Some(ingester) = &part.ingester {
+                    builder.connector.serve_store_in_process(&in_process_address(role), ingester.store());
                     // Command-line tools call the ingester's services.
                     built.grpc = part.grpc.clone();
                 }
