@@ -11,7 +11,8 @@ use crate::clusters::ThreeClusters;
 use crate::harness::relay::LinkQuality;
 use crate::harness::{LocalCluster, NornProcess, free_ports, now_ms, until};
 
-const CHROMIUM: &str = "/usr/bin/chromium";
+/// Where `ui/tests/browser.mjs` looks, unless `CHROMIUM` names a program.
+const BROWSERS: [&str; 2] = ["/usr/bin/chromium-headless-shell", "/usr/bin/chromium"];
 
 /// Runs one of the scripts, and shows what it says.
 fn run(script: &str, variables: &[(&str, String)]) {
@@ -25,10 +26,11 @@ fn run(script: &str, variables: &[(&str, String)]) {
 fn has_browser() -> bool {
     let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/node_modules/playwright-core");
     let has_node = Command::new("node").arg("--version").output().is_ok();
-    let chromium = std::env::var("CHROMIUM").unwrap_or_else(|_| CHROMIUM.to_owned());
-    let is_there = has_node && packages.exists() && Path::new(&chromium).exists();
+    let exists = |path: &str| Path::new(path).exists();
+    let has_chromium = std::env::var("CHROMIUM").map_or(BROWSERS.into_iter().any(exists), |own| exists(&own));
+    let is_there = has_node && packages.exists() && has_chromium;
     if !is_there {
-        eprintln!("SKIPPED: the page is not tried: that takes node, {chromium}, and npm ci in ui/");
+        eprintln!("SKIPPED: the page is not tried: that takes node, Chromium, and npm ci in ui/");
     }
     is_there
 }
