@@ -22,7 +22,7 @@ use crate::peer_status::replicas_at;
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
 const ROUND_QUIET: Duration = Duration::from_secs(1);
-/// How many entries a replica may lag and still count as caught up: it receives that many at once.
+/// How many entries a replica may lag and still count as caught up: it makes up for that many at once.
 pub(crate) const LAG_MAX: u64 = 64;
 /// How recently a node must have answered to count as reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(2);

@@ -211,6 +211,7 @@ impl Queries {
         let deadline = tracked.began + timeout;
         let turn = self.turn(&self.gate, deadline, timeout);
         let permit = tokio::select! {
+            // A permit that is free at once needs no waiter for the stop.
             biased;
             permit = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => permit?,
             error = control.stopped() => return Err(error.into()),

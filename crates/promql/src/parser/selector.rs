@@ -30,6 +30,7 @@ impl QueryParser<'_> {
     pub(super) fn selector(&mut self, name: Option<PositionRange>) -> Result<NodeId, ParseError> {
         let start = name.unwrap_or(self.token.span).start;
         let name = name.map(|span| self.text(span));
+        // `collect` would leave no room for a second matcher.
         let mut matchers = Vec::new();
         matchers.extend(name.map(|name| Matcher::equal(METRIC_NAME, name)));
         if self.accept(TokenKind::LeftBrace) {
