@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use service::files::FollowedValue;
@@ -21,6 +22,7 @@ use tonic::codegen::BoxStream;
 use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
+use tonic::{Response, Status};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
@@ -28,15 +30,32 @@ use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
 use crate::store::store_server::Store;
-use crate::store::{EvaluateFrame, SelectFrame};
+use crate::store::{EvaluateFrame, EvaluateRequest};
 use crate::tls::{Acceptor, ClusterTls, Dialer};
 
 /// A connection for generated clients; cheap to clone, safe to share.
 pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, ChannelError>;
 
 /// A store of this process, to be called without a client.
-pub type InProcessStore =
-    Arc<dyn Store<SelectStream = BoxStream<SelectFrame>, EvaluateStream = BoxStream<EvaluateFrame>>>;
+pub type InProcessStore = Arc<dyn DirectStore>;
+
+/// The one method of [`Store`] that is called directly, for trait objects.
+pub trait DirectStore: Send + Sync {
+    /// Calls [`Store::evaluate`].
+    fn evaluate_directly(
+        &self,
+        request: EvaluateRequest,
+    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>>;
+}
+
+impl<S: Store<EvaluateStream = BoxStream<EvaluateFrame>>> DirectStore for S {
+    fn evaluate_directly(
+        &self,
+        request: EvaluateRequest,
+    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>> {
+        Box::pin(self.evaluate(tonic::Request::new(request)))
+    }
+}
 
 /// A call that did not reach its peer, or was interrupted.
 #[derive(Debug, thiserror::Error)]

@@ -24,7 +24,6 @@ pub(crate) struct InstantService {
     pub(crate) session: Arc<ClusterSession>,
 }
 
-#[tonic::async_trait]
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms } = request.into_inner();

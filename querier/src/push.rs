@@ -19,7 +19,7 @@ use storage::{
     FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, Seam, SeriesPartition,
     StorageError,
 };
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::families::{ShardFamily, families};
 use crate::fleet::{CallError, ServedAnswer};
@@ -309,7 +309,7 @@ async fn evaluate_in_process(
     request: EvaluateRequest,
     memory: &QueryMemory,
 ) -> Result<ServedAnswer<PeerFrames>, CallError> {
-    receive(&mut store.evaluate(Request::new(request)).await.map_err(own_fault)?.into_inner(), memory).await
+    receive(&mut store.evaluate_directly(request).await.map_err(own_fault)?.into_inner(), memory).await
 }
 
 /// Collects the frames of an evaluation. The engine's deadline bounds the total time; the silence timeout applies between frames.

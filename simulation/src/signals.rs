@@ -30,7 +30,6 @@ pub(crate) fn burns(seed: u64, alert: &LabelSet, time_ms: i64) -> bool {
     alert.get(SIGNAL_LABEL).parse().is_ok_and(|signal| is_there(seed, signal, time_ms))
 }
 
-#[tonic::async_trait]
 impl Query for SignalService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { time_ms, .. } = request.into_inner();

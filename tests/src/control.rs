@@ -147,7 +147,6 @@ impl MemControl {
     }
 }
 
-#[tonic::async_trait]
 impl Control for MemControl {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
@@ -212,7 +211,6 @@ impl Control for MemControl {
     }
 }
 
-#[tonic::async_trait]
 impl AlertBook for MemControl {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let command = BookCommand::decode(&request.into_inner().command);
@@ -244,7 +242,6 @@ impl AlertBook for MemControl {
     }
 }
 
-#[tonic::async_trait]
 impl Notifications for MemControl {
     async fn change(
         &self,

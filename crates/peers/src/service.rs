@@ -21,7 +21,6 @@ pub struct RaftService {
     shutdown: CancellationToken,
 }
 
-#[tonic::async_trait]
 impl Raft for RaftService {
     type StreamStream = BoxStream<'static, Result<CallResponse, Status>>;
 

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use http::Request;
 use tokio::io::AsyncReadExt as _;
-use tonic::{Code, Response, Status};
+use tonic::Code;
 
 use super::*;
 use crate::query::query_client::QueryClient;
@@ -13,7 +13,6 @@ use crate::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse}
 /// Answers everything with nothing.
 struct Empty;
 
-#[tonic::async_trait]
 impl Query for Empty {
     async fn instant(&self, _: tonic::Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         Ok(Response::new(InstantResponse::default()))

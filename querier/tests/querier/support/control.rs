@@ -78,7 +78,6 @@ impl TestControl {
     }
 }
 
-#[tonic::async_trait]
 impl Service for TestControl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 

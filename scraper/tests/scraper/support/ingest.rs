@@ -56,7 +56,6 @@ impl FakeIngest {
     }
 }
 
-#[tonic::async_trait]
 impl Ingest for FakeIngest {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 
