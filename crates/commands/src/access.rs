@@ -136,7 +136,9 @@ pub(crate) fn new_key() -> io::Result<String> {
 
 /// Returns random bytes of the system, in hexadecimal.
 pub(crate) fn random_hex<const BYTES: usize>() -> io::Result<String> {
+    const SOURCE: &str = "/dev/urandom";
     let mut bytes = [0u8; BYTES];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    let read = File::open(SOURCE).and_then(|mut source| source.read_exact(&mut bytes));
+    read.map_err(|error| io::Error::other(format!("no random bytes from {SOURCE}: {error}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -18,7 +18,7 @@ const ENTRY: &str = "key";
 /// # Errors
 /// One line, when the key cannot be stored.
 pub(crate) fn run(flags: &KeyFlags) -> Result<(), FatalError> {
-    let key = access::new_key().map_err(|error| FatalError::failed(format!("no random bytes: {error}")))?;
+    let key = access::new_key().map_err(|error| FatalError::failed(error.to_string()))?;
     let Some(name) = &flags.secret else {
         println!("{key}");
         return Ok(());

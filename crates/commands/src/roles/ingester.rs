@@ -99,7 +99,7 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
     let uuid = access::random_hex::<16>();
     Ok(ClusterSettings {
         name: settings.cluster.name.clone(),
-        uuid: uuid.map_err(|error| FatalError::failed(format!("no random bytes: {error}")))?,
+        uuid: uuid.map_err(|error| FatalError::failed(error.to_string()))?,
         external_labels: settings.config.global.external_labels.clone(),
         block_duration_ms: settings.cluster.block_duration_ms as i64,
         out_of_order_window_ms: settings.cluster.out_of_order_window_ms as i64,
