@@ -9,6 +9,7 @@ mod suites;
 
 use std::sync::Arc;
 
+use rustls::ConnectionCommon;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -23,6 +24,14 @@ pub use suites::{default_provider, provider};
 
 /// How many bytes one system call reads beneath TLS.
 const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// How many encrypted bytes may wait to be sent, and so the most that one system call writes.
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
+
+/// Lets a connection write large messages in few system calls.
+pub fn enlarge_writes<D>(connection: &mut ConnectionCommon<D>) {
+    connection.set_buffer_limit(Some(WRITE_BUFFER_BYTES));
+}
 
 /// Prepares a socket for TLS. Without a buffer, rustls makes a system call for each 4 KiB that it reads.
 pub fn buffered<S: AsyncRead>(socket: S) -> BufReader<S> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use service::files::{FollowedFiles, FollowedValue};
-use service::tls::{ClientCertificates, ServerTls, TlsError, alternative_names};
+use service::tls::{ClientCertificates, ServerTls, TlsError, alternative_names, buffered, enlarge_writes};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
@@ -83,7 +83,7 @@ impl Acceptor {
             if self.is_optional && stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE_RECORD {
                 return Ok(PeerConnection::plain(stream));
             }
-            let stream = self.tls.accept(service::tls::buffered(stream)).await?;
+            let stream = self.tls.accept_with(buffered(stream), |session| enlarge_writes(session)).await?;
             let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let role = self.roles.as_ref().map(|suffix| {
                 let role = certificates.first().and_then(|certificate| role(certificate, suffix));

@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use service::files::{FollowedFiles, FollowedValue};
-use service::tls::system_authorities;
+use service::tls::{buffered, enlarge_writes, system_authorities};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -92,7 +92,7 @@ impl Dialer {
             None => name_of(address)?,
         };
         let stream = dial(address).await?;
-        match self.tls.connect(name, service::tls::buffered(stream)).await {
+        match self.tls.connect_with(name, buffered(stream), |session| enlarge_writes(session)).await {
             Ok(stream) => Ok(PeerConnection::encrypted(stream.into(), None)),
             Err(error) if self.is_optional && speaks_no_tls(&error) => {
                 Ok(PeerConnection::plain(dial(address).await?))

@@ -10,6 +10,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connections::HttpConnection;
+use crate::tls::{buffered, enlarge_writes};
 
 /// The name of HTTP/2 in a handshake (RFC 7301).
 pub const HTTP_2: &str = "h2";
@@ -45,7 +46,10 @@ async fn shake_hands(
 ) -> io::Result<Option<TlsStream<BufReader<HttpConnection>>>> {
     match connection.first_byte().await? {
         None => Ok(None),
-        Some(HANDSHAKE) => TlsAcceptor::from(tls).accept(crate::tls::buffered(connection)).await.map(Some),
+        Some(HANDSHAKE) => TlsAcceptor::from(tls)
+            .accept_with(buffered(connection), |session| enlarge_writes(session))
+            .await
+            .map(Some),
         Some(_) => {
             connection.write_all(ADVICE).await?;
             connection.shutdown().await?;
