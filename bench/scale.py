@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs `norn standalone` at a usual size and at ten times that, and prints how time and memory grow.
 
-    bench/scale.py --promload PATH [--norn PATH] [--promtool PATH] [--only series|listings|blocks|rules|queries]...
+    bench/scale.py --promload PATH [--norn PATH] [--promtool PATH] [--rounds 3] [--only series|listings|blocks|rules|queries]...
 
 series:  500,000 and 5,000,000 series get 12 samples each, and are counted by a query.
 listings: 100,000 and 1,000,000 series; the slowest of some listings whose selectors have a regular expression.
@@ -9,6 +9,7 @@ blocks:  200 and 2,000 imported blocks; a restart, and a query that reads them a
 rules:   1,000 and 10,000 recording rules over 10,000 series, each evaluated once in 30 seconds.
 queries: 10 and 100 range queries at once over 100,000 series.
 
+The two sizes take turns, and each figure is the median of the rounds: a shared machine changes its speed within minutes.
 Memory is the peak of the whole process during the measured part. The largest run takes about 6 GB. Only processes started here are stopped.
 """
 
@@ -17,6 +18,7 @@ import concurrent.futures
 import contextlib
 import json
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -164,21 +166,25 @@ def queries(args, directory, count):
 USUAL = {series: 500_000, listings: 100_000, blocks: 200, rules: 1_000, queries: 10}
 
 
+def measure(args, load, count):
+    with tempfile.TemporaryDirectory(prefix="norn-bench-") as directory:
+        return load(args, directory, count)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--promload", required=True)
     parser.add_argument("--norn", default="target/release/norn")
     parser.add_argument("--promtool", default=shutil.which("promtool"))
     parser.add_argument("--only", action="append", choices=[load.__name__ for load in USUAL])
+    parser.add_argument("--rounds", type=int, default=3)
     args = parser.parse_args()
     print("| usual, ten times that (ratio) | seconds | processor seconds | peak memory, MB |\n|---|---|---|---|")
     for load, usual in USUAL.items():
         if args.only and load.__name__ not in args.only:
             continue
-        figures = []
-        for count in (usual, 10 * usual):
-            with tempfile.TemporaryDirectory(prefix="norn-bench-") as directory:
-                figures.append(load(args, directory, count))
+        rounds = [[measure(args, load, count) for count in (usual, 10 * usual)] for _ in range(args.rounds)]
+        figures = [map(statistics.median, zip(*size)) for size in zip(*rounds)]
         cells = [f"{small:.3g}, {large:.4g} ({large / small:.1f})" for small, large in zip(*figures)]
         print(f"| {usual:,} {load.__name__} | " + " | ".join(cells) + " |", flush=True)
 
