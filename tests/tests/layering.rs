@@ -56,7 +56,7 @@ const LAYERS: [&[&str]; 8] = [
     &ROLES,
     &["commands"],
     &["norn"],
-    &["tests", "simulation"],
+    &["tests", "simulation", "fuzz"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.

@@ -10,8 +10,6 @@
 //!
 //! Source: Prometheus `web/api/v1/api.go`, and its error texts.
 
-#![allow(unexpected_cfgs, reason = "fuzz/run builds with the cfg `fuzzing`")]
-
 mod active;
 mod admin;
 mod body;
@@ -74,7 +72,7 @@ pub use sources::{
     ViewSource,
 };
 pub use tenant::warn_of_tenant;
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub use write::decoded_for_fuzzing;
 
 /// Returns the routes by which samples are pushed: remote write, OpenTelemetry's, Pushgateway's.

@@ -83,7 +83,7 @@ async fn read(message: Message, body: Body) -> Result<DecodedWrite, WriteError> 
 }
 
 /// Decodes an uncompressed message of either version.
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub fn decoded_for_fuzzing(is_v2: bool, message: &[u8]) -> Option<storage::WriteRequest> {
     let body = snap::raw::Encoder::new().compress_vec(message).ok()?;
     let decoded = decode(if is_v2 { Message::V2 } else { Message::V1 }, &body);

@@ -15,8 +15,6 @@
 //! Read in this order: `layout`, `order`, `index`, `series`, `chunks`, `build`, `erase`, `slots`, `reader`,
 //! `merge`, then the object store: `config`, `upload`, `range`; for operators `describe`, `inspect`, `verify`.
 
-#![allow(unexpected_cfgs, reason = "cargo-fuzz builds with the cfg `fuzzing`")]
-
 mod blocking;
 mod bucket;
 mod build;
@@ -25,7 +23,7 @@ mod config;
 mod describe;
 mod erase;
 mod error;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod index;
 mod inspect;

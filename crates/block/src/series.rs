@@ -7,7 +7,7 @@
 mod read;
 mod write;
 
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use read::decode_page_crcs;
 pub(crate) use read::{SeriesFile, check_identity, key_values, read_column};
 pub(crate) use write::{SeriesRow, WrittenChunks, write};

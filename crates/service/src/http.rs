@@ -35,7 +35,7 @@ pub use access::{AccessRules, HttpAccess, RateLimiter};
 use connections::{CONNECTIONS_MAX, LimitedListener};
 pub(crate) use measure::HttpMetrics;
 pub use paths::WebPaths;
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub use requests::rewritten;
 pub use tls::{HTTP_1, HTTP_2};
 

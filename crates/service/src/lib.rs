@@ -8,8 +8,6 @@
 //! 3. [`ServiceContext::spawn`] runs workers: a panic or an error makes the process not ready, with that reason;
 //! 4. [`ServiceContext::stop`] makes the process not ready, cancels [`ServiceContext::shutdown`], and waits for the workers.
 
-#![allow(unexpected_cfgs, reason = "fuzz/run builds with the cfg `fuzzing`")]
-
 mod blocking;
 pub mod context;
 mod declare;

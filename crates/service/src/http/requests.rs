@@ -142,7 +142,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for RewrittenRequests<T> {
 }
 
 /// Returns what hyper would read of bytes that arrive in pieces of `piece` bytes.
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub async fn rewritten(sent: &[u8], piece: usize) -> Vec<u8> {
     use tokio::io::AsyncReadExt as _;
 
