@@ -62,6 +62,10 @@ async fn ctrl_c_stops_what_was_started_again_too() {
 async fn kill_9_of_the_launcher_leaves_no_process_and_all_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = free_ports(22);
+    fs::create_dir_all(dir.path().join("data/cluster")).expect("a directory");
+    for left_by_a_kill in ["base-port", "key"] {
+        fs::write(dir.path().join("data/cluster").join(left_by_a_kill), "").expect("a file");
+    }
     let mut cluster = LocalCluster::start_at(dir.path(), first, &[]).await;
     let time = now_ms() - 60_000;
     let samples: Vec<ResultSample> = (0..60).map(|i| (time + i * 1000, i as f64)).collect();

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -120,13 +120,20 @@ pub(crate) async fn follow_rule(
     }
 }
 
-/// Writes a new key to a file that only its owner may read, unless the file exists.
+/// Writes a new key to a file that only its owner may read, unless the file has one.
 pub(crate) fn make(file: &Path) -> io::Result<()> {
-    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(file) {
-        Ok(mut file) => writeln!(file, "{}", new_key()?),
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(error),
+    // A process that was killed here leaves an empty file.
+    if file.metadata().is_ok_and(|found| found.len() > 0) {
+        return Ok(());
     }
+    let line = format!("{}\n", new_key()?);
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(file)?
+        .write_all(line.as_bytes())
 }
 
 /// Returns a new key.

@@ -131,12 +131,13 @@ fn keep_ports(base_port: u16, data_dir: &Path) -> Result<(), FatalError> {
     let file = data_dir.join(plan::DIRECTORY).join("base-port");
     match fs::read_to_string(&file) {
         Ok(kept) if kept.trim() == base_port.to_string() => Ok(()),
-        Ok(kept) => Err(FatalError::usage(format!(
+        Ok(kept) if !kept.is_empty() => Err(FatalError::usage(format!(
             "the cluster in {} was started with --cluster.base-port {}: give the same one, or choose another --data.dir",
             data_dir.display(),
             kept.trim()
         ))),
-        Err(_) => fs::write(&file, base_port.to_string()).map_err(|error| cannot_write(&file, &error)),
+        // A launcher that was killed here leaves an empty file.
+        _ => fs::write(&file, base_port.to_string()).map_err(|error| cannot_write(&file, &error)),
     }
 }
 
