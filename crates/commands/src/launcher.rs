@@ -93,7 +93,7 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
         None => ClusterPlan::new(flags, &data_dir, doors.as_ref())?,
     };
     for (address, setting) in plan.addresses() {
-        listen::bind(address, setting).await?;
+        listen::wait_until_free(address, setting).await?;
     }
     keep_ports(flags.base_port, &data_dir)?;
     write(&plan)?;

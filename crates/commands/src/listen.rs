@@ -2,10 +2,31 @@
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 use crate::fault::FatalError;
+
+/// How long a port may stay in use before that is an error. The processes of a launcher that was killed end a moment after it.
+const FREE_PATIENCE: Duration = Duration::from_secs(1);
+/// The pause between two attempts to bind such a port.
+const FREE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Checks that `address` can be bound, at the latest after [`FREE_PATIENCE`].
+///
+/// # Errors
+/// Those of [`bind`].
+pub(crate) async fn wait_until_free(address: &str, setting: &str) -> Result<(), FatalError> {
+    let deadline = Instant::now() + FREE_PATIENCE;
+    loop {
+        match bind(address, setting).await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(FREE_PAUSE).await,
+            bound => return bound.map(drop),
+        }
+    }
+}
 
 /// Binds `address` (`host:port`, or `:port` for all interfaces).
 ///
@@ -66,5 +87,18 @@ mod tests {
         assert_eq!(with_host(":9090"), "0.0.0.0:9090");
         assert_eq!(reachable("0.0.0.0:9090".parse().expect("an address")), "127.0.0.1:9090");
         assert_eq!(reachable("10.0.0.7:80".parse().expect("an address")), "10.0.0.7:80");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_port_may_become_free_within_the_patience() {
+        let taken = bind("127.0.0.1:0", "--flag").await.expect("a free port");
+        let address = taken.local_addr().expect("it is bound").to_string();
+        wait_until_free(&address, "--flag").await.expect_err("it stays in use");
+        let free = async {
+            tokio::time::sleep(FREE_PATIENCE / 2).await;
+            drop(taken);
+        };
+        let (checked, ()) = tokio::join!(wait_until_free(&address, "--flag"), free);
+        checked.expect("it became free");
     }
 }
