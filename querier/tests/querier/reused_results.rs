@@ -17,6 +17,7 @@ use querier::QuerierConfig;
 const SERIES: u64 = 7;
 const WINDOW_MS: i64 = 50_000;
 const SLOT_MS: i64 = 10_000;
+const SHARDS_MAX: usize = 5;
 /// Changes, each followed by queries.
 const ROUNDS: usize = 120;
 
@@ -93,24 +94,37 @@ impl World {
         (self.random >> 11) % end
     }
 
-    fn any_series(&mut self) -> (u32, LabelSet) {
+    fn any_series(&mut self) -> LabelSet {
         let number = self.below(SERIES);
         Self::series(number)
     }
 
-    fn series(number: u64) -> (u32, LabelSet) {
+    fn series(number: u64) -> LabelSet {
         let i = number.to_string();
         let g = (number % 3).to_string();
-        (1 + number as u32 % 2, LabelSet::from_pairs([("__name__", "m"), ("g", &g), ("i", &i)]))
+        LabelSet::from_pairs([("__name__", "m"), ("g", &g), ("i", &i)])
     }
 
-    fn published_until_ms(&self, shard: u32) -> i64 {
-        self.cluster.session.state().catalogue.published_until_ms(ShardId(shard)).max(TimestampMs(0)).0
+    fn shard_of(&self, labels: &LabelSet, time_ms: i64) -> u32 {
+        let state = self.cluster.session.state();
+        state.shard_map.router().shard_of(labels.stable_hash(), TimestampMs(time_ms)).expect("placed").0
     }
 
-    fn append(&mut self, (shard, labels): (u32, LabelSet), time_ms: i64) {
+    /// Returns the time from which a shard's head takes samples.
+    fn head_from_ms(&self, shard: u32) -> i64 {
+        let state = self.cluster.session.state();
+        let begun_ms = state.shard_map.begun_ms(ShardId(shard)).expect("it has a head");
+        state.catalogue.published_until_ms(ShardId(shard)).max(begun_ms).0.max(0)
+    }
+
+    /// Adds a sample, unless its window is published.
+    fn append(&mut self, labels: LabelSet, time_ms: i64) {
+        let shard = self.shard_of(&labels, time_ms);
+        if time_ms < self.head_from_ms(shard) {
+            return;
+        }
         let value = self.below(1000) as f64 / 7.0;
-        let samples = self.heads.get_mut(&shard).expect("there are two").entry(labels).or_default();
+        let samples = self.heads.get_mut(&shard).expect("it has begun").entry(labels).or_default();
         samples.entry(time_ms).or_insert(value);
         self.ingester.changes.lock().entry(shard).or_default().push(time_ms);
     }
@@ -127,12 +141,11 @@ impl World {
     /// Changes something, mostly by new samples.
     async fn change(&mut self) {
         self.changes += 1;
-        let shard = 1 + self.below(2) as u32;
+        let shard = 1 + self.below(self.heads.len() as u64) as u32;
         match self.below(64) {
             0..=4 => {
                 let series = self.any_series();
-                let from_ms = self.published_until_ms(series.0).max(self.now_ms - 200_000);
-                let time_ms = from_ms + self.below((self.now_ms - from_ms).max(1) as u64) as i64;
+                let time_ms = self.now_ms - self.below(200_000) as i64;
                 self.append(series, time_ms);
             }
             5 => self.delete(),
@@ -145,6 +158,7 @@ impl World {
                 self.ingester.restarts.fetch_add(1, Ordering::Relaxed);
                 self.ingester.changes.lock().clear();
             }
+            13..=17 => self.split(),
             _ => {
                 self.now_ms += 5000;
                 // Some targets do not answer.
@@ -162,7 +176,7 @@ impl World {
     }
 
     fn delete(&mut self) {
-        let (_, labels) = self.any_series();
+        let labels = self.any_series();
         let start_ms = (self.now_ms - self.below(250_000) as i64).max(0);
         let end_ms = start_ms + 30_000;
         for held in self.heads.values_mut().chain(self.blocks.values_mut().map(|(_, held)| held)) {
@@ -171,7 +185,7 @@ impl World {
             }
         }
         let mut changes = self.ingester.changes.lock();
-        [1, 2].into_iter().for_each(|shard| changes.entry(shard).or_default().push(start_ms));
+        self.heads.keys().for_each(|shard| changes.entry(*shard).or_default().push(start_ms));
         let selector =
             vec![MatcherText { name: "i".to_owned(), op: "=".to_owned(), value: labels.get("i").to_owned() }];
         let order = DeleteOrder {
@@ -181,13 +195,13 @@ impl World {
             end_ms: TimestampMs(end_ms),
         };
         let index = self.changes as u64;
-        let taken = |shard| ShardDelete { shard: ShardId(shard), index, frozen_until_ms: None };
-        let shards = vec![taken(1), taken(2)];
+        let taken = |shard: &u32| ShardDelete { shard: ShardId(*shard), index, frozen_until_ms: None };
+        let shards = self.heads.keys().map(taken).collect();
         self.cluster.control.apply(ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(0) });
     }
 
     fn publish(&mut self, shard: u32) {
-        let start_ms = self.published_until_ms(shard);
+        let start_ms = self.head_from_ms(shard);
         let end_ms = start_ms + WINDOW_MS;
         if self.now_ms < end_ms + WINDOW_MS / 2 {
             return;
@@ -196,13 +210,29 @@ impl World {
             unreachable!("the command publishes a block")
         };
         let mut published = Held::new();
-        for (labels, samples) in self.heads.get_mut(&shard).expect("there are two") {
+        for (labels, samples) in self.heads.get_mut(&shard).expect("it has begun") {
             let later = samples.split_off(&end_ms);
             published.insert(labels.clone(), std::mem::replace(samples, later));
         }
         let meta = BlockMeta { samples: 1000, ..*meta };
         self.blocks.insert(meta.id, (meta.clone(), published));
         self.cluster.control.apply(ControlCommand::PublishBlock { meta: Box::new(meta) });
+    }
+
+    /// Begins the shard of an unfinished split with the next window, or else splits a shard that has series.
+    fn split(&mut self) {
+        if let Some((shard, _)) = self.cluster.session.state().shard_map.unfinished() {
+            let from_ms = TimestampMs((self.now_ms / WINDOW_MS + 1) * WINDOW_MS);
+            self.heads.insert(shard.0, Held::new());
+            self.cluster.control.apply(ControlCommand::BeginShard { shard, from_ms });
+        } else if self.heads.len() < SHARDS_MAX {
+            let labels = self.any_series();
+            self.cluster.control.apply(ControlCommand::SplitShard {
+                parent: ShardId(self.shard_of(&labels, i64::MAX)),
+                shard: ShardId(self.heads.len() as u32 + 1),
+                replicas: vec![NodeId(1), NodeId(2)],
+            });
+        }
     }
 
     /// Merges the first two blocks of a shard, or downsamples the first one.
@@ -252,8 +282,9 @@ impl World {
 
     /// Adds a block with a sample of long ago.
     fn import(&mut self) {
-        let (shard, labels) = self.any_series();
+        let labels = self.any_series();
         let start_ms = (self.now_ms - self.below(250_000) as i64).max(0);
+        let shard = self.shard_of(&labels, start_ms);
         let range = BlockRange::from_ms(start_ms, start_ms + 1);
         let unit = ImportUnit { source: self.changes.to_string(), range };
         let (node, member_epoch) = self.compactor;
@@ -314,7 +345,8 @@ impl World {
 
 #[tokio::test]
 async fn earlier_results_do_not_show() {
-    for seed in 1..=2 {
+    // Each seed asks three of the queries.
+    for seed in 1..=QUERIES.len() as u64 / 3 {
         let mut world = World::new(seed).await;
         for _ in 0..ROUNDS {
             world.change().await;
@@ -325,5 +357,7 @@ async fn earlier_results_do_not_show() {
         let hits = metrics.lines().find_map(|line| line.strip_prefix("norn_query_result_cache_hits_total "));
         let hits: usize = hits.expect("it is counted").parse().expect("a number");
         assert!(hits > ROUNDS / 2, "seed {seed}: earlier results were used {hits} times only");
+        let has_moved = |labels| world.shard_of(&labels, 0) != world.shard_of(&labels, world.now_ms);
+        assert!((0..SERIES).map(World::series).any(has_moved), "seed {seed}: no split moved a series");
     }
 }
