@@ -14,12 +14,15 @@ use crate::harness::{LocalCluster, NornProcess, free_ports, now_ms, until};
 /// Where `ui/tests/browser.mjs` looks, unless `CHROMIUM` names a program.
 const BROWSERS: [&str; 2] = ["/usr/bin/chromium-headless-shell", "/usr/bin/chromium"];
 
-/// Runs one of the scripts, and shows what it says.
+/// Runs one of the scripts; a failure has all that it said, apart from the output of other tests.
 fn run(script: &str, variables: &[(&str, String)]) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui");
     let mut command = Command::new("node");
-    let ended = command.current_dir(directory).arg(script).envs(variables.iter().cloned()).status();
-    assert!(ended.expect("node runs").success(), "{script} found a fault");
+    let ended = command.current_dir(directory).arg(script).envs(variables.iter().cloned()).output();
+    let ended = ended.expect("node runs");
+    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    assert!(ended.status.success(), "{script} found a fault:\n{said}");
+    print!("{said}");
 }
 
 /// Returns whether there is a browser to try the page in; says it loudly when there is none.

@@ -20,6 +20,11 @@ const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 export async function seriousFaults(page) {
   // Not added as a script: the page's own policy forbids foreign ones.
   if (await page.evaluate(() => !window.axe)) await page.evaluate(axe);
+  // Half way between light and dark, a text has too little contrast.
+  await page.evaluate(async () => {
+    const transitions = document.getAnimations().filter((animation) => animation instanceof CSSTransition);
+    await Promise.allSettled(transitions.map((transition) => transition.finished));
+  });
   const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
   const isSerious = ({ impact }) => impact === 'serious' || impact === 'critical';
   return violations.filter(isSerious).map(({ impact, id, nodes }) => `${impact} ${id}: ${nodes[0].target.join(' ')}`);
