@@ -275,7 +275,7 @@ pub enum ControlCommand {
         level: ClusterLevel,
         /// First release that reads it, for error messages of members that do not know the level.
         release: String,
-        /// Newest membership that the proposer checked; refused if a member joined after it.
+        /// Refused if a member joined after this membership. Only stored logs have another value than the highest.
         newest_member: Epoch,
     },
     /// Sets the limits on the number of series.

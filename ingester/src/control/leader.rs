@@ -121,13 +121,21 @@ impl ControlLeader {
             self.level.note_new_cluster();
             self.key_rule.note_new_cluster();
         }
-        let raise = self.level.next(state, &self.leases, Instant::now()).await;
-        let require_key = self.key_rule.next(state, &self.leases, Instant::now());
-        let is_time = raise.is_some() || require_key.is_some();
-        for command in raise.into_iter().chain(require_key) {
+        let is_raise_due = self.raise_level(state).await;
+        let Some(require_key) = self.key_rule.next(state, &self.leases, Instant::now()) else {
+            return is_raise_due;
+        };
+        self.propose(require_key).await;
+        true
+    }
+
+    /// Raises the cluster's level when due; returns whether it was due.
+    async fn raise_level(&self, state: &ControlState) -> bool {
+        let Some(raise) = self.level.due(state, &self.leases, Instant::now()).await else { return false };
+        if let Some(command) = raise.command(&self.feed.state(), &self.leases) {
             self.propose(command).await;
         }
-        is_time
+        true
     }
 
     /// Founds the cluster, or reports why it cannot: once in the log, and in this node's readiness status.

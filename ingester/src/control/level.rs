@@ -4,7 +4,7 @@
 //! 2. Once all of them read a higher one, the leader waits: until then each of them can roll back to the previous release.
 //! 3. It checks that the level is not on hold. A hold is a note in the object store, because it must outlive every leader, and
 //!    because members of the first release could not read a command for it.
-//! 4. It proposes the new level.
+//! 4. It lets no member join, checks all members once more, and proposes the new level.
 //!
 //! Every ingester has a copy of the control log, so the leader waits for one that is down until it is back or forgotten.
 
@@ -16,6 +16,7 @@ use model::Epoch;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
+use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tracing::{info, warn};
 
 use super::leases::LeaseTable;
@@ -33,6 +34,24 @@ pub(crate) struct LevelKeeper {
     /// How long all members must read a level before it becomes the cluster's.
     raise_after: Duration,
     memory: Mutex<LevelMemory>,
+    /// Shared by joins and exclusive to a raise: a member is either checked for the new level or against it.
+    turn: RwLock<()>,
+}
+
+/// A raise of the level that is due. No member joins until it is dropped.
+pub(crate) struct DueRaise<'a> {
+    _turn: RwLockWriteGuard<'a, ()>,
+}
+
+impl DueRaise<'_> {
+    /// Returns the command, if all members still read a higher level. `state` must be newer than this raise.
+    pub(crate) fn command(&self, state: &ControlState, leases: &LeaseTable) -> Option<ControlCommand> {
+        let level = readable(state, leases).ok()?;
+        let release = level.first_release().unwrap_or_default().to_owned();
+        info!(%level, release, "all members read a higher cluster level: raising it; earlier releases cannot join any more");
+        // A refused command would stay in the log, while the level admits releases that cannot read it.
+        Some(ControlCommand::RaiseLevel { level, release, newest_member: Epoch(u64::MAX) })
+    }
 }
 
 /// State kept for one leader's term.
@@ -58,7 +77,7 @@ enum LevelObstacle {
 
 impl LevelKeeper {
     pub(crate) fn new(objects: Arc<dyn ObjectStore>, raise_after: Duration) -> Self {
-        Self { objects, raise_after, memory: Mutex::default() }
+        Self { objects, raise_after, memory: Mutex::default(), turn: RwLock::default() }
     }
 
     /// Forgets what another leader may have changed since.
@@ -92,25 +111,26 @@ impl LevelKeeper {
         Ok(())
     }
 
-    /// Returns the command that raises the level, if it is due.
-    pub(crate) async fn next(
+    /// Waits for a raise that is under way, and allows no other until the guard is dropped.
+    pub(crate) async fn begin_join(&self) -> RwLockReadGuard<'_, ()> {
+        self.turn.read().await
+    }
+
+    /// Returns the raise that is due, if any, once the joins that are under way have ended.
+    pub(crate) async fn due(
         &self,
         state: &ControlState,
         leases: &LeaseTable,
         now: Instant,
-    ) -> Option<ControlCommand> {
-        let Ok(level) = readable(state, leases) else {
+    ) -> Option<DueRaise<'_>> {
+        if readable(state, leases).is_err() {
             self.memory.lock().readable_since = None;
             return None;
-        };
-        // Members that join from now on have not been checked.
-        let newest_member = state.members.values().map(|member| member.epoch).max().unwrap_or(Epoch(0));
+        }
         if !self.waited(now) || !self.may_raise(now).await {
             return None;
         }
-        let release = level.first_release().unwrap_or_default().to_owned();
-        info!(%level, release, "all members read a higher cluster level: raising it; earlier releases cannot join any more");
-        Some(ControlCommand::RaiseLevel { level, release, newest_member })
+        Some(DueRaise { _turn: self.turn.write().await })
     }
 
     /// Returns whether the rollback period is over.
@@ -140,7 +160,7 @@ impl LevelKeeper {
         let mut memory = self.memory.lock();
         memory.is_held = held;
         if !held {
-            // The command fails if a member joins at this moment; the next one must not wait.
+            // If this raise does not come about, the next one must not wait.
             memory.asked_at = None;
         }
         !held
@@ -200,7 +220,10 @@ fn list(names: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use cluster::{ClusterSettings, ControlResponse, MemberRelease};
+    use futures::{FutureExt, poll};
     use object_store::memory::InMemory;
 
     use super::super::leases::OldestRead;
@@ -211,8 +234,8 @@ mod tests {
     /// A cluster whose heartbeats the test sends itself.
     struct TestMembers {
         state: ControlState,
-        leases: LeaseTable,
-        keeper: LevelKeeper,
+        leases: Arc<LeaseTable>,
+        keeper: Arc<LevelKeeper>,
         now: Instant,
     }
 
@@ -230,8 +253,8 @@ mod tests {
                 exemplars_max: 0,
             };
             state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
-            let keeper = LevelKeeper::new(Arc::new(InMemory::new()), WAIT);
-            Self { state, leases: LeaseTable::default(), keeper, now: Instant::now() }
+            let keeper = Arc::new(LevelKeeper::new(Arc::new(InMemory::new()), WAIT));
+            Self { state, leases: Arc::default(), keeper, now: Instant::now() }
         }
 
         fn hear(&mut self, name: &str, role: MemberRole, level: u32) {
@@ -260,7 +283,7 @@ mod tests {
         }
 
         async fn next(&self) -> Option<ControlCommand> {
-            self.keeper.next(&self.state, &self.leases, self.now).await
+            self.keeper.due(&self.state, &self.leases, self.now).await?.command(&self.state, &self.leases)
         }
     }
 
@@ -275,12 +298,8 @@ mod tests {
         cluster.hear("q0", MemberRole::Querier, 1);
         assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "becomes 1 in 60 min"));
         cluster.now += WAIT;
-        let raise = cluster.next().await.expect("it is time");
+        assert!(cluster.next().await.is_some(), "it is time");
         cluster.hear("late", MemberRole::Scraper, 0);
-        assert!(
-            matches!(cluster.state.apply(raise.clone()), ControlResponse::Refused(_)),
-            "who joined was not asked"
-        );
         assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for late (norn 0.1.0)"));
         cluster.expire("late");
         assert_eq!(cluster.next().await, None, "the time begins anew");
@@ -303,15 +322,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_joins_delays_the_level_by_one_command() {
+    async fn a_raise_waits_for_a_join_and_checks_who_joined() {
+        for (level, is_raised) in [(0, false), (1, true)] {
+            let mut cluster = TestMembers::new();
+            let keeper = cluster.keeper.clone();
+            keeper.note_new_cluster();
+            let leases = cluster.leases.clone();
+            cluster.hear("i0", MemberRole::Ingester, 1);
+            let before = cluster.state.clone();
+            let joining = keeper.begin_join().await;
+            let mut due = pin!(keeper.due(&before, &leases, cluster.now));
+            assert!(poll!(&mut due).is_pending());
+            cluster.hear("i1", MemberRole::Ingester, level);
+            drop(joining);
+            let raise = due.await.expect("it was due before the join");
+            assert_eq!(raise.command(&cluster.state, &leases).is_some(), is_raised);
+            assert!(keeper.begin_join().now_or_never().is_none(), "the next join waits for the raise");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_raise_takes_effect_even_behind_a_join_whose_caller_gave_up() {
         let mut cluster = TestMembers::new();
         cluster.keeper.note_new_cluster();
         cluster.hear("i0", MemberRole::Ingester, 1);
         let raise = cluster.next().await.expect("there is no release to go back to");
-        cluster.hear("ruler", MemberRole::Ruler, 1);
-        assert!(matches!(cluster.state.apply(raise), ControlResponse::Refused(_)));
-        let raise = cluster.next().await.expect("the ruler was asked as well");
+        cluster.hear("late", MemberRole::Ingester, 0);
         assert_eq!(cluster.state.apply(raise), ControlResponse::Done);
+        assert_eq!(cluster.state.level, ClusterLevel(1));
     }
 
     #[tokio::test]

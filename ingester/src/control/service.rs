@@ -72,6 +72,20 @@ impl ControlService {
         tokio::time::timeout(FOUNDING_WAIT, founded).await.is_ok_and(|state| state.is_ok())
     }
 
+    /// Refuses a release that does not read the cluster's level.
+    fn check_level(&self, software: &MemberRelease) -> Result<(), Status> {
+        let level = self.feed.state().level;
+        if software.level >= level {
+            return Ok(());
+        }
+        let release = level.first_release().unwrap_or_default();
+        let message = format!(
+            "cluster {:?} has level {level}, which norn {} does not read: start norn {release} or newer",
+            self.cluster, software.release
+        );
+        Err(status(ErrorKind::Invalid, message))
+    }
+
     /// Returns the releases that members have reported to this leader.
     fn software(&self, state: &ControlState) -> Vec<MemberSoftware> {
         let told = |member: &cluster::ClusterMember| {
@@ -111,15 +125,8 @@ impl Control for ControlService {
             return Err(status(ErrorKind::Unavailable, StateError::NotFounded.to_string()));
         }
         let software = MemberRelease::from_wire(&request.release, request.level);
-        let state = self.feed.state();
-        if software.level < state.level {
-            let release = state.level.first_release().unwrap_or_default();
-            let message = format!(
-                "cluster {:?} has level {}, which norn {} does not read: start norn {release} or newer",
-                self.cluster, state.level, software.release
-            );
-            return Err(status(ErrorKind::Invalid, message));
-        }
+        let _joining = self.level.begin_join().await;
+        self.check_level(&software)?;
         let command = ControlCommand::Join {
             name: request.name,
             role,
@@ -130,15 +137,20 @@ impl Control for ControlService {
             claimed: (request.claimed_node != 0).then_some(NodeId(request.claimed_node)),
         };
         let (needed, _) = command.needs();
-        if needed > state.level {
+        let level = self.feed.state().level;
+        if needed > level {
             let message = format!(
-                "the role {role} needs cluster level {needed}, and the cluster has {}: see norn admin level",
-                state.level
+                "the role {role} needs cluster level {needed}, and the cluster has {level}: see norn admin level"
             );
             return Err(status(ErrorKind::Unavailable, message));
         }
         match self.propose_command(&command).await?.1 {
             Answer::Joined { node, epoch } => {
+                // A raise that an earlier leader proposed, or that timed out, may have been applied just before.
+                if let Err(refusal) = self.check_level(&software) {
+                    self.propose_command(&ControlCommand::Expire { node, epoch }).await?;
+                    return Err(refusal);
+                }
                 self.leases.renew(node, epoch, software, OldestRead::Unknown, Instant::now());
                 let lease_ms = self.lease.as_millis() as u64;
                 Ok(Response::new(JoinResponse {
@@ -179,8 +191,8 @@ impl Control for ControlService {
         let state = self.feed.state();
         let reads = oldest_version.map_or(OldestRead::Unsaid, OldestRead::From);
         let software = MemberRelease::from_wire(&release, level);
-        if !state.is_current(node, epoch) || !self.leases.renew(node, epoch, software, reads, Instant::now())
-        {
+        let is_member = state.is_current(node, epoch) && software.level >= state.level;
+        if !is_member || !self.leases.renew(node, epoch, software, reads, Instant::now()) {
             let ended = format!("membership of node {node} with epoch {epoch} has ended");
             return Err(status(ErrorKind::NotFound, ended));
         }
