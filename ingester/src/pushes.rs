@@ -24,6 +24,7 @@ use proto::turns::ConcurrencyLimited;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use storage::StorageError;
+use tokio::time::Instant;
 use tonic::codec::CompressionEncoding;
 
 use self::groups::PushedGroupsPort;
@@ -32,6 +33,11 @@ use self::metrics::PushMetrics;
 use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
 use crate::control::feed::ControlFeed;
+
+/// For how long a push asks again while the control group has no leader.
+const ELECTION_WAIT_MAX: Duration = Duration::from_secs(8);
+/// The pause before it asks again.
+const ELECTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// Settings for pushed samples.
 #[derive(Clone, Debug)]
@@ -119,9 +125,25 @@ impl PushReceivers {
 
 /// Returns the time, ms: the median of the voters' clocks if this node leads the control group, else the local clock.
 async fn now_ms(control: &RaftGroup) -> Result<TimestampMs, StorageError> {
-    control.now_ms().await.map_err(unavailable)
+    despite_election(|| control.now_ms()).await
 }
 
-fn unavailable(error: ConsensusError) -> StorageError {
-    StorageError::with_source(error.kind(), error.to_string(), error)
+/// Repeats a read of the control group until it has a leader: a batch job does not push a second time.
+async fn despite_election<T, F>(read: impl Fn() -> F) -> Result<T, StorageError>
+where
+    F: Future<Output = Result<T, ConsensusError>>,
+{
+    let deadline = Instant::now() + ELECTION_WAIT_MAX;
+    loop {
+        match read().await {
+            Ok(value) => return Ok(value),
+            Err(
+                ConsensusError::NotLeader { .. }
+                | ConsensusError::NoQuorum { .. }
+                | ConsensusError::Unreachable { .. }
+                | ConsensusError::Timeout { .. },
+            ) if Instant::now() < deadline => tokio::time::sleep(ELECTION_PAUSE).await,
+            Err(error) => return Err(StorageError::with_source(error.kind(), error.to_string(), error)),
+        }
+    }
 }

@@ -112,6 +112,26 @@ async fn a_process_that_cannot_start_ends_the_start() {
 }
 
 #[tokio::test]
+async fn a_batch_job_does_not_notice_that_the_control_leader_died() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = LocalCluster::start(dir.path(), &[]).await;
+    let leader = until("a leader of the control group", async || {
+        let leader = cluster.status("ingester-0").await?.leader;
+        // Node ids of the first ingesters are positions in the configuration, counted from 1.
+        leader.checked_sub(1).map(|position| format!("ingester-{position}")).ok_or("none".to_owned())
+    })
+    .await;
+    cluster.kill(&leader).await;
+    let api = cluster.api();
+    let url = format!("http://{}/metrics/job/backup", api.address());
+    let push = reqwest::Client::new().put(url).body("backup_bytes 5\n").send();
+    let (answer, listed) = tokio::join!(push, api.data("/api/v1/metrics", &[]));
+    let answer = answer.expect("an answer");
+    assert_eq!(answer.status().as_u16(), 200, "{:?}", answer.text().await);
+    listed.expect("a listing waits for the election too");
+}
+
+#[tokio::test]
 async fn the_querier_takes_what_is_pushed_and_goes_around_a_dead_ingester() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = LocalCluster::start(dir.path(), &[]).await;

@@ -16,7 +16,7 @@ use storage::{Appender, StorageError, WriteRequest};
 use tracing::warn;
 
 use super::sampler::{sample, series};
-use super::{now_ms, unavailable};
+use super::{despite_election, now_ms};
 use crate::control::feed::ControlFeed;
 
 /// How long a push waits for shards to reserve its new series. It covers an election; a job that ends soon must not
@@ -76,7 +76,7 @@ impl PushedGroupsPort {
 impl api::PushedGroups for PushedGroupsPort {
     async fn groups(&self) -> Result<Vec<Arc<PushedGroup>>, StorageError> {
         // Another ingester may have accepted the push that its sender now looks for.
-        self.control.read_barrier().await.map_err(unavailable)?;
+        despite_election(|| self.control.read_barrier()).await?;
         Ok(self.feed.state().pushed.iter().cloned().collect())
     }
 
