@@ -90,7 +90,7 @@ impl RaftGroup {
     /// Makes these members the voters; other voters leave the group, learners stay.
     ///
     /// `expected` are the members on which the caller based its decision: if they have changed, nothing is done. An
-    /// unfinished change of another caller is completed to these voters, too.
+    /// unfinished change of another caller is completed to these voters, too, if the leader is among them.
     ///
     /// # Errors
     /// Like [`Self::add_learner`]; also [`ConsensusError::Membership`] if the members are not the expected ones, or a
@@ -104,6 +104,11 @@ impl RaftGroup {
         let newest = running.newest_membership();
         if newest.map(|id| id.index) != expected.index {
             let reason = "the members have changed since the decision".to_owned();
+            return Err(ConsensusError::Membership { group: running.id, reason });
+        }
+        if expected.is_joint && !voters.contains(&running.me) {
+            // The first of openraft's two steps could remove this leader, and it asserts that a member takes the second.
+            let reason = "an unfinished change must end before the leader leaves".to_owned();
             return Err(ConsensusError::Membership { group: running.id, reason });
         }
         let voters = ChangeMembers::ReplaceAllVoters(voters.iter().map(|node| node.0).collect());
