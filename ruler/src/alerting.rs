@@ -241,10 +241,12 @@ impl GroupAlerts {
     /// Commits one part of the changes to a rule's alerts.
     async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<(), RulerError> {
         let command = BookCommand::Change { right: self.right(), rules: vec![part.clone()] };
+        memory.lock().note_sent(&part);
         match self.session.change_alerts(&command).await {
             Ok(()) => memory.lock().note_committed(&part),
             // It is better to send an alert that the next ruler will not know than not to send it.
             Err(SessionError::Refused(StateError::Limit(reason))) => {
+                memory.lock().note_refused(&part);
                 self.metrics.not_remembered.inc_by(part.put.len() as u64);
                 warn!(
                     file = self.group.file,

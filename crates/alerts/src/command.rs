@@ -64,6 +64,11 @@ pub struct RuleChange {
 }
 
 impl RuleChange {
+    /// Returns the labels of the alerts that it removes or puts.
+    pub(crate) fn alerts(&self) -> impl Iterator<Item = &LabelSet> {
+        self.removed.iter().chain(self.put.iter().map(|(labels, _)| labels))
+    }
+
     /// Cuts the change into parts that each fit into a command of the group, far below the longest unless one alert is large. Any of them
     /// may be applied without the others.
     pub fn split(self, group: &str) -> Vec<Self> {

@@ -4,8 +4,8 @@
 //! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] are sent to Alertmanagers. Source of the states: Prometheus
 //! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
@@ -98,6 +98,8 @@ pub struct RuleMemory {
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
     settled_ms: TimestampMs,
     in_book: BTreeMap<LabelSet, BookedAlert>,
+    /// Alerts in changes that were sent and got no answer: the book may have them as sent, or as `in_book` says.
+    in_doubt: BTreeSet<LabelSet>,
     /// The link to the rule's expression, as the book has it.
     source: Arc<str>,
     /// Whether changes are withheld from notices until the book has them.
@@ -130,7 +132,7 @@ impl RuleMemory {
         let evaluated_ms = Some(book.evaluated_ms);
         let source = Arc::clone(&book.source);
         let settled_ms = book.settled_ms;
-        Self { alerts, evaluated_ms, settled_ms, in_book, source, withholds_news: false }
+        Self { alerts, evaluated_ms, settled_ms, in_book, source, ..Self::default() }
     }
 
     /// Applies the result of the rule's query at a slot.
@@ -223,12 +225,14 @@ impl RuleMemory {
         differs: impl Fn(&BookedAlert, &RuleAlert) -> bool,
     ) -> Option<RuleChange> {
         let is_new = |labels: &LabelSet, alert: &RuleAlert| {
-            self.in_book.get(labels).is_none_or(|known| differs(known, alert))
-                && labels.as_bytes().len() <= LABELS_BYTES_MAX
+            let is_known = self.in_book.get(labels).is_some_and(|known| !differs(known, alert));
+            (!is_known || self.in_doubt.contains(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
         };
         let put = self.alerts.iter().filter(|(labels, alert)| is_new(labels, alert));
         let put: Vec<_> = put.map(|(labels, alert)| (labels.clone(), alert.encode().into())).collect();
-        let removed = self.in_book.keys().filter(|labels| !self.alerts.contains_key(*labels));
+        let maybe_in_book = self.in_doubt.iter().filter(|labels| !self.in_book.contains_key(*labels));
+        let removed = self.in_book.keys().chain(maybe_in_book);
+        let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
         let removed: Vec<_> = removed.cloned().collect();
         let is_some = !put.is_empty() || !removed.is_empty();
         is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
@@ -252,8 +256,26 @@ impl RuleMemory {
         }
     }
 
-    /// Notes that the book has a change, which [`RuleMemory::changes`] returned, or a part of it.
+    /// Notes that a change, which [`RuleMemory::changes`] returned, or a part of it, is about to be sent. Until it is answered,
+    /// its alerts are part of every later change.
+    pub fn note_sent(&mut self, change: &RuleChange) {
+        self.in_doubt.extend(change.alerts().cloned());
+    }
+
+    /// Notes that the book had no room for a change that was sent.
+    pub fn note_refused(&mut self, change: &RuleChange) {
+        self.end_doubts(change);
+    }
+
+    fn end_doubts(&mut self, change: &RuleChange) {
+        for labels in change.alerts() {
+            self.in_doubt.remove(labels);
+        }
+    }
+
+    /// Notes that the book has a change that was sent.
     pub fn note_committed(&mut self, change: &RuleChange) {
+        self.end_doubts(change);
         if !change.source.is_empty() {
             self.source = Arc::clone(&change.source);
         }

@@ -266,6 +266,22 @@ fn what_may_not_be_committed_is_told_to_nobody() {
 }
 
 #[test]
+fn an_alert_that_a_full_book_refused_need_not_be_removed_from_it() {
+    let id = RuleId::new("A", [], 0);
+    for (is_refused, removed) in [(true, None), (false, Some(vec![labels("a")]))] {
+        let mut memory = RuleMemory::default();
+        memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms(2, 0), &TIMES).expect("one series");
+        let change = memory.changes(id).expect("it is new");
+        memory.note_sent(&change);
+        if is_refused {
+            memory.note_refused(&change);
+        }
+        memory.evaluate(Vec::new(), TimestampMs(MINUTE), &terms(2, 0), &TIMES).expect("no series");
+        assert_eq!(memory.changes(id).map(|change| change.removed), removed);
+    }
+}
+
+#[test]
 fn series_tell_of_the_state() {
     let mut memory = RuleMemory::default();
     memory.evaluate(vec![found("a", 7.0)], TimestampMs(61_999), &terms(1, 0), &TIMES).expect("one series");
@@ -323,10 +339,32 @@ impl TestRuler {
         for part in self.memory.changes(self.rule).into_iter().flat_map(|change| change.split("g")) {
             let command = BookCommand::Change { right: self.right.clone(), rules: vec![part.clone()] };
             let command = BookCommand::decode(&command.encode()).expect("what was encoded");
+            self.memory.note_sent(&part);
             assert_eq!(book.apply(command), Ok(()));
             self.memory.note_committed(&part);
         }
         assert_eq!(self.memory.changes(self.rule), None, "the book knows all");
+        self.seen()
+    }
+
+    /// Evaluates and sends the change, which reaches the book if one is given. No answer comes.
+    fn step_unanswered(
+        &mut self,
+        book: Option<&mut AlertBookState>,
+        result: Vec<FoundAlert>,
+        at_ms: i64,
+        terms: &RuleTerms,
+    ) {
+        self.memory.evaluate(result, TimestampMs(at_ms), terms, &TIMES).expect("no alert twice, no limit");
+        let Some(change) = self.memory.changes(self.rule) else { return };
+        self.memory.note_sent(&change);
+        if let Some(book) = book {
+            let command = BookCommand::Change { right: self.right.clone(), rules: vec![change] };
+            assert_eq!(book.apply(command), Ok(()));
+        }
+    }
+
+    fn seen(&self) -> Seen {
         let alerts = self.memory.active().map(|(labels, alert)| (labels.clone(), alert.stage));
         let told = self
             .memory
@@ -360,6 +398,28 @@ proptest! {
             let result: Vec<_> = series.iter().map(|i| found(&i.to_string(), f64::from(*i))).collect();
             let expected = lasting.step(&mut lasting_book, result.clone(), at_ms, &terms);
             prop_assert_eq!(ruler.step(&mut book, result, at_ms, &terms), expected);
+        }
+    }
+
+    /// A change without an answer may or may not be in the book. After the next answer the book is right either way.
+    #[test]
+    fn the_book_catches_up_after_lost_answers(
+        slots in prop::collection::vec((prop::collection::btree_set(0u8..3, 0..3), any::<Option<bool>>()), 1..20),
+        for_minutes in 0i64..4,
+        keep_minutes in 0i64..4,
+    ) {
+        let terms = terms(for_minutes, keep_minutes);
+        let mut book = AlertBookState::default();
+        let mut ruler = TestRuler::take(&mut book, 1);
+        for (minute, (series, is_applied_unanswered)) in slots.into_iter().enumerate() {
+            let at_ms = minute as i64 * MINUTE;
+            let result: Vec<_> = series.iter().map(|i| found(&i.to_string(), f64::from(*i))).collect();
+            if let Some(is_applied) = is_applied_unanswered {
+                ruler.step_unanswered(is_applied.then_some(&mut book), result, at_ms, &terms);
+            } else {
+                let expected = ruler.step(&mut book, result, at_ms, &terms);
+                prop_assert_eq!(TestRuler::take(&mut book.clone(), 2).seen(), expected);
+            }
         }
     }
 
