@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::environment::{SimulationEnvironment, address_of};
 use crate::network::MachineNumber;
-use crate::signals::burns;
+use crate::signals::{burns, burns_throughout};
 
 /// Pause before a broken stream is opened again.
 const FOLLOW_PAUSE: Duration = Duration::from_millis(1);
@@ -58,13 +58,28 @@ impl AlertHistory {
         for ((rule, labels), stage) in &before {
             let evaluated_ms = rules.iter().find(|change| change.rule == *rule).map(|rule| rule.evaluated_ms);
             match after.get(&(*rule, labels.clone())) {
-                Some(now) if now.active_at_ms != stage.active_at_ms => {
+                // A ruler may see a series go and come back while it cannot commit.
+                Some(now)
+                    if now.active_at_ms != stage.active_at_ms
+                        && burns_throughout(seed, labels, stage.active_at_ms.0, now.active_at_ms.0) =>
+                {
                     return Err(format!("{labels} was active since {}: {now:?}", stage.active_at_ms));
                 }
                 None if evaluated_ms.is_some_and(|slot_ms| burns(seed, labels, slot_ms.0)) => {
                     return Err(format!("{labels} ended at {evaluated_ms:?}, when its series was there"));
                 }
                 _ => {}
+            }
+        }
+        for change in rules.iter().filter(|change| !change.put.is_empty() || !change.removed.is_empty()) {
+            let mut needing_series = after
+                .iter()
+                .filter(|((rule, _), stage)| *rule == change.rule && stage.kept_since_ms.is_none());
+            let slot_ms = change.evaluated_ms.0;
+            if let Some(((_, labels), _)) =
+                needing_series.find(|((_, labels), _)| !burns(seed, labels, slot_ms))
+            {
+                return Err(format!("{labels} is active at {slot_ms}, when its series is gone"));
             }
         }
         Ok(())
@@ -159,7 +174,9 @@ async fn follow_once(
         let mut history = environment.alerts.lock();
         for command in &event.commands {
             if let Err(how) = history.apply(environment.seed, &mut copy, command) {
-                environment.violations.record("an alert that goes on keeps its start", &how);
+                environment
+                    .violations
+                    .record("an alert lasts as long as its series, and keeps its start", &how);
             }
         }
         // Entry 1 also stands for an unknown position in the log.

@@ -30,6 +30,12 @@ pub(crate) fn burns(seed: u64, alert: &LabelSet, time_ms: i64) -> bool {
     alert.get(SIGNAL_LABEL).parse().is_ok_and(|signal| is_there(seed, signal, time_ms))
 }
 
+/// Returns whether the series of an alert is there all the time between two times.
+pub(crate) fn burns_throughout(seed: u64, alert: &LabelSet, from_ms: i64, until_ms: i64) -> bool {
+    let phases = from_ms.div_euclid(PHASE_MS)..=until_ms.div_euclid(PHASE_MS);
+    phases.into_iter().all(|phase| burns(seed, alert, phase * PHASE_MS))
+}
+
 impl Query for SignalService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { time_ms, .. } = request.into_inner();
