@@ -166,10 +166,12 @@ impl PushForwarder {
         }
     }
 
-    /// Tries members in order, starting the next when one fails or is late.
+    /// Tries members in order, starting the next when one fails or is late. If all fail, a member's own reason says more than
+    /// a broken connection.
     async fn send(&self, addresses: &[String], push: &ForwardedRequest) -> Response {
         let mut others = addresses.iter();
-        let mut last = later(&format!("no {} is live", self.role));
+        let mut refusal = None;
+        let mut failure = format!("no {} is live", self.role);
         let mut running = FuturesUnordered::new();
         loop {
             running.extend(others.next().map(|address| self.ask(address, push)));
@@ -177,10 +179,10 @@ impl PushForwarder {
             tokio::select! {
                 answer = running.next() => match answer {
                     // Another member may be available.
-                    Some(Ok(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => last = answer,
+                    Some(Ok(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => refusal = Some(answer),
                     Some(Ok(answer)) => return answer,
-                    Some(Err(reason)) => last = later(&reason),
-                    None => return last,
+                    Some(Err(reason)) => failure = reason,
+                    None => return refusal.unwrap_or_else(|| later(&failure)),
                 },
                 () = tokio::time::sleep(PATIENCE), if !is_last => {}
             }
@@ -369,6 +371,7 @@ mod tests {
             (vec![&mute, &good], 202, "the first one says nothing"),
             (vec![&bad, &good], 400, "what is wrong is wrong for all"),
             (vec![&busy, &busy], 503, "nobody can take it now"),
+            (vec![&busy, &gone], 503, "the one that lives knows why"),
         ] {
             let order: Vec<String> = order.into_iter().cloned().collect();
             let answer = forward("").send(&order, &a_push()).await;
