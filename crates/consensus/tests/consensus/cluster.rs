@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::support::{GROUP, NEW_COMMAND, TestCluster, propose_on};
 use bytes::Bytes;
 use consensus::{ConsensusError, GroupId, GroupMembers, GroupState, NodeId, offline};
+use futures::FutureExt as _;
 use wal::disk::Disk;
 
 fn commands(range: std::ops::Range<u32>) -> Vec<String> {
@@ -328,6 +329,28 @@ async fn leadership_is_handed_over_and_members_change() {
     cluster.agree_on(&["first", "second"].map(str::to_owned)).await;
     let voters: BTreeSet<NodeId> = cluster.nodes[&4].group.status().voters.into_iter().collect();
     assert_eq!(voters, members);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_leaves_only_after_an_interrupted_change_has_ended() {
+    let mut cluster = TestCluster::simulate(3, 1).await;
+    cluster.propose("first").await;
+    let leader = cluster.leader().await;
+    let group = cluster.nodes[&leader].group.clone();
+    cluster.bring_up(4).await;
+    group.add_learner(NodeId(4)).await.unwrap();
+    cluster.until(|| group.lag_of(NodeId(4)) == Some(0)).await;
+    let others = |last: u64| (1..=last).filter(|node| *node != leader).map(NodeId).collect::<BTreeSet<_>>();
+
+    // The caller goes away after the first of the two steps.
+    assert!(group.change_members(&others(3), &group.members()).now_or_never().is_none());
+    cluster.until(|| group.members().is_joint && group.members().is_committed).await;
+    let early = group.change_members(&others(4), &group.members()).await;
+    assert!(matches!(early, Err(ConsensusError::Membership { .. })), "{early:?}");
+
+    let successor = cluster.nodes[&cluster.leader_other_than(&[leader]).await].group.clone();
+    cluster.until(|| !successor.members().is_joint && successor.members().is_committed).await;
+    assert_eq!(successor.members().voters, others(3));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
