@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cluster::{ClusterLevel, ControlState};
+use model::ErrorKind;
+use proto::control::{HeartbeatRequest, JoinRequest};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
@@ -205,4 +208,32 @@ async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Path) {
         cluster.begin_again(name);
         cluster.wait_again(name).await;
     }
+}
+
+/// Such a member remains if the leader died after its join, before it could end the membership.
+#[tokio::test]
+async fn a_member_that_does_not_read_the_level_cannot_renew_its_membership() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = LocalCluster::start(dir.path(), &[]).await;
+    let level = ClusterLevel::NEWEST.0;
+    until("the newest level", async || match cluster.status("ingester-0").await?.level {
+        reached if reached == level => Ok(()),
+        other => Err(other.to_string()),
+    })
+    .await;
+    let control = cluster.control();
+    let join = JoinRequest {
+        cluster: "local".to_owned(),
+        name: "late".to_owned(),
+        role: "compactor".to_owned(),
+        level,
+        ..JoinRequest::default()
+    };
+    let joined = control.join(join).await.expect("it reads the level");
+    let renew = async |level| {
+        let beat = HeartbeatRequest { node: joined.node, epoch: joined.epoch, level, ..Default::default() };
+        control.heartbeat(&ControlState::default(), beat).await.map(drop).map_err(|error| error.kind())
+    };
+    assert_eq!(renew(level - 1).await, Err(ErrorKind::NotFound));
+    assert_eq!(renew(level).await, Ok(()), "the membership itself had not ended");
 }
