@@ -115,12 +115,7 @@ async fn a_process_that_cannot_start_ends_the_start() {
 async fn a_batch_job_does_not_notice_that_the_control_leader_died() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = LocalCluster::start(dir.path(), &[]).await;
-    let leader = until("a leader of the control group", async || {
-        let leader = cluster.status("ingester-0").await?.leader;
-        // Node ids of the first ingesters are positions in the configuration, counted from 1.
-        leader.checked_sub(1).map(|position| format!("ingester-{position}")).ok_or("none".to_owned())
-    })
-    .await;
+    let leader = cluster.control_leader("ingester-0").await;
     cluster.kill(&leader).await;
     let api = cluster.api();
     let url = format!("http://{}/metrics/job/backup", api.address());

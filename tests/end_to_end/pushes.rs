@@ -179,11 +179,7 @@ async fn what_jobs_push_survives_the_node_and_ends_when_deleted() {
     };
     stored(1).await;
     // Whoever led the control group stored it; another one goes on.
-    let leader = until("the leader of the control group", async || {
-        let leader = cluster.status("ingester-1").await?.leader;
-        if leader > 0 { Ok(format!("ingester-{}", leader - 1)) } else { Err("none".to_owned()) }
-    })
-    .await;
+    let leader = cluster.control_leader("ingester-1").await;
     cluster.kill(&leader).await;
     stored(now_ms() + 2000).await;
     let other = if leader == "ingester-2" { "ingester-1" } else { "ingester-2" };

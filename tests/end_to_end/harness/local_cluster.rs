@@ -254,9 +254,23 @@ impl LocalCluster {
             most.map(|(node, _)| node).ok_or_else(|| "no shard has a leader".to_owned())
         })
         .await;
-        // Node ids of the first ingesters are positions in the configuration, counted from 1.
-        format!("ingester-{}", node - 1)
+        ingester_name(node)
     }
+
+    /// Returns the name of the ingester that leads the control group, as `asked` knows it.
+    pub(crate) async fn control_leader(&self, asked: &str) -> String {
+        let node = until("a leader of the control group", async || {
+            let leader = self.status(asked).await?.leader;
+            if leader > 0 { Ok(leader) } else { Err("none".to_owned()) }
+        })
+        .await;
+        ingester_name(node)
+    }
+}
+
+/// Node ids of the first ingesters are positions in the configuration, counted from 1.
+fn ingester_name(node: u64) -> String {
+    format!("ingester-{}", node - 1)
 }
 
 impl Drop for LocalCluster {
