@@ -138,6 +138,7 @@ mod tests {
     use axum::routing::post;
     use hyper::client::conn::http2;
     use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
     use tokio::sync::mpsc;
 
@@ -173,6 +174,35 @@ mod tests {
         assert!(text.contains("\n# TYPE norn_build_info gauge\n") && !text.contains("# EOF"), "{text}");
         assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
         assert!(reqwest::get(format!("{base}/-/healthy")).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closing_server_answers_a_new_connection_and_ends_a_silent_one() {
+        // A blocking task keeps paused time from advancing.
+        let (hold_time, mut released) = mpsc::channel::<()>(1);
+        tokio::task::spawn_blocking(move || released.blocking_recv());
+        let context = ServiceContext::new("test");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let over = CancellationToken::new();
+        let site = HttpSite::default();
+        let server = tokio::spawn(serve_until(&context, listener, base_router(&context), site, over.clone()));
+        let mut late = TcpStream::connect(address).await.unwrap();
+        let _silent = TcpStream::connect(address).await.unwrap();
+        while context.http_metrics().connections.get() < 2 {
+            tokio::task::yield_now().await;
+        }
+        over.cancel();
+        while TcpStream::connect(address).await.is_ok() {}
+
+        late.write_all(b"GET /-/healthy HTTP/1.1\r\nhost: norn\r\n\r\n").await.unwrap();
+        let mut answer = String::new();
+        late.read_to_string(&mut answer).await.unwrap();
+        assert!(answer.ends_with("Norn is Healthy.\n"), "{answer}");
+        let began = tokio::time::Instant::now();
+        drop(hold_time);
+        server.await.unwrap().unwrap();
+        assert!(began.elapsed() < Duration::from_secs(2), "in paused time, and not by the idle timeout");
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
@@ -13,6 +14,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt as _;
@@ -30,6 +32,9 @@ const HEADERS_MAX: usize = 1000;
 const HEADERS_BYTES_MAX: u32 = 1 << 20;
 /// Maximum number of concurrent requests on an HTTP/2 connection: Go's limit.
 const STREAMS_MAX: u32 = 250;
+/// How long a new connection may take for its first request while the server closes. Clients repeat a request that
+/// failed on a reused connection, but not on a new one.
+const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 type ConnectionBuilder = auto::Builder<TokioExecutor>;
 
@@ -52,6 +57,27 @@ struct ClientIdentity {
     has_certificate: bool,
 }
 
+/// Decides when a closing server may end a connection.
+struct ConnectionEnd {
+    closing: CancellationToken,
+    accepted: Instant,
+    first_request: CancellationToken,
+}
+
+impl ConnectionEnd {
+    fn new(closing: CancellationToken) -> Self {
+        Self { closing, accepted: Instant::now(), first_request: CancellationToken::new() }
+    }
+
+    async fn due(&self) {
+        self.closing.cancelled().await;
+        tokio::select! {
+            () = self.first_request.cancelled() => {}
+            () = tokio::time::sleep_until(self.accepted + FIRST_REQUEST_WAIT) => {}
+        }
+    }
+}
+
 /// Serves until `closing` is cancelled and all requests in flight are answered.
 pub(super) async fn run(
     mut listener: LimitedListener,
@@ -70,22 +96,26 @@ pub(super) async fn run(
 }
 
 async fn serve(connection: HttpConnection, served: Arc<ServerShared>) {
+    let end = ConnectionEnd::new(served.closing.clone());
     let mut client = ClientIdentity { address: connection.peer(), has_certificate: false };
     let mut builder = ConnectionBuilder::new(TokioExecutor::new());
     builder.http1().max_headers(HEADERS_MAX);
     builder.http2().max_header_list_size(HEADERS_BYTES_MAX).max_concurrent_streams(STREAMS_MAX);
     let rules = served.site.access.rules();
     let Some(tls) = rules.and_then(|rules| rules.tls.clone()) else {
-        return speak(Box::new(RewrittenRequests::new(connection)), &builder, client, served).await;
+        return speak(Box::new(RewrittenRequests::new(connection)), &builder, client, end, served).await;
     };
-    let opened = served.closing.run_until_cancelled(tls::accept(connection, tls)).await;
-    let Some(Some(stream)) = opened else { return };
+    let opened = tokio::select! {
+        opened = tls::accept(connection, tls) => opened,
+        () = end.due() => None,
+    };
+    let Some(stream) = opened else { return };
     let (_, session) = stream.get_ref();
     client.has_certificate = session.peer_certificates().is_some();
     if session.alpn_protocol() == Some(tls::HTTP_2.as_bytes()) {
-        speak(Box::new(stream), &builder.http2_only(), client, served).await;
+        speak(Box::new(stream), &builder.http2_only(), client, end, served).await;
     } else {
-        speak(Box::new(RewrittenRequests::new(stream)), &builder.http1_only(), client, served).await;
+        speak(Box::new(RewrittenRequests::new(stream)), &builder.http1_only(), client, end, served).await;
     }
 }
 
@@ -94,10 +124,12 @@ async fn speak(
     stream: Box<dyn ClientStream>,
     builder: &ConnectionBuilder,
     client: ClientIdentity,
+    end: ConnectionEnd,
     served: Arc<ServerShared>,
 ) {
-    let closing = served.closing.clone();
+    let first_request = end.first_request.clone();
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        first_request.cancel();
         let served = Arc::clone(&served);
         if let Some(address) = client.address {
             request.extensions_mut().insert(ConnectInfo(address));
@@ -111,7 +143,7 @@ async fn speak(
     let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
         result = served.as_mut() => result,
-        () = closing.cancelled() => {
+        () = end.due() => {
             served.as_mut().graceful_shutdown();
             served.await
         }
