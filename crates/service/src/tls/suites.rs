@@ -1,7 +1,7 @@
 //! Cipher suites and curves by the names that Go uses.
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::{CipherSuite, NamedGroup, ProtocolVersion, SupportedCipherSuite};
+use rustls::{NamedGroup, ProtocolVersion, SupportedCipherSuite};
 
 /// Supported by Go's servers, but not here.
 const UNSUPPORTED: [&str; 5] = [
@@ -15,8 +15,19 @@ const UNSUPPORTED: [&str; 5] = [
 /// Returns a provider with all cipher suites and curves; the fastest suite first, as in Go.
 pub fn default_provider() -> CryptoProvider {
     let mut provider = aws_lc_rs::default_provider();
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let fastest = fastest_suite();
+    provider.cipher_suites.retain(|suite| suite.suite() != fastest.suite());
+    provider.cipher_suites.insert(0, fastest);
     provider
+}
+
+/// AWS-LC uses the vector instructions for AES only together with AVX-512. ring uses them without, and is twice as fast then.
+fn fastest_suite() -> SupportedCipherSuite {
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("vaes") && !is_x86_feature_detected!("avx512f") {
+        return rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+    }
+    aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256
 }
 
 /// Returns a provider with these cipher suites and curves, preferred first; an empty list selects the defaults. As in
