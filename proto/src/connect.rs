@@ -276,12 +276,23 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, String> 
             }
         })),
     };
-    let channel = channel.map_err(ChannelError::new);
+    let channel = channel.map_err(ChannelError::new).map_result(|answer| only_grpc(answer?));
     let Some(keys) = credentials.keys.clone() else { return Ok(BoxCloneSyncService::new(channel)) };
     Ok(BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {
         request.headers_mut().insert(KEY, keys.get().first());
         request
     })))
+}
+
+/// Takes the error page of a proxy, or of a program that got a dead peer's address, for a peer that cannot be reached. tonic
+/// would read it as a damaged message, and nobody would try another peer.
+pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response<Body>, ChannelError> {
+    let status = response.status();
+    if status == http::StatusCode::OK || response.headers().contains_key(GRPC_STATUS) {
+        return Ok(response);
+    }
+    let advice = "check the port, and any proxy in between";
+    Err(ChannelError::new(format!("it answered with HTTP status {status} instead of gRPC: {advice}")))
 }
 
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, String> {

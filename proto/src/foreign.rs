@@ -9,7 +9,7 @@ use service::files::FollowedValue;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
-use crate::connect::{Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint};
+use crate::connect::{Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc};
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
 
@@ -68,7 +68,8 @@ pub fn channel(
         }
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
-    Ok(BoxCloneSyncService::new(channel.map_err(move |error| fault.explain(error))))
+    let channel = channel.map_err(move |error| fault.explain(error)).map_result(|answer| only_grpc(answer?));
+    Ok(BoxCloneSyncService::new(channel))
 }
 
 async fn connect(address: &str, tls: Option<&Dialer>, fault: Fault) -> io::Result<PeerConnection> {

@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use axum::Router;
+use http::StatusCode;
 use serde_json::Value;
+use tokio::net::TcpListener;
 
 use crate::harness::{LocalCluster, NO_SCRAPES, now_ms, series, until};
 
@@ -32,6 +35,11 @@ async fn the_last_replica_answers_with_a_warning() {
     for name in &INGESTERS[1..] {
         cluster.kill(name).await;
     }
+    // Another program gets the address of one of them.
+    let address = &cluster.node(INGESTERS[2]).grpc;
+    let bind = async || TcpListener::bind(address).await.map_err(|error| error.to_string());
+    let stranger = Router::new().fallback(async || (StatusCode::NOT_FOUND, "no such page"));
+    tokio::spawn(axum::serve(until("a free address", bind).await, stranger).into_future());
 
     let api = cluster.api();
     let answer = async |path: &str, query: &str| {

@@ -2,10 +2,15 @@
 
 use futures::future::join_all;
 use http::Request;
+use model::ErrorKind;
+use service::ServiceContext;
+use service::http::{HttpSite, base_router};
 use tokio::io::AsyncReadExt as _;
 use tonic::Code;
 
 use super::*;
+use crate::error::kind_of_status;
+use crate::foreign::{self, Pings};
 use crate::query::query_client::QueryClient;
 use crate::query::query_server::{Query, QueryServer};
 use crate::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse};
@@ -90,5 +95,19 @@ async fn connections_that_say_nothing_are_closed() {
     is_answered(&address).await;
     for mut stream in silent {
         assert_eq!(stream.read(&mut [0; 64]).await.expect("it is closed in order"), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_web_server_at_the_address_counts_as_an_unreachable_peer() {
+    let context = ServiceContext::new("test");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    tokio::spawn(service::http::serve(&context, listener, base_router(&context), HttpSite::default()));
+    for channel in [channel(&address), foreign::channel(&address, None, Pings::Left).expect("an address")] {
+        let failure =
+            QueryClient::new(channel).reach(ReachRequest::default()).await.expect_err("no such route");
+        assert_eq!(kind_of_status(&failure), ErrorKind::Unavailable, "{failure}");
+        assert!(failure.message().contains("HTTP status 404 Not Found instead of gRPC"), "{failure}");
     }
 }
