@@ -69,11 +69,16 @@ pub(crate) async fn run(start: IngesterStart) -> ProcessExit {
     let environment = start.environment.clone();
     let machine = start.machine;
     let disk_is_bad = start.disk_is_bad.clone();
+    let is_old = start.level < ClusterLevel::NEWEST;
     let exit = process(start).await;
     environment.trace.note("process ends", &[machine as u64], format!("{exit:?}").as_bytes());
     exit.unwrap_or_else(|error| {
-        if !disk_is_bad.load(Ordering::Relaxed) {
-            environment.violations.record("an ingester starts on its own disk", &service::chain(&error));
+        let reason = service::chain(&error);
+        // The level waits only for members, and an empty disk is none yet.
+        let came_too_late =
+            is_old && matches!(error, ::ingester::IngesterError::Refused(_)) && reason.contains("has level");
+        if !came_too_late && !disk_is_bad.load(Ordering::Relaxed) {
+            environment.violations.record("an ingester starts on its own disk", &reason);
         }
         ProcessExit::Failed
     })
