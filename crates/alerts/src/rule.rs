@@ -4,8 +4,8 @@
 //! [`RuleMemory::series`] are stored; [`RuleMemory::notices`] are sent to Alertmanagers. Source of the states: Prometheus
 //! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
@@ -98,8 +98,8 @@ pub struct RuleMemory {
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
     settled_ms: TimestampMs,
     in_book: BTreeMap<LabelSet, BookedAlert>,
-    /// Alerts in changes that were sent and got no answer: the book may have them as sent, or as `in_book` says.
-    in_doubt: BTreeSet<LabelSet>,
+    /// In how many changes without an answer each alert was sent: the book may have it as in any of them, or as `in_book` says.
+    in_doubt: BTreeMap<LabelSet, u64>,
     /// The link to the rule's expression, as the book has it.
     source: Arc<str>,
     /// Whether changes are withheld from notices until the book has them.
@@ -226,11 +226,11 @@ impl RuleMemory {
     ) -> Option<RuleChange> {
         let is_new = |labels: &LabelSet, alert: &RuleAlert| {
             let is_known = self.in_book.get(labels).is_some_and(|known| !differs(known, alert));
-            (!is_known || self.in_doubt.contains(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
+            (!is_known || self.in_doubt.contains_key(labels)) && labels.as_bytes().len() <= LABELS_BYTES_MAX
         };
         let put = self.alerts.iter().filter(|(labels, alert)| is_new(labels, alert));
         let put: Vec<_> = put.map(|(labels, alert)| (labels.clone(), alert.encode().into())).collect();
-        let maybe_in_book = self.in_doubt.iter().filter(|labels| !self.in_book.contains_key(*labels));
+        let maybe_in_book = self.in_doubt.keys().filter(|labels| !self.in_book.contains_key(*labels));
         let removed = self.in_book.keys().chain(maybe_in_book);
         let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
         let removed: Vec<_> = removed.cloned().collect();
@@ -259,23 +259,26 @@ impl RuleMemory {
     /// Notes that a change, which [`RuleMemory::changes`] returned, or a part of it, is about to be sent. Until it is answered,
     /// its alerts are part of every later change.
     pub fn note_sent(&mut self, change: &RuleChange) {
-        self.in_doubt.extend(change.alerts().cloned());
-    }
-
-    /// Notes that the book had no room for a change that was sent.
-    pub fn note_refused(&mut self, change: &RuleChange) {
-        self.end_doubts(change);
-    }
-
-    fn end_doubts(&mut self, change: &RuleChange) {
         for labels in change.alerts() {
-            self.in_doubt.remove(labels);
+            *self.in_doubt.entry(labels.clone()).or_default() += 1;
+        }
+    }
+
+    /// Notes that the book had no room for a change that was sent. It may still have an earlier one that got no answer.
+    pub fn note_refused(&mut self, change: &RuleChange) {
+        for labels in change.alerts() {
+            match self.in_doubt.get_mut(labels) {
+                Some(unanswered @ 2..) => *unanswered -= 1,
+                _ => drop(self.in_doubt.remove(labels)),
+            }
         }
     }
 
     /// Notes that the book has a change that was sent.
     pub fn note_committed(&mut self, change: &RuleChange) {
-        self.end_doubts(change);
+        for labels in change.alerts() {
+            self.in_doubt.remove(labels);
+        }
         if !change.source.is_empty() {
             self.source = Arc::clone(&change.source);
         }

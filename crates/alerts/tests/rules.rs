@@ -266,18 +266,17 @@ fn what_may_not_be_committed_is_told_to_nobody() {
 }
 
 #[test]
-fn an_alert_that_a_full_book_refused_need_not_be_removed_from_it() {
+fn an_alert_is_removed_from_the_book_unless_all_its_changes_were_refused() {
     let id = RuleId::new("A", [], 0);
-    for (is_refused, removed) in [(true, None), (false, Some(vec![labels("a")]))] {
+    for (sent, refused) in [(1, 0), (1, 1), (2, 1), (2, 2)] {
         let mut memory = RuleMemory::default();
         memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms(2, 0), &TIMES).expect("one series");
         let change = memory.changes(id).expect("it is new");
-        memory.note_sent(&change);
-        if is_refused {
-            memory.note_refused(&change);
-        }
+        (0..sent).for_each(|_| memory.note_sent(&change));
+        (0..refused).for_each(|_| memory.note_refused(&change));
         memory.evaluate(Vec::new(), TimestampMs(MINUTE), &terms(2, 0), &TIMES).expect("no series");
-        assert_eq!(memory.changes(id).map(|change| change.removed), removed);
+        let removed = (sent > refused).then(|| vec![labels("a")]);
+        assert_eq!(memory.changes(id).map(|change| change.removed), removed, "{refused} of {sent} refused");
     }
 }
 
