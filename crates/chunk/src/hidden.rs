@@ -36,8 +36,10 @@ pub(crate) fn read_samples(body: &[u8], out: &mut Samples) -> Result<(), ChunkEr
     cursor.finish()?;
     let hidden: Vec<u32> =
         hidden.into_iter().map(u32::try_from).collect::<Result<_, _>>().map_err(|_| range)?;
-    out.hidden.resize(before, 0);
-    out.hidden.extend(hidden);
+    if hidden.iter().any(|count| *count != 0) || !out.hidden.is_empty() {
+        out.hidden.resize(before, 0);
+        out.hidden.extend(hidden);
+    }
     Ok(())
 }
 
@@ -90,6 +92,18 @@ mod tests {
             assert!(decode(&damaged, &mut read).is_err(), "byte {position}");
             assert!(decode(&good[..position], &mut read).is_err(), "cut at {position}");
             assert_eq!(read, samples());
+        }
+    }
+
+    #[test]
+    fn a_chunk_that_hides_nothing_reads_like_a_raw_one() {
+        let raw = crate::encode(&[TimestampMs(40)], &[4.0]);
+        let wrapped = wrap(raw.clone(), &[0]);
+        for before in [Samples::default(), samples()] {
+            let (mut read, mut expected) = (before.clone(), before);
+            decode(&wrapped.data, &mut read).expect("undamaged");
+            decode(&raw.data, &mut expected).expect("undamaged");
+            assert_eq!(read, expected);
         }
     }
 
