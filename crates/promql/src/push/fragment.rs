@@ -16,7 +16,7 @@ use storage::ClusterLabels;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::ast::{Expr, NodeId};
-use crate::engine::EngineConfig;
+use crate::engine::{EngineConfig, STEPS_MAX};
 use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
 use crate::plan::{NodeTask, ResultForm, StepGrid};
@@ -164,6 +164,14 @@ pub(crate) enum FragmentError {
     Read(#[from] ReadError),
 }
 
+/// Returns whether an instant or a range query can have these steps. Evaluation relies on at least one, and on distinct
+/// times.
+fn is_query_grid(StepGrid { start_ms, step_ms, steps }: StepGrid) -> bool {
+    let Some(later) = steps.checked_sub(1).filter(|later| *later <= STEPS_MAX as usize) else { return false };
+    let end_ms = step_ms.checked_mul(later as i64).and_then(|span_ms| start_ms.0.checked_add(span_ms));
+    end_ms.is_some() && (step_ms > 0 || (step_ms == 0 && later == 0))
+}
+
 impl PushdownFragment {
     pub(crate) fn encode(&self) -> Bytes {
         let is_for_clusters = self.tasks.is_empty()
@@ -230,8 +238,12 @@ impl PushdownFragment {
         let memory_bytes_max = cursor.unsigned()?;
         let timeout_ms = cursor.unsigned()?;
         let count = cursor.count(3)?;
-        if count > TASKS_MAX || step_ms < 0 || subquery_step_ms <= 0 || lookback_ms < 0 {
+        if count > TASKS_MAX || subquery_step_ms <= 0 || lookback_ms < 0 {
             return Err(cursor.malformed("more tasks than a query has nodes, or steps backwards").into());
+        }
+        let grid = StepGrid { start_ms, step_ms, steps };
+        if !is_query_grid(grid) {
+            return Err(cursor.malformed("steps that no query has").into());
         }
         let mut tasks = Vec::with_capacity(count);
         for _ in 0..count {
@@ -243,7 +255,6 @@ impl PushdownFragment {
         let is_for_clusters = version == CLUSTERS_VERSION;
         let cluster =
             if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
-        let grid = StepGrid { start_ms, step_ms, steps };
         Ok(Self {
             query,
             settings,
@@ -321,6 +332,27 @@ mod tests {
             memory_bytes_max: 1 << 30,
             timeout_ms: 120_000,
             row_forms: RowForms::Raw,
+        }
+    }
+
+    #[test]
+    fn steps_that_no_query_has_are_refused() {
+        let cases = [
+            (0, 0, 1, true),
+            (0, 1, 11_001, true),
+            (i64::MAX - 2, 1, 3, true),
+            (0, 0, 0, false),
+            (0, 1, 0, false),
+            (0, 0, 2, false),
+            (0, -1, 1, false),
+            (0, 1, 11_002, false),
+            (i64::MAX - 2, 1, 4, false),
+            (0, i64::MAX, 3, false),
+        ];
+        for (start_ms, step_ms, steps, is_read) in cases {
+            let grid = StepGrid { start_ms: TimestampMs(start_ms), step_ms, steps };
+            let bytes = PushdownFragment { grid, ..fragment() }.encode();
+            assert_eq!(PushdownFragment::decode(&bytes).is_ok(), is_read, "{grid:?}");
         }
     }
 

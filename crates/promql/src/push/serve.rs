@@ -16,9 +16,7 @@ use super::fragment::{FragmentError, PushdownFragment, hash_of};
 use super::mark::is_whole;
 use super::{ClusterKeys, NodeToPush, PushdownResults, QueryPushdown, pushable};
 use crate::ast::{Expr, NodeKind, ValueType};
-use crate::engine::{
-    Engine, PlannedQuery, QueryOptions, STEPS_MAX, SelectedSets, StopOnDrop, on_workers, select,
-};
+use crate::engine::{Engine, PlannedQuery, QueryOptions, SelectedSets, StopOnDrop, on_workers, select};
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, PartialResult, QueryBudget, StopReason, encode, encode_whole, execute_part};
 use crate::parser::parse_with;
@@ -93,9 +91,6 @@ impl Engine {
         let Ok(expr) = parse_with(&fragment.query, config.parser) else { return Ok(None) };
         if hash_of(&expr) != fragment.tree_hash {
             return Ok(None);
-        }
-        if fragment.grid.steps > STEPS_MAX as usize + 1 {
-            return Err(QueryError::Invalid("the fragment has more steps than a query may have".to_owned()));
         }
         let own = (config.lookback_ms, fragment.settings.resolution_max_ms);
         let whole = QueryPlan::new(&expr, fragment.grid, fragment.end_ms, own, &config)?;
