@@ -284,11 +284,13 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, String> 
     })))
 }
 
-/// Takes the error page of a proxy, or of a program that got a dead peer's address, for a peer that cannot be reached. tonic
+/// Takes the page of a proxy, or of a program that got a dead peer's address, for a peer that cannot be reached. tonic
 /// would read it as a damaged message, and nobody would try another peer.
 pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response<Body>, ChannelError> {
     let status = response.status();
-    if status == http::StatusCode::OK || response.headers().contains_key(GRPC_STATUS) {
+    let media_type = response.headers().get(http::header::CONTENT_TYPE);
+    let is_grpc = media_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    if (status == http::StatusCode::OK && is_grpc) || response.headers().contains_key(GRPC_STATUS) {
         return Ok(response);
     }
     let advice = "check the port, and any proxy in between";

@@ -101,13 +101,20 @@ async fn connections_that_say_nothing_are_closed() {
 #[tokio::test]
 async fn a_web_server_at_the_address_counts_as_an_unreachable_peer() {
     let context = ServiceContext::new("test");
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(service::http::serve(&context, listener, base_router(&context), HttpSite::default()));
-    for channel in [channel(&address), foreign::channel(&address, None, Pings::Left).expect("an address")] {
-        let failure =
-            QueryClient::new(channel).reach(ReachRequest::default()).await.expect_err("no such route");
-        assert_eq!(kind_of_status(&failure), ErrorKind::Unavailable, "{failure}");
-        assert!(failure.message().contains("HTTP status 404 Not Found instead of gRPC"), "{failure}");
+    let one_page_for_all = base_router(&context).fallback(async || "Welcome");
+    for (router, status) in [(base_router(&context), "404 Not Found"), (one_page_for_all, "200 OK")] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("bound").to_string();
+        tokio::spawn(service::http::serve(&context, listener, router, HttpSite::default()));
+        for channel in [channel(&address), foreign::channel(&address, None, Pings::Left).expect("an address")]
+        {
+            let failure =
+                QueryClient::new(channel).reach(ReachRequest::default()).await.expect_err("no such route");
+            assert_eq!(kind_of_status(&failure), ErrorKind::Unavailable, "{failure}");
+            assert!(
+                failure.message().contains(&format!("HTTP status {status} instead of gRPC")),
+                "{failure}"
+            );
+        }
     }
 }
