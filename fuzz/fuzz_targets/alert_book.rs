@@ -8,12 +8,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     let mut book = AlertBookState::default();
-    // Commands lie one behind another, each with its length in two bytes before it.
-    let mut rest = bytes;
-    while let [low, high, more @ ..] = rest {
-        let length = usize::from(u16::from_le_bytes([*low, *high])).min(more.len());
-        let (command, behind) = more.split_at(length);
-        rest = behind;
+    for command in fuzz::records(bytes) {
         if let Ok(command) = BookCommand::decode(command) {
             assert_eq!(BookCommand::decode(&command.encode()).as_ref(), Ok(&command));
             // A refusal is an answer as well.

@@ -1,5 +1,5 @@
-//! Any bytes are refused as a command of the Alertmanager, or decoded; what is decoded encodes to the same and can be applied. Any text is
-//! refused as matchers, or read; what is read prints as text that reads the same.
+//! Any bytes are refused as a command of the Alertmanager, or decoded to what encodes to the same; and whatever commands are applied,
+//! the snapshot makes an equal state. Any text is refused as matchers, or read; what is read prints as text that reads the same.
 
 #![no_main]
 
@@ -8,14 +8,18 @@ use config::alertmanager::{AlertMatcher, parse_matchers};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Ok(command) = AlertmanagerCommand::decode(bytes) {
-        assert_eq!(AlertmanagerCommand::decode(&command.encode()), Ok(command.clone()));
-        let mut state = AlertmanagerState::default();
+    let mut state = AlertmanagerState::default();
+    for command in fuzz::records(bytes).flat_map(AlertmanagerCommand::decode) {
+        assert_eq!(AlertmanagerCommand::decode(&command.encode()).as_ref(), Ok(&command));
+        // A refusal is an answer as well.
         let _ = state.apply(command);
-        for bytes in std::sync::Arc::new(state.clone()).snapshot() {
-            AlertmanagerCommand::decode(&bytes).expect("a snapshot is made of commands");
-        }
     }
+    let mut copy = AlertmanagerState::default();
+    for bytes in std::sync::Arc::new(state.clone()).snapshot() {
+        let command = AlertmanagerCommand::decode(&bytes).expect("a snapshot is made of commands");
+        copy.apply(command).expect("a snapshot is not refused");
+    }
+    assert_eq!(copy, state);
     if let Ok(text) = std::str::from_utf8(bytes)
         && let Ok(parsed) = parse_matchers(text)
     {

@@ -1,16 +1,8 @@
-//! Any bytes that another process sends as a part of a query get an answer or a refusal.
+//! Any query gets a result or a refusal, and so does any part of one that another process sends.
 
 #![no_main]
 
-use std::sync::Arc;
-
-use fuzz::{EmptyData, RUNTIME};
+use fuzz::queries::{DamagedMessage, evaluate};
 use libfuzzer_sys::fuzz_target;
-use promql::{Engine, EngineConfig};
 
-fuzz_target!(|input: (bool, &[u8])| {
-    let (is_for_clusters, rest) = input;
-    let fragment = [&[4 + u8::from(is_for_clusters)], rest].concat();
-    let engine = Engine::new(EngineConfig::default());
-    let _ = RUNTIME.block_on(engine.evaluate_fragment(Arc::new(EmptyData::default()), &fragment));
-});
+fuzz_target!(|input: &[u8]| evaluate(input, DamagedMessage::Fragment));

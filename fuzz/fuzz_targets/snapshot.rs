@@ -1,5 +1,5 @@
 //! Any frames are refused as a snapshot of a head or restored; what is restored writes a snapshot that restores to the same.
-//! Magic, lengths and checksums are put on here: the input is a list of frames, each a kind, a length (u16) and a payload.
+//! Magic, lengths and checksums are put on here: the input is a choice of version, and frames of a kind, a length (u16) and a payload.
 //! There are no files, so all chunks lie in the segment that is being filled.
 
 #![no_main]
@@ -10,13 +10,13 @@ use std::sync::{Arc, Mutex};
 use head::{Head, HeadConfig, HeadDigest, HeadError};
 use libfuzzer_sys::fuzz_target;
 
-const VERSION: u32 = 5;
+const VERSIONS: [u32; 2] = [5, 6];
 const CONFIG: HeadConfig =
     HeadConfig { out_of_order_window_ms: 1000, future_ms_max: 1000, series_max: 1000, exemplars_max: 100 };
 
-fn framed(mut input: &[u8]) -> Vec<u8> {
+fn framed(version: u32, mut input: &[u8]) -> Vec<u8> {
     let mut out = b"NORNHEAD".to_vec();
-    out.extend_from_slice(&VERSION.to_le_bytes());
+    out.extend_from_slice(&version.to_le_bytes());
     while let Some(([kind, low, high], rest)) = input.split_first_chunk::<3>() {
         let length = usize::from(u16::from_le_bytes([*low, *high])).min(rest.len());
         let (payload, rest) = rest.split_at(length);
@@ -55,8 +55,9 @@ fn read(bytes: &[u8]) -> Result<Head, HeadError> {
     Head::read_snapshot(CONFIG, None, &mut &*bytes, &|_| Err(io::ErrorKind::NotFound.into()))
 }
 
-fuzz_target!(|input: &[u8]| {
-    let bytes = framed(input);
+fuzz_target!(|input: (bool, &[u8])| {
+    let (is_newer, frames) = input;
+    let bytes = framed(VERSIONS[usize::from(is_newer)], frames);
     // Chunks that do not decode are an error here.
     let _ = HeadDigest::of_snapshot(&mut &*bytes, &|_| Err(io::ErrorKind::NotFound.into()));
     let Ok(head) = read(&bytes) else { return };

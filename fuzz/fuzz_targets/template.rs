@@ -4,12 +4,14 @@
 
 use libfuzzer_sys::fuzz_target;
 use templates::{
-    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, NotificationData, QueryAnswers, QuerySample,
-    TemplateSet, TemplateValue, ZonedTime,
+    AlertData, AlertTemplate, EscapeMode, ExpandOutcome, NotificationData, NotifiedAlert, QueryAnswers,
+    QuerySample, TemplateSet, TemplateValue, ZonedTime,
 };
 
-fuzz_target!(|input: (&str, &str, &str, f64)| {
-    let (text, name, label, value) = input;
+fuzz_target!(|input: (f64, &str)| {
+    let (value, text) = input;
+    let mut parts = text.splitn(3, '\0');
+    let [text, name, label] = ["", "a", "1"].map(|usual| parts.next().unwrap_or(usual));
     let labels = [(name.to_owned(), label.to_owned())];
     let data = AlertData { labels: &labels, external_labels: &labels, external_url: label, value, now_ms: 0 };
     let mut answers = QueryAnswers::new();
@@ -23,8 +25,18 @@ fuzz_target!(|input: (&str, &str, &str, f64)| {
             Ok(ExpandOutcome::Text(_)) | Err(_) => break,
         }
     }
+    let alert = |is_firing| NotifiedAlert {
+        is_firing,
+        labels: labels.clone().into(),
+        annotations: labels.clone().into(),
+        starts_at: ZonedTime::from_unix_ms(value as i64),
+        ends_at: ZonedTime::default(),
+        generator_url: label.to_owned(),
+        fingerprint: String::new(),
+    };
+    let alerts = vec![alert(true), alert(false)];
     let notification =
-        NotificationData { group_labels: labels.into_iter().collect(), ..NotificationData::default() };
+        NotificationData { alerts, group_labels: labels.into(), ..NotificationData::default() };
     for mode in [EscapeMode::Text, EscapeMode::Html] {
         let data = TemplateValue::from(&notification);
         let _ = TemplateSet::with_defaults().expand("fuzz", text, mode, &data, &ZonedTime::default());

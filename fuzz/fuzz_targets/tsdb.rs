@@ -1,5 +1,5 @@
 //! Any data of a chunk of Prometheus are refused or decoded, and what is decoded is encoded and decoded to the same; any
-//! bytes as index or tombstones are refused or read.
+//! bytes as tombstones are refused or read.
 
 #![no_main]
 

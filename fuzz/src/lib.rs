@@ -1,18 +1,6 @@
 //! What several fuzz targets share.
 
-use std::sync::LazyLock;
-
-use async_trait::async_trait;
-use model::LabelSet;
-use storage::{
-    LabelRequest, LabelResponse, QueryMemory, Queryable, SelectRequest, SeriesPartition, SeriesSet,
-    StorageError,
-};
-use tokio::runtime::Runtime;
-
-/// Runs the queries of a target.
-pub static RUNTIME: LazyLock<Runtime> =
-    LazyLock::new(|| tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime"));
+pub mod queries;
 
 /// Lets the product catch the panics of the library that reads a block's label values. Uncaught ones still end the run.
 pub fn allow_caught_panics() {
@@ -24,32 +12,12 @@ pub fn allow_caught_panics() {
     }));
 }
 
-/// Data without any series.
-#[derive(Default)]
-pub struct EmptyData {
-    /// Makes the divisions to which parts of queries are sent.
-    pub divisions: Option<Box<dyn Fn() -> Vec<SeriesPartition> + Send + Sync>>,
-}
-
-#[async_trait]
-impl Queryable for EmptyData {
-    fn divisions(&self) -> Vec<SeriesPartition> {
-        self.divisions.as_ref().map_or_else(Vec::new, |divisions| divisions())
-    }
-
-    async fn select(&self, _: &SelectRequest, _: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        Ok(SeriesSet::default())
-    }
-
-    async fn label_names(&self, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
-        Ok(LabelResponse::default())
-    }
-
-    async fn label_values(&self, _: &str, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
-        Ok(LabelResponse::default())
-    }
-
-    async fn series(&self, _: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
-        Ok(LabelResponse::default())
-    }
+/// Splits bytes into records that each follow their length in two bytes. The last one may be shorter than it claims.
+pub fn records(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let record;
+        (record, bytes) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
+        Some(record)
+    })
 }
