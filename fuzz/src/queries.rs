@@ -1,7 +1,7 @@
 //! Evaluates any query at any times over a few series, with the help of a peer, and damages what passes between the two.
 //!
 //! Random bytes would never match the hash in a fragment, nor the query of an answer. So both are real, and an input only
-//! says what to replace in them. An input is the query, a zero byte, and the fields of [`QueryChoices`] in their order.
+//! says what to replace in them. An input is the query, a zero byte, and the fields of `QueryChoices` in their order.
 //! Missing bytes count as zeros, which make an ordinary query without damage.
 
 use std::io::Read as _;
