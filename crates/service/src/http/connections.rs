@@ -60,7 +60,7 @@ impl Drop for OpenConnection {
     }
 }
 
-/// A connection that holds its slot, and fails reads after the idle timeout.
+/// A connection that holds its slot, and fails reads and writes after the idle timeout.
 pub(super) struct HttpConnection {
     stream: TcpStream,
     idle: Pin<Box<Sleep>>,
@@ -83,11 +83,13 @@ impl HttpConnection {
         Ok((found > 0).then_some(first[0]))
     }
 
-    /// Restarts the idle timeout after progress.
-    fn progressed<T>(&mut self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if result.is_ready() {
-            self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
+    /// Restarts the idle timeout after progress, and fails an operation that still waits at its end.
+    fn in_time<T>(&mut self, result: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if result.is_pending() {
+            ready!(self.idle.as_mut().poll(context));
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
+        self.idle.as_mut().reset(Instant::now() + IDLE_MAX);
         result
     }
 }
@@ -99,11 +101,7 @@ impl AsyncRead for HttpConnection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.stream).poll_read(context, buffer);
-        if result.is_pending() {
-            ready!(self.idle.as_mut().poll(context));
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        }
-        self.progressed(result)
+        self.in_time(result, context)
     }
 }
 
@@ -114,7 +112,7 @@ impl AsyncWrite for HttpConnection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.progressed(result)
+        self.in_time(result, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -131,7 +129,7 @@ impl AsyncWrite for HttpConnection {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let result = Pin::new(&mut self.stream).poll_write_vectored(context, bytes);
-        self.progressed(result)
+        self.in_time(result, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -180,5 +178,14 @@ mod tests {
         let error = server.read_u8().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert!(began.elapsed() >= IDLE_MAX + IDLE_MAX / 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_does_not_read_loses_its_connection() {
+        let (mut listener, address, _) = limited(9).await;
+        let _client = TcpStream::connect(address).await.unwrap();
+        let mut server = listener.accept().await;
+        let error = tokio::io::copy(&mut tokio::io::repeat(0), &mut server).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 }
