@@ -34,9 +34,6 @@ use tonic::service::Routes;
 
 use crate::clusters::ClusterSet;
 
-/// How many messages wait for a slow caller.
-const MESSAGES_MAX: usize = 4;
-
 /// The messages of one answer.
 type MessageStream<T> = BoxStream<'static, Result<T, Status>>;
 

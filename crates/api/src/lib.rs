@@ -45,6 +45,7 @@ mod search;
 pub mod sources;
 mod status;
 mod stores;
+mod streamed;
 mod syntax;
 mod targets;
 mod tenant;
@@ -71,6 +72,7 @@ pub use sources::{
     SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
     ViewSource,
 };
+pub use streamed::streamed;
 pub use tenant::warn_of_tenant;
 #[cfg(feature = "fuzzing")]
 pub use write::decoded_for_fuzzing;

@@ -8,19 +8,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::TryStreamExt as _;
 use model::{ErrorKind, LabelSet, Samples, SharedSort as _, SlotAggregate, TimeRange};
 use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{Aggr, AggrChunk, Chunk, Series, SeriesBatch, SeriesRequest, SeriesResponse, ShardInfo};
 use storage::{
     LabelRequest, Queryable, ResolutionRange, SampleSource, SelectRequest, SeriesSet, ShardRead,
-    WantedSamples,
+    StorageError, WantedSamples,
 };
-use tokio::sync::mpsc;
 use tonic::Status;
 use xxhash_rust::xxh64::xxh64;
 
-use super::{MESSAGES_MAX, MessageStream, ThanosServices, completeness, matchers, refuse, wire_labels};
+use super::{MessageStream, ThanosServices, completeness, matchers, refuse, wire_labels};
 
 /// Samples per chunk: Thanos's limits count every chunk as this many.
 const CHUNK_SAMPLES: usize = 120;
@@ -43,17 +43,14 @@ pub(super) async fn series(
 ) -> Result<MessageStream<SeriesResponse>, Status> {
     let selected = select(store, &request).await?;
     let range = TimeRange::from_ms(request.min_time, request.max_time);
-    let (messages, mut received) = mpsc::channel(MESSAGES_MAX);
     let batch_series = usize::try_from(request.response_batch_size).unwrap_or(0);
-    // The task ends with its last message, or when the caller disconnects.
-    tokio::task::spawn_blocking(move || {
-        let mut sender = SeriesSender { messages, batch_series, batch: Vec::new(), bytes: 0 };
-        let sent = send(&selected, range, &mut sender);
-        if let Err(SendStopped::Failed(error)) = sent {
-            drop(sender.messages.blocking_send(Err(error)));
-        }
-    });
-    Ok(Box::pin(futures::stream::poll_fn(move |context| received.poll_recv(context))))
+    let mut packer = SeriesPacker { batch_series, ..SeriesPacker::default() };
+    for warning in &selected.warnings {
+        packer.message(Content::Warning(warning.clone()));
+    }
+    let parts = (0..selected.series.len() + 1).map(move |at| packer.pack(&selected, at, range));
+    let messages = api::streamed(parts, message_bytes);
+    Ok(Box::pin(messages.map_err(|error| status(error.kind, error.to_string()))))
 }
 
 async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentSeries, Status> {
@@ -139,31 +136,58 @@ fn is_in_shard(labels: &LabelSet, shard: &ShardInfo, listed: &BTreeSet<&str>) ->
     xxh64(&bytes, 0) % shard.total_shards.unsigned_abs() == shard.shard_index.unsigned_abs()
 }
 
-/// Why sending ended early.
-enum SendStopped {
-    /// The caller disconnected.
-    Unheard,
-    /// Samples could not be read.
-    Failed(Status),
+fn message_bytes(message: &SeriesResponse) -> usize {
+    match &message.result {
+        Some(Content::Series(series)) => series_bytes(series),
+        Some(Content::Batch(batch)) => batch.series.iter().map(series_bytes).sum(),
+        _ => 0,
+    }
 }
 
-fn send(selected: &SentSeries, range: TimeRange, sender: &mut SeriesSender) -> Result<(), SendStopped> {
-    for warning in &selected.warnings {
-        sender.message(Content::Warning(warning.clone()))?;
+/// Returns the size of a series' labels and chunks.
+fn series_bytes(series: &Series) -> usize {
+    let labels = series.labels.iter().map(|label| label.name.len() + label.value.len());
+    labels.chain(series.chunks.iter().flat_map(|chunk| &chunk.raw).map(|raw| raw.data.len())).sum()
+}
+
+/// Packs series into messages: one per message, or in batches if the caller accepts them.
+#[derive(Default)]
+struct SeriesPacker {
+    /// The maximum number of series per message; below 2 there are no batches.
+    batch_series: usize,
+    batch: Vec<Series>,
+    /// The size of the batch's chunks and labels.
+    bytes: usize,
+    complete: Vec<SeriesResponse>,
+    /// A buffer that all series share.
+    samples: Samples,
+}
+
+impl SeriesPacker {
+    /// Adds the series at an index, or ends the last batch if there is none. Returns the messages that are complete.
+    fn pack(
+        &mut self,
+        selected: &SentSeries,
+        at: usize,
+        range: TimeRange,
+    ) -> Result<Vec<SeriesResponse>, StorageError> {
+        match selected.series.get(at) {
+            Some((labels, Some(source))) => {
+                self.samples.truncate(0);
+                source.read(range, &mut self.samples)?;
+                self.encode_samples(labels);
+            }
+            Some((labels, None)) => self.series(Series { labels: wire_labels(labels), chunks: Vec::new() }),
+            None => self.flush(),
+        }
+        Ok(std::mem::take(&mut self.complete))
     }
-    let mut samples = Samples::default();
-    for (labels, source) in &selected.series {
-        let Some(source) = source else {
-            sender.series(Series { labels: wire_labels(labels), chunks: Vec::new() }, 0)?;
-            continue;
-        };
-        samples.truncate(0);
-        let read = source.read(range, &mut samples);
-        read.map_err(|error| SendStopped::Failed(status(error.kind, error.to_string())))?;
+
+    fn encode_samples(&mut self, labels: &LabelSet) {
         let mut chunks = Vec::new();
         let mut bytes = 0;
-        for run in tsdb::runs(&samples, CHUNK_SAMPLES) {
-            let encoded = tsdb::encode(&samples, run);
+        for run in tsdb::runs(&self.samples, CHUNK_SAMPLES) {
+            let encoded = tsdb::encode(&self.samples, run);
             bytes += encoded.data.len();
             let raw = Chunk { r#type: i32::from(encoded.encoding.code()) - 1, data: encoded.data };
             let (min_time, max_time) = encoded.range_ms;
@@ -175,51 +199,36 @@ fn send(selected: &SentSeries, range: TimeRange, sender: &mut SeriesSender) -> R
             });
             if bytes >= MESSAGE_BYTES {
                 let chunks = std::mem::take(&mut chunks);
-                sender.series(Series { labels: wire_labels(labels), chunks }, std::mem::take(&mut bytes))?;
+                self.series(Series { labels: wire_labels(labels), chunks });
+                bytes = 0;
             }
         }
         if !chunks.is_empty() {
-            sender.series(Series { labels: wire_labels(labels), chunks }, bytes)?;
+            self.series(Series { labels: wire_labels(labels), chunks });
         }
     }
-    sender.flush()
-}
 
-/// Packs series into messages: one per message, or in batches if the caller accepts them.
-struct SeriesSender {
-    messages: mpsc::Sender<Result<SeriesResponse, Status>>,
-    /// The maximum number of series per message; below 2 there are no batches.
-    batch_series: usize,
-    batch: Vec<Series>,
-    /// The size of the batch's chunks and labels.
-    bytes: usize,
-}
-
-impl SeriesSender {
-    fn series(&mut self, series: Series, bytes: usize) -> Result<(), SendStopped> {
+    fn series(&mut self, series: Series) {
         if self.batch_series < 2 {
             return self.message(Content::Series(series));
         }
-        let label_bytes: usize = series.labels.iter().map(|label| label.name.len() + label.value.len()).sum();
+        self.bytes += series_bytes(&series);
         self.batch.push(series);
-        self.bytes += bytes + label_bytes;
         if self.batch.len() >= self.batch_series || self.bytes >= MESSAGE_BYTES {
-            return self.flush();
+            self.flush();
         }
-        Ok(())
     }
 
-    fn flush(&mut self) -> Result<(), SendStopped> {
+    fn flush(&mut self) {
         self.bytes = 0;
-        match std::mem::take(&mut self.batch) {
-            series if series.is_empty() => Ok(()),
-            series => self.message(Content::Batch(SeriesBatch { series })),
+        let series = std::mem::take(&mut self.batch);
+        if !series.is_empty() {
+            self.message(Content::Batch(SeriesBatch { series }));
         }
     }
 
-    fn message(&self, content: Content) -> Result<(), SendStopped> {
-        let message = SeriesResponse { result: Some(content) };
-        self.messages.blocking_send(Ok(message)).map_err(|_| SendStopped::Unheard)
+    fn message(&mut self, content: Content) {
+        self.complete.push(SeriesResponse { result: Some(content) });
     }
 }
 
@@ -265,17 +274,15 @@ mod tests {
 
     #[test]
     fn labels_alone_fill_a_batch() {
-        let (messages, mut received) = mpsc::channel(8);
-        let mut sender = SeriesSender { messages, batch_series: usize::MAX, batch: Vec::new(), bytes: 0 };
+        let mut packer = SeriesPacker { batch_series: usize::MAX, ..SeriesPacker::default() };
         let labels = LabelSet::from_pairs([("a", "b".repeat(MESSAGE_BYTES / 2))]);
-        for _ in 0..5 {
-            assert!(sender.series(Series { labels: wire_labels(&labels), chunks: Vec::new() }, 0).is_ok());
-        }
-        assert!(sender.flush().is_ok());
-        let mut sizes = Vec::new();
-        while let Ok(Ok(SeriesResponse { result: Some(Content::Batch(batch)) })) = received.try_recv() {
-            sizes.push(batch.series.len());
-        }
-        assert_eq!(sizes, [2, 2, 1]);
+        let selected =
+            SentSeries { series: vec![(labels, None); 5], warnings: Vec::new(), _held: SeriesSet::default() };
+        let messages = (0..=5).flat_map(|at| packer.pack(&selected, at, TimeRange::from_ms(0, 0)).unwrap());
+        let sizes = messages.map(|message| match message.result {
+            Some(Content::Batch(batch)) => batch.series.len(),
+            _ => 0,
+        });
+        assert_eq!(sizes.collect::<Vec<_>>(), [2, 2, 1]);
     }
 }

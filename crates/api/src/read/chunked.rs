@@ -3,8 +3,6 @@
 //! Each message has its length before it, as a varint, and its CRC-32C, big endian. Source: Prometheus
 //! `storage/remote/chunked.go`.
 
-use std::io;
-
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
 use http::header;
@@ -13,47 +11,30 @@ use model::{Samples, TimeRange};
 use prost::Message as _;
 use proto::prometheus::{Chunk, ChunkedReadResponse, ChunkedSeries};
 use storage::{QuerySeries, SeriesSet, StorageError};
-use tokio::sync::mpsc;
 
 use super::encode_labels;
+use crate::streamed;
 
 const MEDIA_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 /// A message is sent once it has this many bytes of chunks; Prometheus's default.
 const FRAME_BYTES: usize = 1 << 20;
-/// How many messages wait for a slow caller.
-const FRAMES_MAX: usize = 4;
 /// How many samples a chunk has, as in Prometheus.
 const CHUNK_SAMPLES: usize = 120;
 
-type Frames = mpsc::Sender<Result<Bytes, io::Error>>;
-
-/// Streams the series that each query selected.
+/// Streams the series that each query selected. After an error the response breaks off, which the client notices.
 pub(super) fn respond(selected: Vec<(TimeRange, SeriesSet)>) -> Response {
-    let (frames, mut received) = mpsc::channel(FRAMES_MAX);
-    // The task ends with its last message, or when the caller goes away.
-    tokio::task::spawn_blocking(move || {
-        for (index, (range, set)) in selected.iter().enumerate() {
-            for series in &set.series {
-                match send(series, *range, index as i64, &frames) {
-                    Ok(true) => {}
-                    Ok(false) => return,
-                    // The response breaks off, which the client notices.
-                    Err(error) => return drop(frames.blocking_send(Err(io::Error::other(error)))),
-                }
-            }
-        }
+    let parts = selected.into_iter().zip(0..).flat_map(|((range, set), query_index)| {
+        (0..set.series.len()).map(move |at| {
+            // Moves the whole set into the closure, with its reserved memory.
+            let set = &set;
+            frames(&set.series[at], range, query_index)
+        })
     });
-    let body = futures::stream::poll_fn(move |context| received.poll_recv(context));
-    ([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(body)).into_response()
+    ([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(streamed(parts, Bytes::len))).into_response()
 }
 
-/// Sends one series; returns whether the client is still connected.
-fn send(
-    series: &QuerySeries,
-    range: TimeRange,
-    query_index: i64,
-    frames: &Frames,
-) -> Result<bool, StorageError> {
+fn frames(series: &QuerySeries, range: TimeRange, query_index: i64) -> Result<Vec<Bytes>, StorageError> {
+    let mut frames = Vec::new();
     let mut samples = Samples::default();
     series.samples.read(range, &mut samples)?;
     let mut chunks = Vec::new();
@@ -73,13 +54,10 @@ fn send(
             bytes = 0;
             let labels = encode_labels(&series.labels);
             let chunked_series = vec![ChunkedSeries { labels, chunks: std::mem::take(&mut chunks) }];
-            let frame = frame(&ChunkedReadResponse { chunked_series, query_index });
-            if frames.blocking_send(Ok(frame)).is_err() {
-                return Ok(false);
-            }
+            frames.push(frame(&ChunkedReadResponse { chunked_series, query_index }));
         }
     }
-    Ok(true)
+    Ok(frames)
 }
 
 fn frame(message: &ChunkedReadResponse) -> Bytes {
