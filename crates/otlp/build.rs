@@ -1,5 +1,7 @@
 //! Compiles the .proto file, with what serde needs to read the same messages as JSON.
 
+use tonic_prost_build::manual::{Builder, Method, Service};
+
 /// Fields that JSON does not store as plain values: the end of each path, and its reader function in `src/json.rs`.
 const READERS: [(&str, &str); 23] = [
     ("value.int_value", "number"),
@@ -31,7 +33,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let set = protox::compile(["proto/metrics.proto"], ["proto"])?;
     let mut builder = tonic_prost_build::configure()
-        .codec_path("crate::codec::WeighedCodec")
+        .build_server(false)
         .type_attribute(".", "#[derive(serde::Deserialize)]")
         .type_attribute(".", "#[serde(rename_all = \"camelCase\")]")
         .message_attribute(".", "#[serde(default)]");
@@ -43,5 +45,19 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             builder.field_attribute(path, format!("#[serde(deserialize_with = \"crate::json::{reader}\")]"));
     }
     builder.compile_fds(set)?;
+    compile_server();
     Ok(())
+}
+
+/// The server takes its request as bytes, which a .proto file cannot say.
+fn compile_server() {
+    let export = Method::builder()
+        .name("export")
+        .route_name("Export")
+        .input_type("bytes::Bytes")
+        .output_type("super::ExportMetricsServiceResponse")
+        .codec_path("crate::codec::ServerCodec");
+    let service =
+        Service::builder().package("opentelemetry.proto.collector.metrics.v1").name("MetricsService");
+    Builder::new().build_client(false).compile(&[service.method(export.build()).build()]);
 }

@@ -9,7 +9,9 @@ use model::LabelSet;
 fuzz_target!(|input: (u8, &[u8])| {
     let (choices, body) = input;
     let is_chosen = |bit: u8| choices >> bit & 1 == 1;
-    let request = if is_chosen(0) { otlp::from_json(body) } else { otlp::from_protobuf(body) };
+    let memory = storage::RequestMemory::default();
+    let request =
+        if is_chosen(0) { otlp::from_json(body, &memory) } else { otlp::from_protobuf(body, &memory) };
     let Ok(request) = request else { return };
     let rules = OtlpConfig {
         strategy: if is_chosen(1) { NameTranslation::NoTranslation } else { NameTranslation::default() },
@@ -17,7 +19,7 @@ fuzz_target!(|input: (u8, &[u8])| {
         promotes_scope: is_chosen(3),
         ..OtlpConfig::default()
     };
-    for series in otlp::translate(&request, &rules).request.series {
+    for series in otlp::translate(&request, &rules, &memory).expect("it has no limit").request.series {
         let labels = series.labels.decode().expect("a translation makes valid labels");
         assert_eq!(LabelSet::from_bytes(labels.as_bytes()).as_ref(), Ok(&labels));
         assert!(series.histograms.iter().all(|(_, histogram)| histogram.is_storable()));

@@ -23,7 +23,7 @@ use proto::connect::MESSAGE_BYTES_MAX;
 use proto::turns::ConcurrencyLimited;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
-use storage::StorageError;
+use storage::{RequestPool, StorageError};
 use tokio::time::Instant;
 use tonic::codec::CompressionEncoding;
 
@@ -46,11 +46,17 @@ pub struct PushConfig {
     pub otlp: OtlpConfig,
     /// How often what batch jobs pushed is stored.
     pub sample_interval: Duration,
+    /// The memory for requests by OpenTelemetry's gRPC. Those by HTTP get theirs from the server.
+    pub request_pool: Arc<RequestPool>,
 }
 
 impl Default for PushConfig {
     fn default() -> Self {
-        Self { otlp: OtlpConfig::default(), sample_interval: Duration::from_secs(60) }
+        Self {
+            otlp: OtlpConfig::default(),
+            sample_interval: Duration::from_secs(60),
+            request_pool: RequestPool::new(usize::MAX),
+        }
     }
 }
 
@@ -80,7 +86,8 @@ impl PushReceivers {
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone()));
         let intake = Intake::new(writer.clone(), pairs, Arc::new(metrics));
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
-        let otlp_service = MetricsServiceServer::new(OtlpService(otlp.clone()))
+        let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
+        let otlp_service = MetricsServiceServer::new(otlp_service)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .accept_compressed(CompressionEncoding::Gzip);
         let otlp_service = ConcurrencyLimited::new(otlp_service);

@@ -17,7 +17,7 @@ mod tests;
 use std::sync::Arc;
 
 use alertmanager::{AlertFingerprint, InhibitionIndex, PostedAlert, SilenceIndex, message};
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -28,7 +28,7 @@ use model::{InsertAll as _, TimestampMs};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use self::fault::ApiFault;
 use crate::book::{BookView, NotifierBook};
@@ -39,6 +39,8 @@ use crate::worker::FailureReasons;
 
 /// The maximum size of a request body.
 const BODY_BYTES_MAX: usize = 16 << 20;
+/// How many lists are made at once. Each holds its compiled filters and the JSON of all that it lists.
+pub(crate) const LISTINGS_MAX: usize = 4;
 
 /// The state that the handlers share.
 pub(crate) struct AlertmanagerApi {
@@ -52,9 +54,25 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) failures: watch::Receiver<FailureReasons>,
     /// The silences as of the last request, kept so that each pattern is compiled once. Locked only off the async threads.
     pub(crate) silences: Mutex<Arc<SilenceIndex>>,
+    /// Has [`LISTINGS_MAX`] permits.
+    pub(crate) listings: Arc<Semaphore>,
 }
 
 impl AlertmanagerApi {
+    /// Waits for its turn, and makes a list off the async threads.
+    async fn list(
+        self: Arc<Self>,
+        make: impl FnOnce(&Self) -> Result<Response, ApiFault> + Send + 'static,
+    ) -> Result<Response, ApiFault> {
+        let permit = Arc::clone(&self.listings).acquire_owned().await.expect("the semaphore is never closed");
+        let work = move || {
+            // The thread keeps it, since it goes on when the client leaves.
+            let _permit = permit;
+            make(&self)
+        };
+        service::blocking(work).await?
+    }
+
     /// Returns the present state with its silences. Sorts all alerts and compiles new patterns: not for the async threads.
     fn snapshot(&self) -> (NotifierSnapshot, Arc<SilenceIndex>) {
         let (view, silences) = self.indexed_view();
@@ -97,7 +115,6 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> Router {
         .route("/api/v2/silence/{id}", get(silences::show).delete(silences::expire).fallback(one))
         .route("/api/v2/", axum::routing::any(unknown))
         .route("/api/v2/{*rest}", axum::routing::any(unknown))
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(Arc::clone(&api), refuse_unknown))
         .with_state(api)
 }

@@ -7,7 +7,7 @@ use alertmanager::{LastSteps, SilenceIndex};
 use axum::Router;
 use model::TimestampMs;
 use service::ServiceContext;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -75,6 +75,7 @@ impl NotifierRole {
             metrics: self.metrics.clone(),
             failures: self.failures.subscribe(),
             silences: parking_lot::Mutex::default(),
+            listings: Arc::new(Semaphore::new(api::LISTINGS_MAX)),
         }))
     }
 

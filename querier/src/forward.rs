@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post, put};
@@ -27,11 +27,10 @@ use http::header::{
 };
 use http::{HeaderValue, Method, StatusCode};
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
-use model::SharedSort as _;
+use model::{ErrorKind, SharedSort as _};
 use parking_lot::Mutex;
 use serde_json::json;
 use session::{ClusterSession, NOTIFIER_LEASE};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -39,8 +38,6 @@ use crate::config::{QuerierConfig, WriteCredentials};
 
 /// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
-/// How many bytes of bodies are held at once; further requests wait with theirs unread.
-const BODIES_BYTES_MAX: usize = 256 << 20;
 /// The maximum answer size; an ingester answers with a line or a list of pushed groups.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long one member may take before another is asked too.
@@ -101,8 +98,6 @@ struct PushForwarder {
     scheme: UrlScheme,
     /// Counts requests, for round-robin.
     next: AtomicUsize,
-    /// One permit per byte of request bodies.
-    room: Semaphore,
     /// Idle connections, by address.
     idle: Mutex<HashMap<String, Vec<Connection>>>,
     /// When each member last failed to answer. Old entries are removed.
@@ -118,12 +113,11 @@ struct ForwardedRequest {
 }
 
 async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Response {
-    // A body of unknown length is counted at the maximum size.
-    let bytes = request.body().size_hint().upper().unwrap_or(u64::MAX).clamp(1, BODY_BYTES_MAX as u64) as u32;
-    let _room = forward.room.acquire_many(bytes).await.expect("the semaphore is never closed");
     let (mut parts, body) = request.into_parts();
-    let body = match axum::body::to_bytes(body, BODY_BYTES_MAX).await {
+    let memory = api::request_memory(&parts.extensions);
+    let body = match api::read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
+        Err(error) if error.kind() == ErrorKind::Unavailable => return later(&error.to_string()),
         Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
     };
     HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
@@ -160,7 +154,6 @@ impl PushForwarder {
             write_credentials: config.write_credentials,
             scheme: if client.tls == TlsClient::default() { UrlScheme::Http } else { UrlScheme::Https },
             next: AtomicUsize::new(0),
-            room: Semaphore::new(BODIES_BYTES_MAX),
             idle: Mutex::default(),
             silent: Mutex::default(),
         }

@@ -46,6 +46,7 @@ mod pushdown;
 mod pushes;
 mod reads;
 mod real_programs;
+mod request_memory;
 mod reused_results;
 mod rules;
 mod s3;

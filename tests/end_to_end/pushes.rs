@@ -81,7 +81,7 @@ async fn a_real_prometheus_3_writes_by_remote_write_2_0() {
 
 /// Returns what the SDK exported, as if it had done so now.
 pub(crate) fn exported() -> ExportMetricsServiceRequest {
-    let mut request = otlp::from_protobuf(SDK).expect("it is such a message");
+    let mut request = otlp::from_protobuf(SDK, &Default::default()).expect("it is such a message");
     let now_ns = now_ms() as u64 * 1_000_000;
     let metrics = request.resource_metrics.iter_mut().flat_map(|resource| &mut resource.scope_metrics);
     for metric in metrics.flat_map(|scope| &mut scope.metrics) {

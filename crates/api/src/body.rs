@@ -1,19 +1,100 @@
-//! Decompresses request bodies within a size limit.
+//! Reads and decompresses request bodies, within limits of size, time and memory.
 
 use std::io::Read;
+use std::time::Duration;
 
-use axum::body::Bytes;
+use axum::body::{Body, Bytes, HttpBody as _};
+use futures::StreamExt as _;
+use http::Extensions;
+use model::ErrorKind;
+use storage::{RequestMemory, RequestMemoryError, StorageError};
 
-/// Reads a decompressor's output, up to a limit.
+/// How long a body may take to arrive, since its beginning holds memory.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much is decompressed before it is counted.
+const STEP_BYTES: u64 = 64 << 10;
+
+/// Why a body was not read.
+#[derive(Debug, thiserror::Error)]
+pub enum BodyError {
+    /// It has more than this many bytes.
+    #[error("length limit exceeded: the request body has more than the {0} bytes allowed")]
+    TooLarge(usize),
+    /// It ends early, or cannot be decompressed.
+    #[error("{0}")]
+    Unreadable(String),
+    /// Its sender is too slow.
+    #[error("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs())]
+    Late,
+    /// Other requests hold the memory.
+    #[error(transparent)]
+    Memory(#[from] RequestMemoryError),
+}
+
+impl BodyError {
+    /// Returns `Unavailable` if the same request may succeed later, and `Invalid` otherwise.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::TooLarge(_) | Self::Unreadable(_) => ErrorKind::Invalid,
+            Self::Late | Self::Memory(_) => ErrorKind::Unavailable,
+        }
+    }
+}
+
+impl From<BodyError> for StorageError {
+    fn from(error: BodyError) -> Self {
+        Self::new(error.kind(), error.to_string())
+    }
+}
+
+/// Returns the memory that the server gave a request. A router without a server has no limit.
+pub fn request_memory(extensions: &Extensions) -> RequestMemory {
+    extensions.get().cloned().unwrap_or_default()
+}
+
+/// Reads a whole body. Only bytes that have arrived are reserved, so a sender that stalls keeps nobody waiting.
 ///
 /// # Errors
-/// A message when the compressed bytes are invalid or the output is too large.
-pub(crate) fn decompress(reader: impl Read, bytes_max: usize) -> Result<Bytes, String> {
+/// Any [`BodyError`].
+pub async fn read_body(body: Body, bytes_max: usize, memory: &RequestMemory) -> Result<Bytes, BodyError> {
+    let read = async {
+        let mut reserved = memory.growing();
+        let mut bytes = Vec::new();
+        let mut chunks = body.into_data_stream();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| {
+                BodyError::Unreadable(format!("the request body cannot be read: {error}"))
+            })?;
+            if bytes.len() + chunk.len() > bytes_max {
+                return Err(BodyError::TooLarge(bytes_max));
+            }
+            reserved.grow_to(bytes.len() + chunk.len())?;
+            // Most bodies arrive in one piece, which needs no copy.
+            if bytes.is_empty() && chunks.is_end_stream() {
+                return Ok(chunk);
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes.into())
+    };
+    tokio::time::timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(BodyError::Late))
+}
+
+/// Reads a decompressor's output, up to a limit.
+pub(crate) fn decompress(
+    mut reader: impl Read,
+    bytes_max: usize,
+    memory: &RequestMemory,
+) -> Result<Bytes, BodyError> {
+    let corrupt = |error| BodyError::Unreadable(format!("the compressed body is corrupt: {error}"));
+    let mut reserved = memory.growing();
     let mut bytes = Vec::new();
-    let read = reader.take(bytes_max as u64 + 1).read_to_end(&mut bytes);
-    read.map_err(|error| format!("the compressed body is corrupt: {error}"))?;
-    if bytes.len() > bytes_max {
-        return Err(format!("the body decompresses to more than the {bytes_max} bytes allowed"));
+    while reader.by_ref().take(STEP_BYTES).read_to_end(&mut bytes).map_err(corrupt)? > 0 {
+        if bytes.len() > bytes_max {
+            let reason = format!("the body decompresses to more than the {bytes_max} bytes allowed");
+            return Err(BodyError::Unreadable(reason));
+        }
+        reserved.grow_to(bytes.len())?;
     }
     Ok(bytes.into())
 }

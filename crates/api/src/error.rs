@@ -2,7 +2,7 @@
 
 use model::ErrorKind;
 use promql::QueryError;
-use storage::StorageError;
+use storage::{RequestMemoryError, StorageError};
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +65,12 @@ impl From<QueryError> for ApiError {
             QueryError::Invalid(reason) => Self::parameter("query", reason),
             error => Self::Query(error),
         }
+    }
+}
+
+impl From<RequestMemoryError> for ApiError {
+    fn from(error: RequestMemoryError) -> Self {
+        Self::Storage(error.into())
     }
 }
 

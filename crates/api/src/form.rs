@@ -9,6 +9,9 @@ use std::convert::Infallible;
 use axum::body::{Body, Bytes};
 use http::header;
 use http::request::Parts;
+use storage::{RequestMemory, StorageError};
+
+use crate::{ApiError, read_body};
 
 /// The largest form body, as in Go's `ParseForm`.
 const FORM_BYTES_MAX: usize = 10 << 20;
@@ -20,23 +23,32 @@ type Pairs = Vec<(String, String)>;
 /// Returns the pairs of a request, those of the body first.
 ///
 /// # Errors
-/// A message when the body or the URL is invalid.
-pub(crate) async fn read(parts: &Parts, body: Body) -> Result<Pairs, String> {
+/// Kind `Invalid` when the body or the URL is; `Unavailable` when the body is late, or there is no memory for it.
+pub(crate) async fn read(parts: &Parts, body: Body, memory: &RequestMemory) -> Result<Pairs, ApiError> {
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type.unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let mut pairs = Vec::new();
-    let body = async || axum::body::to_bytes(body, FORM_BYTES_MAX).await.map_err(|error| error.to_string());
+    let body = async || {
+        let body = read_body(body, FORM_BYTES_MAX, memory).await?;
+        // The pairs are a copy.
+        memory.reserve(body.len())?;
+        Ok::<_, StorageError>(body)
+    };
     match &*media_type {
         "application/x-www-form-urlencoded" => {
-            let body = body().await?;
-            parse(std::str::from_utf8(&body).map_err(|error| error.to_string())?, &mut pairs)?;
+            parse(std::str::from_utf8(&body().await?).map_err(invalid)?, &mut pairs)
         }
-        "multipart/form-data" => Box::pin(parse_parts(content_type, body().await?, &mut pairs)).await?,
-        _ => {}
+        "multipart/form-data" => Box::pin(parse_parts(content_type, body().await?, &mut pairs)).await,
+        _ => Ok(()),
     }
-    parse(parts.uri.query().unwrap_or_default(), &mut pairs)?;
+    .map_err(invalid)?;
+    parse(parts.uri.query().unwrap_or_default(), &mut pairs).map_err(invalid)?;
     Ok(pairs)
+}
+
+fn invalid(reason: impl std::fmt::Display) -> ApiError {
+    ApiError::BadData(format!("error parsing form values: {reason}"))
 }
 
 fn push(pairs: &mut Pairs, name: String, value: String) -> Result<(), String> {
@@ -132,7 +144,7 @@ mod tests {
             let request =
                 Request::builder().method(method).uri("/?b=2").header(header::CONTENT_TYPE, content_type);
             let (parts, body) = request.body(Body::from(body)).expect("a request").into_parts();
-            let pairs = read(&parts, body).await.expect(content_type);
+            let pairs = read(&parts, body, &RequestMemory::default()).await.expect(content_type);
             let pairs: Vec<String> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
             assert_eq!(pairs.join(" "), expected, "{method} {content_type}");
         }

@@ -1,13 +1,12 @@
 //! The code that all push protocols share: the concurrency limit, appending, and the response to the sender.
 //!
-//! Order: a handler takes a slot before it reads a body, decodes it, and gives the samples to [`Intake::push`]. The
+//! Order: a handler reads a body, takes a slot, decodes the body, and gives the samples to [`Intake::push`]. The
 //! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
 //! again later.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::response::{IntoResponse, Response};
@@ -19,10 +18,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::write::labels::replica_of;
 
-/// How many requests are held in memory at once; more wait with their bodies unread.
+/// How many requests are decoded and stored at once; more wait.
 const REQUESTS_MAX: usize = 128;
-/// How long a body may take to arrive, since it holds a permit that others wait for.
-const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// When a sender may try again.
 const RETRY_AFTER_SECONDS: &str = "1";
 /// Maximum number of limits reported to one sender, besides that of the first refused sample.
@@ -91,26 +88,9 @@ impl Intake {
         Arc::new(Self { appender, pairs, observer, slots, reported: StoredMetadata::default() })
     }
 
-    /// Waits until one more request may be held in memory.
+    /// Waits until one more request may be decoded.
     pub(crate) async fn slot(&self) -> SemaphorePermit<'_> {
         self.slots.acquire().await.expect("the semaphore is never closed")
-    }
-
-    /// Waits for a body, but not forever.
-    ///
-    /// # Errors
-    /// The response for the sender when the body takes too long.
-    pub(crate) async fn in_time<T>(
-        &self,
-        protocol: Protocol,
-        body: impl Future<Output = T>,
-    ) -> Result<T, Pushed> {
-        tokio::time::timeout(BODY_TIMEOUT, body).await.map_err(|_| {
-            let reason = format!("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs());
-            let pushed = Pushed::of(PushVerdict::Later(reason));
-            self.observer.pushed(protocol, &pushed);
-            pushed
-        })
     }
 
     /// Appends the decoded samples; `invalid` describes what the decoder left out.
@@ -131,9 +111,9 @@ impl Intake {
         pushed
     }
 
-    /// Refuses a push that cannot be read.
-    pub fn refuse(&self, protocol: Protocol, reason: String) -> Pushed {
-        let pushed = Pushed::of(PushVerdict::Refused(reason));
+    /// Refuses a push that was not read or decoded.
+    pub(crate) fn refuse(&self, protocol: Protocol, error: &StorageError) -> Pushed {
+        let pushed = Pushed::failed(error);
         self.observer.pushed(protocol, &pushed);
         pushed
     }
@@ -189,6 +169,15 @@ impl Intake {
         }
         self.appender.append(request).await
     }
+}
+
+/// Runs a decoder off the async threads. A panic refuses the request, which would cause it again.
+pub(crate) async fn decode_off_thread<T: Send + 'static>(
+    decode: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, StorageError> {
+    tokio::task::spawn_blocking(decode).await.unwrap_or_else(|error| {
+        Err(StorageError::new(ErrorKind::Invalid, format!("the request body cannot be decoded: {error}")))
+    })
 }
 
 /// Takes the histograms out of series, with labels of their own.

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -17,13 +17,17 @@ use config::OtlpConfig;
 use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
+use storage::{RequestMemory, StorageError};
 
-use crate::body::decompress;
-use crate::intake::{Intake, Protocol, PushVerdict, Pushed, answer, with_pause};
+use crate::body::{decompress, read_body, request_memory};
+use crate::intake::{Intake, Protocol, PushVerdict, Pushed, answer, decode_off_thread, with_pause};
 use crate::write::BODY_BYTES_MAX;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
+
+type DecodeRequest =
+    Box<dyn FnOnce(&RequestMemory) -> Result<ExportMetricsServiceRequest, StorageError> + Send>;
 
 /// Receives OpenTelemetry metrics over any transport.
 #[derive(Clone)]
@@ -60,18 +64,33 @@ impl OtlpReceiver {
         Router::new().route("/api/v1/otlp/v1/metrics", post(export)).with_state(self.clone())
     }
 
-    /// Stores all points that can be stored.
+    /// Stores all points of an uncompressed protobuf request that can be stored.
     ///
     /// # Errors
-    /// The outcome of the push, when it is not known to be stored: its fate is [`PushVerdict::Later`] or
-    /// [`PushVerdict::Failed`].
-    pub async fn receive(
+    /// The outcome of the push, when it cannot be decoded or is not known to be stored.
+    pub async fn receive_protobuf(
         &self,
-        request: ExportMetricsServiceRequest,
+        message: Bytes,
+        memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
+        let decode = move |memory: &RequestMemory| {
+            memory.reserve(message.len())?;
+            otlp::from_protobuf(&message, memory)
+        };
+        self.receive(Box::new(decode), memory).await
+    }
+
+    async fn receive(
+        &self,
+        decode: DecodeRequest,
+        memory: &RequestMemory,
+    ) -> Result<ExportMetricsServiceResponse, Pushed> {
+        let _slot = self.intake.slot().await;
         let rules = Arc::clone(&self.rules);
-        let translated = tokio::task::spawn_blocking(move || otlp::translate(&request, &rules)).await;
-        let translated = translated.map_err(|error| Pushed::of(PushVerdict::Failed(error.to_string())))?;
+        let memory = memory.clone();
+        let translated =
+            decode_off_thread(move || Ok(otlp::translate(&decode(&memory)?, &rules, &memory)?)).await;
+        let translated = translated.map_err(|error| self.intake.refuse(Protocol::Otlp, &error))?;
         let pushed = self.intake.push(Protocol::Otlp, translated.request, translated.reason).await;
         let partial_success = match &pushed.fate {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
@@ -91,13 +110,21 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
         Ok(negotiated) => negotiated,
         Err(reason) => return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason),
     };
-    let _slot = receiver.intake.slot().await;
-    let request = match receiver.intake.in_time(Protocol::Otlp, read(form, is_gzip, body)).await {
-        Ok(Ok(request)) => request,
-        Err(late) => return refuse(form, &late),
-        Ok(Err(reason)) => return refuse(form, &receiver.intake.refuse(Protocol::Otlp, reason)),
+    let memory = request_memory(&parts.extensions);
+    let mut body = match read_body(body, BODY_BYTES_MAX, &memory).await {
+        Ok(body) => body,
+        Err(error) => return refuse(form, &receiver.intake.refuse(Protocol::Otlp, &error.into())),
     };
-    match receiver.receive(request).await {
+    let decode = move |memory: &RequestMemory| {
+        if is_gzip {
+            body = decompress(flate2::read::MultiGzDecoder::new(&*body), BODY_BYTES_MAX, memory)?;
+        }
+        match form {
+            Form::Protobuf => otlp::from_protobuf(&body, memory),
+            Form::Json => otlp::from_json(&body, memory),
+        }
+    };
+    match receiver.receive(Box::new(decode), &memory).await {
         Ok(response) => respond(form, &response),
         Err(pushed) => refuse(form, &pushed),
     }
@@ -154,20 +181,4 @@ fn negotiate(headers: &HeaderMap) -> Result<(Form, bool), String> {
         "gzip" => Ok((form, true)),
         other => Err(format!("unsupported compression: {other}, supported: [gzip]")),
     }
-}
-
-async fn read(form: Form, is_gzip: bool, body: Body) -> Result<ExportMetricsServiceRequest, String> {
-    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| format!("the request body cannot be read: {error}"))?;
-    let decoded = tokio::task::spawn_blocking(move || {
-        let body = match is_gzip {
-            true => decompress(flate2::read::MultiGzDecoder::new(&*body), BODY_BYTES_MAX)?,
-            false => body,
-        };
-        match form {
-            Form::Protobuf => otlp::from_protobuf(&body),
-            Form::Json => otlp::from_json(&body),
-        }
-    });
-    decoded.await.unwrap_or_else(|error| Err(error.to_string()))
 }

@@ -10,8 +10,9 @@ use axum::extract::{FromRequestParts as _, RawPathParams, Request};
 use http::HeaderMap;
 use model::{Matcher, TimeRange, TimestampMs};
 use promql::ParserOptions;
+use storage::RequestMemory;
 
-use crate::{ApiError, form};
+use crate::{ApiError, form, request_memory};
 
 pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -28,6 +29,7 @@ pub(crate) struct Params {
     /// The part of the path that is variable, unescaped; empty where there is none.
     pub(crate) path: String,
     headers: HeaderMap,
+    pub(crate) memory: RequestMemory,
 }
 
 impl Params {
@@ -36,9 +38,9 @@ impl Params {
         let (mut parts, body) = request.into_parts();
         let variable = RawPathParams::from_request_parts(&mut parts, &()).await;
         let path = variable.ok().and_then(|variable| Some(variable.iter().next()?.1.to_owned()));
-        let fault = |reason| ApiError::BadData(format!("error parsing form values: {reason}"));
-        let pairs = form::read(&parts, body).await.map_err(fault)?;
-        Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers })
+        let memory = request_memory(&parts.extensions);
+        let pairs = form::read(&parts, body, &memory).await?;
+        Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers, memory })
     }
 
     /// Returns a header's first value, `""` when it is not there or no text.

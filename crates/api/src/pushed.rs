@@ -21,14 +21,16 @@ use axum::routing::{get, put};
 use http::{HeaderMap, Method, StatusCode, header};
 use model::ErrorKind;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
-use storage::StorageError;
+use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
-use crate::body::decompress;
-use crate::intake::answer;
+use crate::body::{BodyError, decompress, read_body, request_memory};
+use crate::intake::{answer, with_pause};
 
 /// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
+/// The memory for each byte of a body once it is parsed: a line of 12 bytes can declare a family.
+const PARSED_BYTES_PER_BYTE: usize = 16;
 
 /// Storage of pushed groups.
 #[async_trait]
@@ -102,7 +104,7 @@ impl From<JoinError> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let Self(status, reason) = self;
-        answer(status, &reason)
+        with_pause(answer(status, &reason))
     }
 }
 
@@ -129,14 +131,16 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         groups.delete(labels).await?;
         return Ok(StatusCode::ACCEPTED);
     }
-    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| format!("the request body cannot be read: {error}"))?;
+    let memory = request_memory(&parts.extensions);
+    let body = read_body(body, BODY_BYTES_MAX, &memory).await.map_err(StorageError::from)?;
     let headers = parts.headers;
     let group = labels.clone();
     let families = spawn_blocking(move || {
         let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let format = read::format(content_type.unwrap_or_default());
-        read::families(format, &decompressed(&headers, body)?, &group)
+        let body = decompressed(&headers, body, &memory).map_err(StorageError::from)?;
+        memory.reserve(PARSED_BYTES_PER_BYTE * body.len()).map_err(StorageError::from)?;
+        read::families(format, &body, &group).map_err(Refusal::from)
     });
     let checked = match families.await?? {
         Ok(families) => {
@@ -160,13 +164,15 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
     }
 }
 
-fn decompressed(headers: &HeaderMap, body: Bytes) -> Result<Bytes, String> {
+fn decompressed(headers: &HeaderMap, body: Bytes, memory: &RequestMemory) -> Result<Bytes, BodyError> {
     let encoding =
         headers.get(header::CONTENT_ENCODING).map_or("", |value| value.to_str().unwrap_or("unreadable"));
     match encoding {
         "" | "identity" => Ok(body),
-        "gzip" => decompress(flate2::read::MultiGzDecoder::new(&*body), BODY_BYTES_MAX),
-        "snappy" => decompress(snap::read::FrameDecoder::new(&*body), BODY_BYTES_MAX),
-        other => Err(format!("unsupported compression: {other}, supported: [gzip, snappy]")),
+        "gzip" => decompress(flate2::read::MultiGzDecoder::new(&*body), BODY_BYTES_MAX, memory),
+        "snappy" => decompress(snap::read::FrameDecoder::new(&*body), BODY_BYTES_MAX, memory),
+        other => {
+            Err(BodyError::Unreadable(format!("unsupported compression: {other}, supported: [gzip, snappy]")))
+        }
     }
 }

@@ -36,12 +36,18 @@ impl QueryApi {
         invalid: fn(String) -> ApiError,
     ) -> Result<Vec<Vec<Matcher>>, ApiError> {
         let options = self.queries.engine().config().parser;
-        parsing::selectors(params.selector_texts(), options, selector).await?.map_err(invalid)
+        let selectors =
+            parsing::selectors(params.selector_texts(), options, selector).await?.map_err(invalid)?;
+        parsing::reserve_matchers(selectors.iter().flatten(), &params.memory)?;
+        Ok(selectors)
     }
 
     /// Returns the `query`, parsed with the engine's options. The inner error says why it is invalid.
     pub(crate) async fn parsed_query(&self, params: &Params) -> Result<Result<Expr, ParseError>, ApiError> {
         let options = self.queries.engine().config().parser;
-        parsing::promql_text(params.get("query"), move |text| promql::parse_with(text, options)).await
+        let parsed =
+            parsing::promql_text(params.get("query"), move |text| promql::parse_with(text, options)).await?;
+        parsing::reserve_matchers(parsed.iter().flat_map(Expr::selectors).flatten(), &params.memory)?;
+        Ok(parsed)
     }
 }

@@ -10,7 +10,6 @@ mod chunked;
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
@@ -25,10 +24,10 @@ use proto::prometheus::{
 };
 use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
 
-use crate::ApiError;
-use crate::params::parsing::off_thread;
+use crate::params::parsing::{off_thread, reserve_matchers};
 use crate::query_api::QueryApi;
 use crate::sources::Completeness;
+use crate::{ApiError, read_body, request_memory};
 
 /// The largest request, compressed and decompressed alike.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -42,9 +41,7 @@ const MEDIA_TYPE: &str = "application/x-protobuf";
 /// Serves the handler.
 pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
     let served = Arc::clone(served);
-    post(async move |request: Request| {
-        answer(&served, request.into_body()).await.unwrap_or_else(|error| refuse(&error))
-    })
+    post(async move |request: Request| answer(&served, request).await.unwrap_or_else(|error| refuse(&error)))
 }
 
 /// Errors are plain text, as senders of this protocol expect.
@@ -57,10 +54,12 @@ fn refuse(error: &ApiError) -> Response {
     (status, format!("{error}\n")).into_response()
 }
 
-async fn answer(served: &Arc<QueryApi>, body: Body) -> Result<Response, ApiError> {
-    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| ApiError::BadData(error.to_string()))?;
+async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
+    let request_memory = request_memory(request.extensions());
+    let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await;
+    let body = body.map_err(storage::StorageError::from)?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
+    reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
     let memory = served.queries.engine().query_memory();
     let requests = &queries;
     let held = &memory;

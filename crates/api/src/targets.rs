@@ -71,6 +71,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
             parsed.map_err(|reason| ApiError::parameter("match_target", reason))?
         }
     };
+    parsing::reserve_matchers(matchers.iter(), &params.memory)?;
     let family = params.get("metric").to_owned();
     let mut found = match limit {
         Some(0) => TargetsMetadata::default(),

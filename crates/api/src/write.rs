@@ -16,14 +16,15 @@ mod v2;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::post;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use storage::StorageError;
 
-use crate::intake::{Intake, Protocol, Pushed, answer};
-use decode::{DecodedWrite, Message, WriteError, decode};
+use crate::intake::{Intake, Pushed, answer, decode_off_thread};
+use crate::{read_body, request_memory};
+use decode::{DecodedWrite, Message, decode};
 
 /// The largest body, compressed and decompressed alike.
 pub(crate) const BODY_BYTES_MAX: usize = 32 << 20;
@@ -44,16 +45,8 @@ async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response 
         Ok(message) => message,
         Err(reason) => return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason),
     };
-    let _slot = intake.slot().await;
-    let protocol = match message {
-        Message::V1 => Protocol::RemoteWrite1,
-        Message::V2 => Protocol::RemoteWrite2,
-    };
-    let pushed = match intake.in_time(protocol, read(message, request.into_body())).await {
-        Ok(Ok(DecodedWrite { request, invalid })) => intake.push(protocol, request, invalid).await,
-        Ok(Err(error)) => intake.refuse(protocol, error.to_string()),
-        Err(late) => late,
-    };
+    let pushed = receive(&intake, message, request).await;
+    let pushed = pushed.unwrap_or_else(|error| intake.refuse(message.protocol(), &error));
     let mut response = pushed.respond(StatusCode::NO_CONTENT);
     if message == Message::V2 {
         set_written_headers(&pushed, response.headers_mut());
@@ -72,21 +65,25 @@ fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
     }
 }
 
-async fn read(message: Message, body: Body) -> Result<DecodedWrite, WriteError> {
-    let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-    let body = body.map_err(|error| WriteError::Body { reason: error.to_string() })?;
-    if body.len() <= INLINE_BYTES_MAX {
-        return decode(message, &body);
-    }
-    let decoded = tokio::task::spawn_blocking(move || decode(message, &body)).await;
-    decoded.unwrap_or_else(|error| Err(WriteError::Body { reason: error.to_string() }))
+async fn receive(intake: &Intake, message: Message, request: Request) -> Result<Pushed, StorageError> {
+    let memory = request_memory(request.extensions());
+    let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await?;
+    let _slot = intake.slot().await;
+    let DecodedWrite { request, invalid } = if body.len() <= INLINE_BYTES_MAX {
+        decode(message, &body, &memory)?
+    } else {
+        let memory = memory.clone();
+        decode_off_thread(move || Ok(decode(message, &body, &memory)?)).await?
+    };
+    Ok(intake.push(message.protocol(), request, invalid).await)
 }
 
 /// Decodes an uncompressed message of either version.
 #[cfg(feature = "fuzzing")]
 pub fn decoded_for_fuzzing(is_v2: bool, message: &[u8]) -> Option<storage::WriteRequest> {
     let body = snap::raw::Encoder::new().compress_vec(message).ok()?;
-    let decoded = decode(if is_v2 { Message::V2 } else { Message::V1 }, &body);
+    let decoded =
+        decode(if is_v2 { Message::V2 } else { Message::V1 }, &body, &storage::RequestMemory::default());
     decoded.ok().map(|decoded| decoded.request)
 }
 

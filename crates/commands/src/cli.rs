@@ -39,7 +39,7 @@ pub(crate) use tools::{
     CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, PlaceFlags, VerifyFlags,
 };
 pub(crate) use transfer::{ExportBlocksFlags, ExportFlags, ExportTextFlags, ImportFlags};
-pub(crate) use web::{AccessFlags, HttpFlags, WebFlags};
+pub(crate) use web::{AccessFlags, HttpFlags};
 
 /// What `norn --help` says beyond the commands.
 const EXAMPLES: &str = "\

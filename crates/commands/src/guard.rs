@@ -2,7 +2,7 @@
 //!
 //! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. A route that is
 //! not in the table is not served, so no route can be left without a rule. Since every request passes here, a header that
-//! names a tenant is noticed here too.
+//! names a tenant is noticed here too, and the request gets its [`storage::RequestMemory`].
 
 mod routes;
 
@@ -15,6 +15,7 @@ use axum::http::{HeaderName, Method, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use model::Matcher;
+use storage::RequestPool;
 
 use crate::settings::ProcessSettings;
 use routes::{ROUTES, RouteRule};
@@ -32,15 +33,15 @@ struct OwnPages {
 }
 
 /// Applies the rules to all routes.
-pub(crate) fn protect(router: Router, settings: &ProcessSettings) -> Router {
+pub(crate) fn protect(router: Router, settings: &ProcessSettings, pool: Arc<RequestPool>) -> Router {
     let own = OwnPages { external_url: settings.external_url.clone(), origins: settings.cors_origin.clone() };
-    router.layer(middleware::from_fn_with_state(own, guard))
+    router.layer(middleware::from_fn_with_state((own, pool), guard))
 }
 
 async fn guard(
-    State(own): State<OwnPages>,
+    State((own, pool)): State<(OwnPages, Arc<RequestPool>)>,
     path: Option<MatchedPath>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     // The inner router answers requests that match no route.
@@ -56,6 +57,9 @@ async fn guard(
         let text = "refused: a page of another site asks for it; --web.cors.origin can allow that\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     }
+    // Held until the response is there, whatever the handler does with the request.
+    let memory = pool.request();
+    request.extensions_mut().insert(memory.clone());
     next.run(request).await
 }
 

@@ -37,6 +37,7 @@ mod process;
 mod query;
 mod recover;
 mod reload;
+mod request_pool;
 mod roles;
 mod server;
 mod settings;

@@ -8,6 +8,8 @@ use std::fs;
 const QUERIES_PERCENT: u64 = 40;
 /// The default memory limit of heads, in percent: together with that of queries it leaves a tenth for everything else.
 const HEADS_PERCENT: u64 = 50;
+/// The default memory limit of incoming requests, in percent: half of that tenth, since storing a push copies its samples.
+const REQUESTS_PERCENT: u64 = 5;
 /// The default memory limit of a scraper's series cache, in percent: if all roles run in one process, caching as many series as
 /// the heads hold takes a quarter.
 const SCRAPED_SERIES_PERCENT: u64 = 25;
@@ -16,21 +18,27 @@ const UNKNOWN_BYTES: u64 = 8 << 30;
 
 /// Returns the default memory limit of all queries together.
 pub(crate) fn for_queries_bytes() -> u64 {
-    let read = |path: &str| fs::read_to_string(path).ok();
-    usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * QUERIES_PERCENT
+    share_bytes(QUERIES_PERCENT)
 }
 
 /// Returns the default memory limit of an ingester's heads.
 pub(crate) fn for_heads_bytes() -> u64 {
-    let read = |path: &str| fs::read_to_string(path).ok();
-    usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * HEADS_PERCENT
+    share_bytes(HEADS_PERCENT)
 }
 
 /// Returns the memory limit of a scraper's series cache.
 pub(crate) fn for_scraped_series_bytes(is_alone: bool) -> u64 {
-    let read = |path: &str| fs::read_to_string(path).ok();
     let percent = if is_alone { HEADS_PERCENT } else { SCRAPED_SERIES_PERCENT };
-    usable_bytes(&read).unwrap_or(UNKNOWN_BYTES) / 100 * percent
+    share_bytes(percent)
+}
+
+/// Returns the default memory limit of all incoming requests together.
+pub(crate) fn for_requests_bytes() -> u64 {
+    share_bytes(REQUESTS_PERCENT)
+}
+
+fn share_bytes(percent: u64) -> u64 {
+    usable_bytes(&|path| fs::read_to_string(path).ok()).unwrap_or(UNKNOWN_BYTES) / 100 * percent
 }
 
 /// Returns the memory that this process may use; `None` if the system does not report it.

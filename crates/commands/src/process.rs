@@ -34,7 +34,7 @@ use crate::fault::FatalError;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
 use crate::web_access::WebAccess;
-use crate::{guard, listen, reload, roles};
+use crate::{guard, listen, reload, request_pool, roles};
 
 /// How long the workers have to end after a signal.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
@@ -89,8 +89,14 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     }
     let objects = open_objects(&settings, &context)?;
     let early_grpc = grpc.as_ref().map(second_handle).transpose()?;
-    let place =
-        roles::ProcessContext { http_address: http_address.clone(), grpc_address, early_grpc, objects };
+    let request_pool = request_pool::create(settings.request_memory_bytes_max, &context);
+    let place = roles::ProcessContext {
+        http_address: http_address.clone(),
+        grpc_address,
+        early_grpc,
+        objects,
+        request_pool: request_pool.clone(),
+    };
     let gate = context.gate("roles");
     let scheme = web_access.scheme();
     let site = HttpSite { paths: settings.web.clone(), access: web_access.access };
@@ -103,7 +109,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
     let router =
         service::http::base_router(&context).merge(std::mem::take(&mut built.http)).merge(reload_route);
-    let router = guard::protect(router, &settings);
+    let router = guard::protect(router, &settings, request_pool);
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
     answer_calls(&context, grpc, built.grpc.take(), &built.guard);
@@ -115,21 +121,30 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         signal = signals.next() => info!(signal, "stopping"),
         fault = given_up(built.ingester.as_deref()) => return Err(fault),
     }
-    if let Some(ingester) = &built.ingester {
+    stop(&context, built.ingester.as_deref(), &mut signals).await;
+    Ok(())
+}
+
+/// Stops the roles in order, or at once after another signal.
+async fn stop(
+    context: &ServiceContext,
+    ingester: Option<&ingester::IngesterRole>,
+    signals: &mut StopSignals,
+) {
+    if let Some(ingester) = ingester {
         ingester.hand_over().await;
     }
     tokio::select! {
         _pending = context.stop(STOP_DEADLINE) => {}
         signal = signals.next() => {
             info!(signal, "stopping at once");
-            return Ok(());
+            return;
         }
     }
-    if let Some(ingester) = &built.ingester {
+    if let Some(ingester) = ingester {
         ingester.stop().await;
     }
     info!("stopped");
-    Ok(())
 }
 
 /// Returns why this node cannot continue, if that happens.

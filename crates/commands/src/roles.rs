@@ -47,6 +47,7 @@ pub(crate) struct ProcessContext {
     pub(crate) early_grpc: Option<TcpListener>,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<Arc<dyn ObjectStore>>,
+    pub(crate) request_pool: Arc<storage::RequestPool>,
 }
 
 /// The roles of this process, built and not started.

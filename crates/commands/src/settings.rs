@@ -89,6 +89,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) external_url: String,
     /// A matcher of origins whose web pages may send requests; `None` for all.
     pub(crate) cors_origin: Option<Arc<Matcher>>,
+    pub(crate) request_memory_bytes_max: u64,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
     pub(crate) downsampling: DownsamplingSettings,
@@ -245,6 +246,7 @@ pub(crate) fn standalone(
         http_client: HttpClient::default(),
         external_url: flags.process.web.external_url(),
         cors_origin: flags.process.web.cors_origin.clone(),
+        request_memory_bytes_max: flags.process.web.request_memory_bytes_max(),
         data_dir: storage.data_dir.clone(),
         retention: RetentionSettings::new(&storage.retention, &config, Some(&objects)),
         downsampling: DownsamplingSettings::new(storage.downsampling, &config),
@@ -341,6 +343,7 @@ pub(crate) fn role(
         http_client: read_http_config(flags.http_config_file.as_deref())?,
         external_url: flags.process.web.external_url(),
         cors_origin: flags.process.web.cors_origin.clone(),
+        request_memory_bytes_max: flags.process.web.request_memory_bytes_max(),
         cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| data_dir.join("cache")),
         data_dir,
         retention: RetentionSettings::new(&flags.retention, &config, objects.as_ref()),

@@ -21,6 +21,9 @@ mod spans;
 mod translate;
 mod weight;
 
+use model::ErrorKind;
+use storage::{RequestMemory, StorageError};
+
 pub use spans::TraceRequest;
 pub use translate::{TranslatedRequest, translate};
 
@@ -28,24 +31,35 @@ pub use translate::{TranslatedRequest, translate};
 #[allow(missing_docs, clippy::all, reason = "generated")]
 pub mod wire {
     include!(concat!(env!("OUT_DIR"), "/opentelemetry.proto.collector.metrics.v1.rs"));
+    include!(concat!(env!("OUT_DIR"), "/opentelemetry.proto.collector.metrics.v1.MetricsService.rs"));
 }
 
 /// Reads a request from its protobuf form.
 ///
 /// # Errors
-/// A message when the bytes are malformed, or would take too much memory.
-pub fn from_protobuf(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, String> {
-    weight::check_protobuf(bytes)?;
+/// Kind `Invalid` when the bytes are malformed, or too large once decoded; `Unavailable` when `memory` refuses.
+pub fn from_protobuf(
+    bytes: &[u8],
+    memory: &RequestMemory,
+) -> Result<wire::ExportMetricsServiceRequest, StorageError> {
+    memory.reserve(weight::check_protobuf(bytes).map_err(invalid)? + bytes.len())?;
     prost::Message::decode(bytes)
-        .map_err(|error| format!("not a protobuf of ExportMetricsServiceRequest: {error}"))
+        .map_err(|error| invalid(format!("not a protobuf of ExportMetricsServiceRequest: {error}")))
 }
 
 /// Reads a request from its JSON form.
 ///
 /// # Errors
-/// A message when the text is not a valid request, with line and column, or would take too much memory.
-pub fn from_json(bytes: &[u8]) -> Result<wire::ExportMetricsServiceRequest, String> {
-    weight::check_json(bytes)?;
+/// Fails like [`from_protobuf`]; the message about a malformed text has line and column.
+pub fn from_json(
+    bytes: &[u8],
+    memory: &RequestMemory,
+) -> Result<wire::ExportMetricsServiceRequest, StorageError> {
+    memory.reserve(weight::check_json(bytes).map_err(invalid)? + bytes.len())?;
     serde_json::from_slice(bytes)
-        .map_err(|error| format!("not a JSON of ExportMetricsServiceRequest: {error}"))
+        .map_err(|error| invalid(format!("not a JSON of ExportMetricsServiceRequest: {error}")))
+}
+
+fn invalid(reason: String) -> StorageError {
+    StorageError::new(ErrorKind::Invalid, reason)
 }

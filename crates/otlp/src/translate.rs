@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
-use storage::{SeriesWrite, WriteRequest};
+use storage::{GrowingReservation, RequestMemory, RequestMemoryError, SeriesWrite, WriteRequest};
 
 use crate::labels::{PointLabels, ScopeLabels};
 use crate::names::{NameKind, metric_name, unit_name};
@@ -32,6 +32,10 @@ const LABEL_BYTES_MAX: usize = 64 << 20;
 const BUILT_BYTES_PER_BYTE: u64 = 128;
 /// How many bytes of labels are built for the largest request.
 const BUILT_BYTES_MAX: u64 = 4 << 30;
+/// The memory of a series without labels and points: itself, its entry in the index, and the spare room of its lists.
+const SERIES_BYTES: usize = size_of::<SeriesWrite>() + 128;
+/// The memory of a sample with its start.
+const POINT_BYTES: usize = 32;
 
 /// A translated request.
 #[derive(Debug, Default, PartialEq)]
@@ -45,11 +49,19 @@ pub struct TranslatedRequest {
 }
 
 /// Translates a request.
-pub fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> TranslatedRequest {
-    let mut out = SeriesCollector::new(rules, prost::Message::encoded_len(request));
+///
+/// # Errors
+/// When `memory` refuses. No part is returned then, since the sender tries all of it again.
+pub fn translate(
+    request: &ExportMetricsServiceRequest,
+    rules: &OtlpConfig,
+    memory: &RequestMemory,
+) -> Result<TranslatedRequest, RequestMemoryError> {
+    let mut out = SeriesCollector::new(rules, prost::Message::encoded_len(request), memory);
     for resource in &request.resource_metrics {
         out.resource(resource);
     }
+    out.reserved?;
     let mut translation = out.translation;
     for series in &mut translation.request.series {
         in_time_order(&mut series.samples, |(time_ms, _)| *time_ms);
@@ -57,7 +69,7 @@ pub fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> T
         in_time_order(&mut series.starts, |(time_ms, _)| *time_ms);
         in_time_order(&mut series.exemplars, |exemplar| exemplar.time_ms);
     }
-    translation
+    Ok(translation)
 }
 
 fn in_time_order<T>(points: &mut [T], time_ms: impl Fn(&T) -> TimestampMs) {
@@ -87,10 +99,13 @@ pub(crate) struct SeriesCollector<'a> {
     /// By the index of a series of `target_info`: several resources may have the same labels.
     target_info_times: HashMap<usize, KnownTimes>,
     target_info_samples: usize,
+    points: usize,
+    /// The first refusal stays.
+    reserved: Result<GrowingReservation, RequestMemoryError>,
 }
 
 impl<'a> SeriesCollector<'a> {
-    fn new(rules: &'a OtlpConfig, request_bytes: usize) -> Self {
+    fn new(rules: &'a OtlpConfig, request_bytes: usize, memory: &RequestMemory) -> Self {
         let in_proportion = LABEL_BYTES_MAX as u64 + request_bytes as u64 * BUILT_BYTES_PER_BYTE;
         Self {
             rules,
@@ -102,6 +117,8 @@ impl<'a> SeriesCollector<'a> {
             times: None,
             target_info_times: HashMap::new(),
             target_info_samples: 0,
+            points: 0,
+            reserved: Ok(memory.growing()),
         }
     }
 
@@ -109,7 +126,8 @@ impl<'a> SeriesCollector<'a> {
     ///
     /// # Errors
     /// A message when there is no room.
-    pub(crate) fn room(&self) -> Result<(), String> {
+    pub(crate) fn room(&mut self) -> Result<(), String> {
+        self.reserve().map_err(|error| error.to_string())?;
         if self.label_bytes > LABEL_BYTES_MAX {
             return Err(format!(
                 "the labels of all series take more than {LABEL_BYTES_MAX} bytes: send smaller batches"
@@ -124,6 +142,14 @@ impl<'a> SeriesCollector<'a> {
         Ok(())
     }
 
+    /// Reserves the memory of what was collected so far.
+    fn reserve(&mut self) -> Result<(), RequestMemoryError> {
+        let points = self.points + self.target_info_samples;
+        let bytes = self.label_bytes + self.places.len() * SERIES_BYTES + points * POINT_BYTES;
+        let grown = self.reserved.as_mut().map_err(|error| *error)?.grow_to(bytes);
+        grown.inspect_err(|error| self.reserved = Err(*error))
+    }
+
     /// Returns the index of the series with the labels that [`PointLabels::label_set`] builds; adds the series if it is new.
     pub(crate) fn place(
         &mut self,
@@ -131,6 +157,7 @@ impl<'a> SeriesCollector<'a> {
         name: &str,
         more: Option<(&str, &str)>,
     ) -> usize {
+        self.points += 1;
         self.built_bytes += labels.cost_bytes() + name.len() as u64;
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;

@@ -65,23 +65,23 @@ static VALUE: FieldShape =
 static VALUES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &VALUE)] };
 static ATTRIBUTES: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &ATTRIBUTE)] };
 
-/// Checks that a protobuf request is not too large once decoded.
+/// Returns the decoded size of a protobuf request, without the texts that are copied from it.
 ///
 /// # Errors
 /// A message for the sender when the request is too large, or when it cannot be weighed to its end: the decoder skips
 /// groups, which OTLP does not use, and would decode whatever follows them.
-pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<(), String> {
+pub(crate) fn check_protobuf(bytes: &[u8]) -> Result<usize, String> {
     let total = REQUEST
         .weigh(bytes, DECODED_BYTES_MAX)
         .map_err(|error| format!("not a protobuf of ExportMetricsServiceRequest: {error}"))?;
     check(total)
 }
 
-/// Checks that a JSON request is not too large once decoded.
+/// Returns the decoded size of a JSON request, without the texts that are copied from it.
 ///
 /// # Errors
 /// A message for the sender when the request is too large.
-pub(crate) fn check_json(text: &[u8]) -> Result<(), String> {
+pub(crate) fn check_json(text: &[u8]) -> Result<usize, String> {
     let objects_bytes = json_messages(text) * OBJECT_BYTES + json_further_fields(text) * FIELD_BYTES;
     check(objects_bytes + json_list_values(text) * LIST_VALUE_BYTES)
 }
@@ -157,9 +157,9 @@ fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
     }
 }
 
-fn check(bytes: usize) -> Result<(), String> {
+fn check(bytes: usize) -> Result<usize, String> {
     if bytes <= DECODED_BYTES_MAX {
-        return Ok(());
+        return Ok(bytes);
     }
     Err(format!(
         "the request takes more than the {DECODED_BYTES_MAX} bytes allowed once it is decoded: send smaller batches"
@@ -185,22 +185,23 @@ mod tests {
     fn many_small_messages_are_too_much_wherever_they_are() {
         for path in [&[1][..], &[1, 2], &[1, 2, 2], &[1, 2, 2, 5, 1], &[1, 2, 2, 9, 1, 9], &[1, 1, 1]] {
             let bytes = nested(path);
-            let refusal = crate::from_protobuf(&bytes).err().unwrap_or_default();
+            let refusal = crate::from_protobuf(&bytes, &Default::default()).unwrap_err().message;
             assert!(refusal.contains("send smaller batches"), "{path:?}: {refusal}");
             assert!(check_protobuf(&bytes[bytes.len() - 2000..]).is_ok(), "{path:?}");
         }
         let text = format!("{{\"resourceMetrics\":[{}{{}}]}}", "{},".repeat(3_000_000));
         assert!(
-            crate::from_json(text.as_bytes()).is_err_and(|refusal| refusal.contains("send smaller batches"))
+            crate::from_json(text.as_bytes(), &Default::default())
+                .is_err_and(|refusal| refusal.message.contains("send smaller batches"))
         );
-        assert!(crate::from_json(b"{\"resourceMetrics\":[{},{}]}").is_ok());
+        assert!(crate::from_json(b"{\"resourceMetrics\":[{},{}]}", &Default::default()).is_ok());
     }
 
     #[test]
     fn what_cannot_be_weighed_is_refused() {
         // An empty group as field 15: before a resource, and within one.
         for bytes in [[0x7b, 0x7c, 0x0a, 0], [0x0a, 2, 0x7b, 0x7c]] {
-            let refusal = crate::from_protobuf(&bytes).err().unwrap_or_default();
+            let refusal = crate::from_protobuf(&bytes, &Default::default()).unwrap_err().message;
             assert!(refusal.contains("an unknown wire type"), "{bytes:?}: {refusal}");
         }
     }

@@ -53,7 +53,7 @@ fn equal_bounds_do_not_each_keep_a_copy_of_the_labels() {
 
     let before_bytes = HELD_BYTES.load(Ordering::Relaxed);
     PEAK_BYTES.store(before_bytes, Ordering::Relaxed);
-    let translation = otlp::translate(&request, &OtlpConfig::default());
+    let translation = otlp::translate(&request, &OtlpConfig::default(), &Default::default()).unwrap();
     let grown_bytes = PEAK_BYTES.load(Ordering::Relaxed).saturating_sub(before_bytes);
 
     assert_eq!((translation.request.series.len(), translation.rejected), (3, 0));

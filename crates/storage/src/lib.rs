@@ -14,6 +14,7 @@ pub mod memory;
 pub mod push;
 pub mod query;
 pub mod reads;
+pub mod request_memory;
 pub mod series_labels;
 
 pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SeriesWrite, WriteRequest};
@@ -27,4 +28,7 @@ pub use query::{
     SelectRequest, SeriesSet, WantedSamples,
 };
 pub use reads::{ClusterRead, ReadBy, ShardRead};
+pub use request_memory::{
+    GrowingReservation, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage,
+};
 pub use series_labels::{SentLabels, SeriesLabels};

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use alertmanager::{AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert};
-use axum::body::Bytes;
-use axum::extract::{Query, State};
-use axum::http::HeaderMap;
+use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use config::alertmanager::AlertMatcher;
 use model::labels::quote;
@@ -13,7 +11,7 @@ use model::{LabelSet, SharedSort as _, TimestampMs};
 use serde_json::Value;
 use service::WorkSize;
 
-use super::body::{self, BodyObject, WRONG_FORM};
+use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
 use super::fault::ApiFault;
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
 use super::{AlertmanagerApi, HiddenBy, HidingState, answer, shown_alert};
@@ -62,7 +60,7 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    service::blocking(move || listed(&api, &parameters)).await?
+    api.list(move |api| listed(api, &parameters)).await
 }
 
 fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
@@ -93,12 +91,12 @@ fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Respons
 
 pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
-    headers: HeaderMap,
-    body: Bytes,
+    request: Request,
 ) -> Result<Response, ApiFault> {
-    let size = WorkSize::small_if(body.len() <= SMALL_BODY_BYTES_MAX);
+    let request = body::receive(request).await?;
+    let size = WorkSize::small_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
     let book = Arc::clone(&api.book);
-    let (commands, faults) = size.run(move || read_posted(&api, &headers, &body)).await??;
+    let (commands, faults) = size.run(move || read_posted(&api, &request)).await??;
     // Valid alerts are accepted even if others are invalid.
     futures::future::try_join_all(commands.into_iter().map(|command| book.commit(command))).await?;
     if faults.is_empty() { Ok(().into_response()) } else { Err(ApiFault::content(faults.join("\n"))) }
@@ -107,10 +105,9 @@ pub(super) async fn post(
 /// Reads posted alerts. Returns the commands that store the valid ones, and the faults of the others.
 fn read_posted(
     api: &AlertmanagerApi,
-    headers: &HeaderMap,
-    body: &[u8],
+    request: &ReceivedRequest,
 ) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiFault> {
-    let posted = body::read(headers, body, "alerts")?;
+    let posted = body::read(request, "alerts")?;
     let now = TimestampMs::now();
     let resolve_timeout_ms = api.setup.borrow().config.resolve_timeout_ms;
     let posted = match &posted {

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use api::BodyError;
+use axum::body::Bytes;
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
@@ -9,6 +12,7 @@ use jiff::tz::TimeZone;
 use model::TimestampMs;
 use model::labels::quote;
 use serde_json::{Map, Value};
+use storage::RequestMemory;
 
 use super::fault::ApiFault;
 
@@ -18,6 +22,10 @@ const OBJECTS_MAX: usize = 300_000;
 const LISTS_MAX: usize = 300_000;
 /// The maximum number of commas between values per body: as many as the largest body has if it holds only `"a":"b",`.
 const COMMAS_MAX: usize = super::BODY_BYTES_MAX / 8;
+/// The memory of a parsed object: a node of a B-tree, and another once its members are copied.
+const OBJECT_BYTES: usize = 1024;
+/// The memory of any other parsed value, without its text.
+const VALUE_BYTES: usize = 128;
 /// Error code for a missing field.
 const REQUIRED: u16 = 602;
 /// Error code for a value with the right type and a wrong format.
@@ -25,8 +33,23 @@ pub(crate) const WRONG_FORM: u16 = 601;
 /// Error code for too few items.
 pub(crate) const TOO_FEW: u16 = 612;
 
+/// A request whose whole body has arrived.
+pub(crate) struct ReceivedRequest {
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+    memory: RequestMemory,
+}
+
+pub(crate) async fn receive(request: Request) -> Result<ReceivedRequest, BodyError> {
+    let (parts, body) = request.into_parts();
+    let memory = api::request_memory(&parts.extensions);
+    let body = api::read_body(body, super::BODY_BYTES_MAX, &memory).await?;
+    Ok(ReceivedRequest { headers: parts.headers, body, memory })
+}
+
 /// Reads a body that must be JSON; `what` names its contents.
-pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value, ApiFault> {
+pub(crate) fn read(request: &ReceivedRequest, what: &str) -> Result<Value, ApiFault> {
+    let ReceivedRequest { headers, body, memory } = request;
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let given = given.unwrap_or("application/octet-stream");
     let media_type = given.split(';').next().unwrap_or_default().trim();
@@ -37,12 +60,14 @@ pub(crate) fn read(headers: &HeaderMap, body: &[u8], what: &str) -> Result<Value
     if body.is_empty() {
         return Err(required(what));
     }
-    check_counts(body).map_err(|reason| unreadable(what, reason))?;
+    let parsed_bytes = check_counts(body).map_err(|reason| unreadable(what, reason))?;
+    memory.reserve(parsed_bytes).map_err(BodyError::from)?;
     serde_json::from_slice(body).map_err(|error| unreadable(what, error))
 }
 
 /// Refuses a body with too many parts: each uses tens or hundreds of bytes of memory, however short its text is.
-fn check_counts(body: &[u8]) -> Result<(), String> {
+/// Returns about how much memory the parsed body takes.
+fn check_counts(body: &[u8]) -> Result<usize, String> {
     let mut objects = 0_usize;
     let mut lists = 0_usize;
     let mut commas = 0_usize;
@@ -67,7 +92,7 @@ fn check_counts(body: &[u8]) -> Result<(), String> {
             return Err(format!("it has {count} {name}, more than {limit}"));
         }
     }
-    Ok(())
+    Ok(objects * OBJECT_BYTES + (lists + commas) * VALUE_BYTES + 2 * body.len())
 }
 
 /// Refuses a body that is not JSON, or has the wrong type.

@@ -1,5 +1,6 @@
 //! The error responses of the API.
 
+use api::BodyError;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use model::ErrorKind;
@@ -45,6 +46,17 @@ impl From<BookError> for ApiFault {
             ErrorKind::LimitExceeded => StatusCode::BAD_REQUEST,
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::Sentence(status, error.to_string())
+    }
+}
+
+impl From<BodyError> for ApiFault {
+    fn from(error: BodyError) -> Self {
+        let status = match error {
+            BodyError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            BodyError::Unreadable(_) => StatusCode::BAD_REQUEST,
+            BodyError::Late | BodyError::Memory(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::Sentence(status, error.to_string())
     }

@@ -21,7 +21,7 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    service::blocking(move || listed(&api, &parameters)).await?
+    api.list(move |api| listed(api, &parameters)).await
 }
 
 fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {

@@ -17,11 +17,11 @@ use crate::worker::FailureReasons;
 
 pub(super) async fn show(State(api): State<Arc<AlertmanagerApi>>) -> Result<Response, ApiFault> {
     let failures = Arc::clone(&api.failures.borrow());
-    let response = service::blocking(move || {
+    api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures)))
-    });
-    Ok(response.await?)
+        Ok(answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures))))
+    })
+    .await
 }
 
 fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use alertmanager::{
     AlertmanagerCommand, CommandResult, SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence,
 };
-use axum::body::Bytes;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use config::alertmanager::AlertMatcher;
@@ -16,7 +15,7 @@ use model::{MatchOp, SharedSort as _, TimestampMs};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::body::{self, BodyObject, TOO_FEW, WRONG_FORM};
+use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
 use super::fault::ApiFault;
 use super::query::{self, QueryParameters, flag};
 use super::{AlertmanagerApi, answer, time};
@@ -25,7 +24,7 @@ pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    service::blocking(move || listed(&api, &parameters)).await?
+    api.list(move |api| listed(api, &parameters)).await
 }
 
 fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
@@ -69,12 +68,12 @@ pub(super) async fn expire(
 
 pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
-    headers: HeaderMap,
-    body: Bytes,
+    request: Request,
 ) -> Result<Response, ApiFault> {
-    let given_id = given_id(&headers);
+    let request = body::receive(request).await?;
+    let given_id = given_id(&request.headers);
     // Even a short pattern may take long to compile.
-    let (edited, draft, now) = service::blocking(move || read_checked(&headers, &body)).await??;
+    let (edited, draft, now) = service::blocking(move || read_checked(&request)).await??;
     let not_found = || ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned());
     let edited = match edited.as_str() {
         "" => None,
@@ -96,8 +95,8 @@ pub(super) async fn post(
 }
 
 /// Reads a valid silence. Returns it between the id of the one that it changes and the time at which it was checked.
-fn read_checked(headers: &HeaderMap, body: &[u8]) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
-    let posted = body::read(headers, body, "silence")?;
+fn read_checked(request: &ReceivedRequest) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
+    let posted = body::read(request, "silence")?;
     let (edited, draft) = read_draft(&posted)?;
     let now = TimestampMs::now();
     if draft.starts_at >= draft.ends_at {

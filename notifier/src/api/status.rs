@@ -36,7 +36,11 @@ pub(super) async fn receivers(
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
     // Even a short pattern may take long to compile.
-    let filter = service::blocking(move || ReceiverFilter::read(&parameters)).await??;
+    api.list(move |api| listed_receivers(api, &parameters)).await
+}
+
+fn listed_receivers(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = ReceiverFilter::read(parameters)?;
     let setup = Arc::clone(&api.setup.borrow());
     let receivers = setup.config.receivers.iter().filter(|receiver| filter.takes_labels(receiver));
     let shown = receivers.map(|receiver| json!({ "labels": receiver.labels, "name": receiver.name }));

@@ -5,11 +5,17 @@
 
 use model::Matcher;
 use promql::{PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX};
+use storage::{RequestMemory, RequestMemoryError};
+use tokio::sync::Semaphore;
 
 use crate::ApiError;
 
 /// The longest text that is parsed on an async thread.
 const INLINE_BYTES_MAX: usize = 4096;
+/// How many parsers of a process run at once. What a parser builds can be counted only when it is done.
+const PARSERS_MAX: usize = 4;
+
+static PARSERS: Semaphore = Semaphore::const_new(PARSERS_MAX);
 
 /// Returns the matchers of one selector, or a message if it is invalid.
 pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, String>;
@@ -18,8 +24,22 @@ pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, 
 pub(crate) async fn off_thread<T: Send + 'static>(
     parse: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let parsed = tokio::task::spawn_blocking(parse).await;
+    let permit = PARSERS.acquire().await.expect("the semaphore is never closed");
+    let work = move || {
+        // The thread keeps it, since it goes on when the client leaves.
+        let _permit = permit;
+        parse()
+    };
+    let parsed = tokio::task::spawn_blocking(work).await;
     parsed.map_err(|error| ApiError::Internal(format!("the request could not be parsed: {error}")))
+}
+
+/// Reserves the memory of parsed matchers, which a request holds while it waits for its turn.
+pub(crate) fn reserve_matchers<'a>(
+    matchers: impl Iterator<Item = &'a Matcher>,
+    memory: &RequestMemory,
+) -> Result<(), RequestMemoryError> {
+    memory.reserve(matchers.map(|matcher| size_of::<Matcher>() + matcher.pattern_size_bytes()).sum())
 }
 
 /// Parses PromQL, off the async threads when that may take a while.

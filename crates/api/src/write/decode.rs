@@ -1,14 +1,18 @@
 //! From a compressed body to a [`WriteRequest`], whichever message it is.
 
 use bytes::Bytes;
+use model::ErrorKind;
 use model::histogram::HistogramError;
 use model::protobuf::FieldError;
-use storage::WriteRequest;
+use storage::{GrowingReservation, RequestMemory, RequestMemoryError, StorageError, WriteRequest};
 
 use super::{BODY_BYTES_MAX, v1, v2};
+use crate::Protocol;
 
 /// Maximum decoded size of one request: eight times the largest body, as for OpenTelemetry.
-const DECODED_BYTES_MAX: usize = 256 << 20;
+pub(super) const DECODED_BYTES_MAX: usize = 256 << 20;
+/// The temporary memory for each byte of the series that is being decoded: a packed number of one byte becomes eight.
+const SCRATCH_BYTES_PER_BYTE: usize = 8;
 
 /// The messages that senders choose from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +23,20 @@ pub(super) enum Message {
     V2,
 }
 
+impl Message {
+    pub(super) fn protocol(self) -> Protocol {
+        match self {
+            Self::V1 => Protocol::RemoteWrite1,
+            Self::V2 => Protocol::RemoteWrite2,
+        }
+    }
+}
+
 /// Why a body cannot be read at all.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum WriteError {
-    #[error("the request body cannot be read: {reason}")]
-    Body { reason: String },
+    #[error(transparent)]
+    Memory(#[from] RequestMemoryError),
     #[error("snappy: corrupt input: {reason}; the body must be one snappy block (not framed)")]
     Snappy { reason: String },
     #[error(
@@ -42,6 +55,15 @@ pub(super) enum WriteError {
     Protobuf(#[from] FieldError),
 }
 
+impl From<WriteError> for StorageError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Memory(error) => error.into(),
+            error => Self::new(ErrorKind::Invalid, error.to_string()),
+        }
+    }
+}
+
 /// The decoded content of a body.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct DecodedWrite {
@@ -51,21 +73,39 @@ pub(super) struct DecodedWrite {
     pub(super) invalid: Option<String>,
 }
 
-/// How many more bytes the decoded request may take. An empty message has two bytes, and up to 200 once decoded.
-pub(super) struct Room(pub(super) usize);
-
-impl Default for Room {
-    fn default() -> Self {
-        Self(DECODED_BYTES_MAX)
-    }
+/// Counts the memory of a decoded request. An empty message has two bytes, and up to 200 once decoded.
+pub(super) struct Room {
+    bytes: usize,
+    bytes_max: usize,
+    decoded: GrowingReservation,
+    scratch: GrowingReservation,
+    /// For the labels that version 2 builds from its symbols, which have a limit of their own.
+    pub(super) labels: GrowingReservation,
 }
 
 impl Room {
+    pub(super) fn new(bytes_max: usize, memory: &RequestMemory) -> Self {
+        Self {
+            bytes: 0,
+            bytes_max,
+            decoded: memory.growing(),
+            scratch: memory.growing(),
+            labels: memory.growing(),
+        }
+    }
+
     /// Counts decoded bytes; fails when there is no room for them.
     pub(super) fn take(&mut self, bytes: usize) -> Result<(), WriteError> {
-        let Some(left) = self.0.checked_sub(bytes) else { return Err(WriteError::DecodedTooLarge) };
-        self.0 = left;
-        Ok(())
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max {
+            return Err(WriteError::DecodedTooLarge);
+        }
+        Ok(self.decoded.grow_to(self.bytes)?)
+    }
+
+    /// Reserves what the decoder needs only while it reads the message of one series.
+    pub(super) fn begin_series(&mut self, message: &[u8]) -> Result<(), WriteError> {
+        Ok(self.scratch.grow_to(SCRATCH_BYTES_PER_BYTE * message.len())?)
     }
 }
 
@@ -100,15 +140,21 @@ impl Invalid {
 }
 
 /// Decompresses and decodes a body.
-pub(super) fn decode(message: Message, body: &[u8]) -> Result<DecodedWrite, WriteError> {
+pub(super) fn decode(
+    message: Message,
+    body: &[u8],
+    memory: &RequestMemory,
+) -> Result<DecodedWrite, WriteError> {
     let fault = |error: snap::Error| WriteError::Snappy { reason: error.to_string() };
     let bytes = snap::raw::decompress_len(body).map_err(fault)?;
     if bytes > BODY_BYTES_MAX {
         return Err(WriteError::TooLarge { bytes });
     }
+    memory.reserve(bytes)?;
+    let room = Room::new(DECODED_BYTES_MAX, memory);
     let bytes = Bytes::from(snap::raw::Decoder::new().decompress_vec(body).map_err(fault)?);
     match message {
-        Message::V1 => v1::decode_request(&bytes),
-        Message::V2 => v2::decode_request(&bytes),
+        Message::V1 => v1::decode_within(&bytes, room),
+        Message::V2 => v2::decode_within(&bytes, room),
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
 /// Returns the HA pair that a series comes from, and which of its replicas; `None` when it names none.
 pub(crate) fn replica_of(series: &SeriesLabels) -> Option<(String, String)> {
     let SeriesLabels::Sent(sent) = series else { return None };
-    let pairs = read_pairs(&sent.bytes).ok()?;
+    let (pairs, _) = read_pairs(&sent.bytes).ok()?;
     let value = |label: &str| {
         let (_, value) = pairs.iter().find(|(name, _)| *name == label.as_bytes())?;
         std::str::from_utf8(value).ok().filter(|value| !value.is_empty()).map(str::to_owned)
@@ -47,26 +47,37 @@ pub(crate) fn replica_of(series: &SeriesLabels) -> Option<(String, String)> {
 
 /// Builds the label set of a run of label fields, or says why there is none that can be stored.
 fn decode_labels(run: &[u8]) -> Result<LabelSet, String> {
-    label_set(read_pairs(run).map_err(|error| WriteError::from(error).to_string())?)
+    let (pairs, count) = read_pairs(run).map_err(|error| WriteError::from(error).to_string())?;
+    check_count(count)?;
+    label_set(pairs)
 }
 
-/// Reads a run of label fields.
-fn read_pairs(run: &[u8]) -> Result<Vec<Pair<'_>>, FieldError> {
+/// Reads a run of label fields. Returns at most [`LABELS_MAX`] of them, and how many there are.
+fn read_pairs(run: &[u8]) -> Result<(Vec<Pair<'_>>, usize), FieldError> {
     let mut fields = MessageFields::new("a series", run);
     let mut pairs = Vec::new();
+    let mut count = 0;
     while let Some(field) = fields.next()? {
         if let (LABELS, FieldValue::Bytes(label)) = field {
-            pairs.push(read_label(label)?);
+            count += 1;
+            if count <= LABELS_MAX {
+                pairs.push(read_label(label)?);
+            }
         }
     }
-    Ok(pairs)
+    Ok((pairs, count))
+}
+
+/// Refuses too many labels. Call it before they are listed: a label of two bytes takes 32 as a [`Pair`].
+pub(super) fn check_count(count: usize) -> Result<(), String> {
+    if count > LABELS_MAX {
+        return Err(format!("a series has {count} labels, more than the {LABELS_MAX} allowed"));
+    }
+    Ok(())
 }
 
 /// Builds the label set, sorting where the sender did not; or says why there is none.
 fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
-    if pairs.len() > LABELS_MAX {
-        return Err(format!("a series has {} labels, more than the {LABELS_MAX} allowed", pairs.len()));
-    }
     if !pairs.is_sorted_by_key(|pair| pair.0) {
         pairs.sort_by_key(|pair| pair.0);
     }

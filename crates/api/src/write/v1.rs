@@ -7,15 +7,11 @@ use model::{MetricMetadata, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
 use super::decode::{DecodedWrite, Invalid, Room, WriteError};
-use super::labels::{LABELS, exemplar_labels, sent};
+use super::labels::{LABELS, check_count, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
-pub(super) fn decode_request(bytes: &Bytes) -> Result<DecodedWrite, WriteError> {
-    decode_within(bytes, Room::default())
-}
-
-fn decode_within(bytes: &Bytes, mut room: Room) -> Result<DecodedWrite, WriteError> {
+pub(super) fn decode_within(bytes: &Bytes, mut room: Room) -> Result<DecodedWrite, WriteError> {
     let mut fields = MessageFields::new("the request", bytes);
     let mut request = WriteRequest::default();
     let mut invalid = Invalid::default();
@@ -42,6 +38,7 @@ fn decode_series(
     invalid: &mut Invalid,
     room: &mut Room,
 ) -> Result<Option<SeriesWrite>, WriteError> {
+    room.begin_series(message)?;
     let mut fields = MessageFields::new("a series", message);
     let labels = fields.run_of(LABELS)?;
     let mut are_scattered = false;
@@ -85,7 +82,12 @@ fn push_exemplar(bytes: &[u8], points: &mut Points, room: &mut Room) -> Result<(
     let mut time_ms = TimestampMs::ZERO;
     while let Some(field) = fields.next()? {
         match field {
-            (1, FieldValue::Bytes(bytes)) => pairs.push(read_label(bytes)?),
+            (1, FieldValue::Bytes(bytes)) => {
+                pairs.push(read_label(bytes)?);
+                if check_count(pairs.len()).is_err() {
+                    return Ok(());
+                }
+            }
             (2, FieldValue::Fixed64(bits)) => value = f64::from_bits(bits),
             (3, FieldValue::Varint(ms)) => time_ms = TimestampMs(ms as i64),
             (1..=3, _) => return Err(fields.wrong_type().into()),
@@ -118,8 +120,9 @@ mod tests {
 
     use model::{Exemplar, LabelSet, MetricType};
     use proptest::prelude::*;
+    use storage::RequestMemory;
 
-    use super::super::decode::{Message, decode};
+    use super::super::decode::{DECODED_BYTES_MAX, Message, decode};
     use super::super::histogram::tests::integer;
     use super::*;
 
@@ -160,6 +163,10 @@ mod tests {
             series.labels = series.labels.decode().unwrap().into();
         }
         decoded
+    }
+
+    fn decode_request(bytes: &Bytes) -> Result<DecodedWrite, WriteError> {
+        decode_within(bytes, Room::new(DECODED_BYTES_MAX, &RequestMemory::default()))
     }
 
     #[test]
@@ -267,9 +274,15 @@ mod tests {
 
     #[test]
     fn refuses_what_is_no_request() {
-        assert!(matches!(decode(Message::V1, b"\x0f{\"a\":1}"), Err(WriteError::Snappy { .. })));
+        assert!(matches!(
+            decode(Message::V1, b"\x0f{\"a\":1}", &RequestMemory::default()),
+            Err(WriteError::Snappy { .. })
+        ));
         let huge = [0x80, 0x80, 0x80, 0x80, 0x01];
-        assert_eq!(decode(Message::V1, &huge), Err(WriteError::TooLarge { bytes: 1 << 28 }));
+        assert_eq!(
+            decode(Message::V1, &huge, &RequestMemory::default()),
+            Err(WriteError::TooLarge { bytes: 1 << 28 })
+        );
         let cut = series(&[label(b"__name__", b"up")]);
         let error = decode_bytes(&cut[..cut.len() - 1]).unwrap_err();
         assert_eq!(
@@ -290,7 +303,11 @@ mod tests {
             ("metadata", empty(3, 200)),
         ] {
             let bytes = Bytes::from(bytes);
-            assert_eq!(decode_within(&bytes, Room(10_000)), Err(WriteError::DecodedTooLarge), "{what}");
+            assert_eq!(
+                decode_within(&bytes, Room::new(10_000, &RequestMemory::default())),
+                Err(WriteError::DecodedTooLarge),
+                "{what}"
+            );
             assert!(decode_request(&bytes).is_ok(), "{what}");
         }
     }
@@ -301,8 +318,8 @@ mod tests {
         let floats = series(&[labels.clone(), sample(7, 1.0)]);
         let histograms = series(&[labels, nested(4, &integer(8, 6).0)]);
         for bytes in [floats, histograms] {
-            let share = Room::default().0 / super::super::BODY_BYTES_MAX * bytes.len();
-            assert!(decode_within(&Bytes::from(bytes), Room(share)).is_ok());
+            let share = DECODED_BYTES_MAX / super::super::BODY_BYTES_MAX * bytes.len();
+            assert!(decode_within(&Bytes::from(bytes), Room::new(share, &RequestMemory::default())).is_ok());
         }
     }
 
@@ -311,8 +328,8 @@ mod tests {
         fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let direct = decode_bytes(&bytes);
             let packed = snap::raw::Encoder::new().compress_vec(&bytes).unwrap();
-            prop_assert_eq!(decode(Message::V1, &packed), direct);
-            prop_assert!(decode(Message::V1, &bytes).is_err() || !bytes.is_empty());
+            prop_assert_eq!(decode(Message::V1, &packed, &RequestMemory::default()), direct);
+            prop_assert!(decode(Message::V1, &bytes, &RequestMemory::default()).is_err() || !bytes.is_empty());
         }
     }
 }

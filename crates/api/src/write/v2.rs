@@ -20,17 +20,20 @@ use storage::{SeriesWrite, WriteRequest};
 
 use super::BODY_BYTES_MAX;
 use super::decode::{DecodedWrite, Invalid, Room, WriteError};
-use super::labels::{LABELS, Pair, exemplar_labels, sent};
+use super::labels::{LABELS, Pair, check_count, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
-pub(super) fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
-    decode_within(bytes, Room::default())
-}
-
-fn decode_within(bytes: &[u8], mut room: Room) -> Result<DecodedWrite, WriteError> {
+pub(super) fn decode_within(bytes: &[u8], mut room: Room) -> Result<DecodedWrite, WriteError> {
     let symbols = read_symbols(bytes, &mut room)?;
-    let mut reader = SeriesReader { symbols, room, ..SeriesReader::default() };
+    let mut reader = SeriesReader {
+        symbols,
+        room,
+        labels: Vec::new(),
+        families: BTreeMap::new(),
+        families_bytes: 0,
+        invalid: Invalid::default(),
+    };
     let mut fields = MessageFields::new("the request", bytes);
     let mut series = Vec::new();
     while let Some(field) = fields.next()? {
@@ -90,7 +93,6 @@ impl SentMetadata<'_> {
 }
 
 /// Reads series one after the other.
-#[derive(Default)]
 struct SeriesReader<'a> {
     symbols: Vec<&'a [u8]>,
     /// Label fields of all series.
@@ -105,6 +107,7 @@ struct SeriesReader<'a> {
 impl<'a> SeriesReader<'a> {
     /// Reads one series; `None` when it has no samples or cannot be stored. The range is that of its label fields.
     fn series(&mut self, message: &[u8]) -> Result<Option<(Range<usize>, Points)>, WriteError> {
+        self.room.begin_series(message)?;
         let mut fields = MessageFields::new("a series", message);
         let mut references = Vec::new();
         let mut points = Points::default();
@@ -162,6 +165,7 @@ impl<'a> SeriesReader<'a> {
         if !rest.is_empty() {
             return Err(format!("invalid labelRefs length {}", references.len()));
         }
+        check_count(pairs.len())?;
         let text = |at: usize, what: &str, reference: u64| {
             self.symbol(reference).ok_or_else(|| {
                 let size = self.symbols.len();
@@ -187,6 +191,7 @@ impl<'a> SeriesReader<'a> {
             if self.labels.len() + length > BODY_BYTES_MAX {
                 return Err(WriteError::TooManyLabels);
             }
+            self.room.labels.grow_to(self.labels.len() + length)?;
             self.labels.push((LABELS as u8) << 3 | 2);
             push_unsigned(&mut self.labels, length as u64);
             for (number, text) in [(1, name), (2, value)] {
@@ -273,8 +278,9 @@ mod tests {
 
     use model::{Exemplar, LabelSet};
     use proptest::prelude::*;
+    use storage::RequestMemory;
 
-    use super::super::decode::{Message, decode};
+    use super::super::decode::{DECODED_BYTES_MAX, Message, decode};
     use super::super::histogram::tests::{bytes, double, integer, varint};
     use super::*;
 
@@ -311,6 +317,10 @@ mod tests {
             series.labels = series.labels.decode().unwrap().into();
         }
         decoded
+    }
+
+    fn decode_request(bytes: &[u8]) -> Result<DecodedWrite, WriteError> {
+        decode_within(bytes, Room::new(DECODED_BYTES_MAX, &RequestMemory::default()))
     }
 
     #[test]
@@ -419,7 +429,11 @@ mod tests {
             ("exemplars", series(&[empty(4, 400)])),
             ("symbols", empty(4, 1000)),
         ] {
-            assert_eq!(decode_within(&request, Room(10_000)), Err(WriteError::DecodedTooLarge), "{what}");
+            assert_eq!(
+                decode_within(&request, Room::new(10_000, &RequestMemory::default())),
+                Err(WriteError::DecodedTooLarge),
+                "{what}"
+            );
             assert!(decode_request(&request).is_ok(), "{what}");
         }
     }
@@ -429,7 +443,7 @@ mod tests {
         fn no_bytes_are_too_strange(tail in prop::collection::vec(any::<u8>(), 0..200)) {
             let bytes = [symbols(), tail].concat();
             let packed = snap::raw::Encoder::new().compress_vec(&bytes).unwrap();
-            prop_assert_eq!(decode(Message::V2, &packed), decode_request(&bytes));
+            prop_assert_eq!(decode(Message::V2, &packed, &RequestMemory::default()), decode_request(&bytes));
         }
     }
 }

@@ -338,7 +338,7 @@ async fn bodies_that_trickle_keep_nobody_waiting() {
     for (path, content_type) in
         [("/api/v1/write", "application/x-protobuf"), ("/api/v1/otlp/v1/metrics", "application/json")]
     {
-        // More than are read at a time.
+        // More than are decoded at a time.
         let slow = (0..200).map(|_| {
             let drops = futures::stream::unfold((), async |()| {
                 tokio::time::sleep(std::time::Duration::from_secs(5)).await;
@@ -348,9 +348,11 @@ async fn bodies_that_trickle_keep_nobody_waiting() {
             router.clone().oneshot(request.body(Body::from_stream(drops)).expect("a sound request"))
         });
         let slow = futures::future::join_all(slow);
-        let good = ask(router.clone(), "POST", "/api/v1/write", &[], body());
+        let began = tokio::time::Instant::now();
+        let good =
+            async { (ask(router.clone(), "POST", "/api/v1/write", &[], body()).await.0, began.elapsed()) };
         let (slow, good) = futures::join!(slow, good);
-        assert_eq!(good.0, 204, "{path}");
+        assert_eq!(good, (204, std::time::Duration::ZERO), "{path}");
         for answer in slow {
             assert_eq!(answer.expect("routers do not fail").status().as_u16(), 503, "{path}");
         }

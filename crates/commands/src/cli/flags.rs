@@ -401,7 +401,7 @@ pub(super) fn time_ms(text: &str) -> Result<TimestampMs, String> {
 }
 
 /// Reads a size: a number of bytes, or a number with a unit.
-fn size_bytes(text: &str) -> Result<u64, String> {
+pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
     text.parse().or_else(|_| parse_size_bytes(text))
 }
 

@@ -10,7 +10,10 @@ use config::HttpUrl;
 use model::{MatchOp, Matcher};
 use service::http::WebPaths;
 
-/// Where clients find the HTTP server.
+use super::flags::size_bytes;
+use crate::memory;
+
+/// Where clients find the HTTP server, and what they may send.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WebFlags {
     /// URL under which clients reach this process through a reverse proxy; all routes lie below its path
@@ -22,6 +25,9 @@ pub(crate) struct WebFlags {
     /// Regular expression for the whole origin of web pages that may ask the API [default: all]
     #[arg(long = "web.cors.origin", value_name = "REGEX", value_parser = origins)]
     pub(crate) cors_origin: Option<Arc<Matcher>>,
+    /// Memory for incoming requests, as 500MB or in bytes; one at a time may exceed it [default: 5 % of the memory this process may use]
+    #[arg(long = "web.max-request-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
+    request_memory_bytes_max: Option<u64>,
     #[command(flatten)]
     pub(crate) access: AccessFlags,
 }
@@ -75,7 +81,16 @@ impl WebFlags {
     /// Returns the flags of a process that links to this server, and is reached at an address of its own.
     pub(crate) fn for_links(&self) -> Self {
         let route_prefix = self.external_url.as_ref().map(|_| "/".to_owned());
-        Self { external_url: self.external_url.clone(), route_prefix, ..Self::default() }
+        Self { external_url: self.external_url.clone(), route_prefix, ..self.for_all_roles() }
+    }
+
+    /// Returns the flags that every process of a local cluster gets.
+    pub(crate) fn for_all_roles(&self) -> Self {
+        Self { request_memory_bytes_max: self.request_memory_bytes_max, ..Self::default() }
+    }
+
+    pub(crate) fn request_memory_bytes_max(&self) -> u64 {
+        self.request_memory_bytes_max.unwrap_or_else(memory::for_requests_bytes)
     }
 
     /// Returns the flags that pass these settings to another process.
@@ -83,7 +98,9 @@ impl WebFlags {
         let external = self.external_url.iter().map(|url| format!("--web.external-url={}", url.0));
         let prefix = self.route_prefix.iter().map(|path| format!("--web.route-prefix={path}"));
         let origins = self.cors_origin.iter().map(|origins| format!("--web.cors.origin={}", origins.value));
-        external.chain(prefix).chain(origins).collect()
+        let memory =
+            self.request_memory_bytes_max.map(|bytes| format!("--web.max-request-memory-bytes={bytes}"));
+        external.chain(prefix).chain(origins).chain(memory).collect()
     }
 }
 

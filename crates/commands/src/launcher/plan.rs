@@ -13,7 +13,7 @@ use cluster::MemberRole;
 use model::InsertAll as _;
 use model::time::format_duration_ms;
 
-use crate::cli::{ClusterFlags, WebFlags};
+use crate::cli::ClusterFlags;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 use crate::launcher::doors::WebAccess;
@@ -226,7 +226,7 @@ fn node(
         MemberRole::Querier => flags.process.web.clone(),
         // Alerts link to the querier.
         MemberRole::Ruler | MemberRole::Alertmanager => flags.process.web.for_links(),
-        _ => WebFlags::default(),
+        _ => flags.process.web.for_all_roles(),
     };
     arguments.extend(web.arguments());
     PlannedProcess {

@@ -68,6 +68,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         pushes: PushConfig {
             otlp: settings.config.otlp.clone(),
             sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
+            request_pool: Arc::clone(&builder.place.request_pool),
         },
         engine: builder.engine.clone(),
         log: LogConfig::default(),

@@ -38,6 +38,7 @@ impl ProcessSettings {
             ("storage.tsdb.retention.time", duration(Some(self.retention.time_ms))),
             ("web.external-url", self.external_url.clone()),
             ("web.listen-address", self.node.http.address.clone()),
+            ("web.max-request-memory-bytes", self.request_memory_bytes_max.to_string()),
             ("web.route-prefix", route_prefix.to_owned()),
         ];
         let known = known.into_iter().map(|(name, value)| (name.to_owned(), value));

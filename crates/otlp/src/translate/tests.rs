@@ -8,6 +8,10 @@ use crate::wire::{
     AnyValue, Gauge, HistogramDataPoint, NumberDataPoint, Resource, ScopeMetrics, metric, number_data_point,
 };
 
+fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> TranslatedRequest {
+    super::translate(request, rules, &RequestMemory::default()).unwrap()
+}
+
 fn attribute(key: &str, value: &str) -> KeyValue {
     let value = AnyValue { value: Some(Value::StringValue(value.to_owned())) };
     KeyValue { key: key.to_owned(), value: Some(value) }
@@ -57,6 +61,20 @@ fn exemplars_by_bucket(bounds: &[f64], exemplars: &[f64]) -> Vec<Vec<f64>> {
 fn shown(translation: &TranslatedRequest) -> Vec<String> {
     let series = translation.request.series.iter();
     series.map(|series| format!("{} {:?}", series.labels.decode().unwrap(), series.samples)).collect()
+}
+
+#[test]
+fn labels_that_outgrow_the_memory_refuse_the_whole_request() {
+    let pool = storage::RequestPool::new(200_000);
+    let outside = pool.request();
+    outside.reserve(1 << 20).unwrap();
+    for (metrics, expected) in [(5, Some(5)), (50, None)] {
+        let metrics = (0..metrics).map(|at| gauge(&format!("m{at}"), &[(7, "")])).collect();
+        let sent = request(vec![attribute("service.name", &"x".repeat(10_000))], metrics);
+        let translated = super::translate(&sent, &OtlpConfig::default(), &pool.request());
+        assert_eq!(translated.ok().map(|translated| translated.request.series.len()), expected);
+    }
+    assert_eq!(pool.usage().refusals, 1);
 }
 
 #[test]
@@ -118,7 +136,7 @@ fn labels_count_each_time_they_are_built() {
     for (metric, rejected) in [(gauge("x", &[(7, ""); 20]), 11), (classic_histogram(&[1.0; 20], &[]), 2)] {
         let long = vec![attribute("service.name", &"x".repeat(1000))];
         let sent = request(long, vec![metric, gauge("late", &[(7, "")])]);
-        let mut out = SeriesCollector::new(&rules, 0);
+        let mut out = SeriesCollector::new(&rules, 0, &RequestMemory::default());
         out.built_bytes = out.built_bytes_max - 10_000;
         out.resource(&sent.resource_metrics[0]);
         assert_eq!(out.translation.rejected, rejected);
@@ -162,11 +180,11 @@ fn target_info_counts_towards_the_limits() {
         let attributes = vec![attribute("service.name", "shop"), attribute("host.name", host)];
         request(attributes, vec![gauge("x", &[(0, ""), (15_000_000, "")])]).resource_metrics.remove(0)
     };
-    let mut many_samples = SeriesCollector::new(&rules, 0);
+    let mut many_samples = SeriesCollector::new(&rules, 0, &RequestMemory::default());
     many_samples.target_info_samples = TARGET_INFO_SAMPLES_MAX - 100;
     many_samples.resource(&resource("a"));
     many_samples.resource(&resource("b"));
-    let mut long_labels = SeriesCollector::new(&rules, 0);
+    let mut long_labels = SeriesCollector::new(&rules, 0, &RequestMemory::default());
     long_labels.label_bytes = LABEL_BYTES_MAX;
     let mut one_point = resource("a");
     one_point.scope_metrics[0].metrics = vec![gauge("x", &[(0, "")])];
@@ -184,10 +202,10 @@ proptest! {
     fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         // Field by field, so that more than noise comes through.
         for bytes in [bytes.clone(), [&[0x0a, bytes.len() as u8 & 0x7f][..], &bytes].concat()] {
-            if let Ok(request) = crate::from_protobuf(&bytes) {
+            if let Ok(request) = crate::from_protobuf(&bytes, &RequestMemory::default()) {
                 translate(&request, &OtlpConfig::default());
             }
         }
-        drop(crate::from_json(&bytes));
+        drop(crate::from_json(&bytes, &RequestMemory::default()));
     }
 }
