@@ -32,6 +32,8 @@ use crate::successor::successor;
 
 /// Timeout of one attempt, after which another replica is asked.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// What each full MiB of a batch adds to it. A leader goes on with a batch whose attempt has ended, so a retry doubles its work.
+const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Limits of a writer.
 #[derive(Clone, Copy, Debug)]
@@ -288,6 +290,7 @@ impl ShardWriter {
     ) -> SendAttempt {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
+        let patience = ATTEMPT_TIMEOUT + ATTEMPT_TIMEOUT_PER_MIB * (batch.len() >> 20) as u32;
         let is_packed = self.is_worth_packing(shard, &batch);
         let batch = if is_packed { batch::pack(&batch) } else { batch };
         let request = AppendRequest {
@@ -303,7 +306,7 @@ impl ShardWriter {
             Ok(append_stream) => append_stream,
             Err(error) => return LeaderAnswer::Final(error),
         };
-        let answer = match timeout(ATTEMPT_TIMEOUT, append_stream.call(request)).await {
+        let answer = match timeout(patience, append_stream.call(request)).await {
             Ok(Some(answer)) => answer,
             Ok(None) => return LeaderAnswer::Retry("connection broke".to_owned()),
             Err(_) => return LeaderAnswer::Retry("timeout".to_owned()),
