@@ -49,7 +49,7 @@ FLOODS = {
     "write": lambda: write("flood", 500_000),
     "otlp": otlp,
     "alerts": alerts,
-    "patterns": lambda: ("/api/v1/series", FORM, b"&".join(b"match[]={a=~`\\pL{50}%d`}" % at for at in range(40))),
+    "patterns": lambda: ("/api/v1/series", FORM, b"&".join(b"match[]={a=~`\\pL{50}%d`}" % at for at in range(20))),
     "stalled": lambda: ("/api/v1/write", PROTOBUF | {"Content-Length": "1000"}, b"x"),
 }
 

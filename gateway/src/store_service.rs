@@ -12,8 +12,8 @@ use model::{BlockId, ErrorKind, LabelSet, Matcher, SlotAggregate, SortRange, Tim
 use parking_lot::Mutex;
 use promql::Engine;
 use proto::connect::MESSAGE_BYTES_MAX;
-use proto::convert::matchers_from_wire;
 use proto::error::status;
+use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
 use proto::store::{
@@ -74,10 +74,9 @@ impl LabelQuery {
         self.selectors.is_empty() || self.selectors.iter().any(|matchers| range.may_match(matchers))
     }
 
-    fn from_wire(request: &LabelsRequest) -> Result<Self, Status> {
-        let selectors = request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers));
+    async fn from_wire(request: &LabelsRequest) -> Result<Self, Status> {
         Ok(Self {
-            selectors: selectors.collect::<Result<_, _>>()?,
+            selectors: selectors_from_wire(&request.selectors).await?,
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
             limit: if request.limit == 0 { usize::MAX } else { request.limit as usize },
             name: request.name.clone(),
@@ -153,7 +152,7 @@ impl StoreService {
 
     async fn select_frames(&self, request: SelectRequest) -> Result<SelectStream, Status> {
         let selection = SelectQuery {
-            matchers: matchers_from_wire(&request.matchers)?,
+            matchers: matchers_from_wire(&request.matchers).await?,
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
             aggregate: aggregate_from_wire(request.aggregate)?,
             resolution: ResolutionRange {
@@ -212,7 +211,7 @@ impl StoreService {
         is_quick: fn(&BlockReader, &LabelQuery) -> bool,
         ask: LabelLookup<T>,
     ) -> Result<Vec<T>, Status> {
-        let query = Arc::new(LabelQuery::from_wire(&request)?);
+        let query = Arc::new(LabelQuery::from_wire(&request).await?);
         let mut asked = self.asked(request.scope).await?;
         asked.retain(|asked| query.may_match(&asked.meta.sort_range));
         let union = Arc::new(Mutex::new(SortedUnion::new(query.limit, bytes_of)));

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
-use model::{ErrorKind, Exemplar, LabelSet, Matcher, SeriesExemplars, TimeRange, TimestampMs};
+use model::{ErrorKind, Exemplar, LabelSet, SeriesExemplars, TimeRange, TimestampMs};
 use promql::Engine;
-use proto::convert::{cardinality_to_wire, exemplars_to_wire, matchers_from_wire, metadata_to_wire};
+use proto::convert::{cardinality_to_wire, exemplars_to_wire, metadata_to_wire};
 use proto::error::status;
 use proto::frame::FrameBuilder;
+use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
 use proto::store::store_server::Store;
 use proto::store::{
@@ -115,10 +116,6 @@ async fn on<T: Send + 'static>(
     result.map_err(head_status)
 }
 
-fn selectors_from_wire(request: &LabelsRequest) -> Result<Vec<Vec<Matcher>>, Status> {
-    request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect()
-}
-
 fn limit_of(limit: u64) -> Option<usize> {
     (limit > 0).then_some(limit as usize)
 }
@@ -129,7 +126,7 @@ impl Store for StoreService {
 
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
-        let matchers = matchers_from_wire(&request.matchers)?;
+        let matchers = matchers_from_wire(&request.matchers).await?;
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.series_limit).unwrap_or(SERIES_MAX);
@@ -185,7 +182,7 @@ impl Store for StoreService {
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
-        let selectors = selectors_from_wire(&request)?;
+        let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
@@ -202,7 +199,7 @@ impl Store for StoreService {
         request: Request<LabelsRequest>,
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
-        let selectors = selectors_from_wire(&request)?;
+        let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
@@ -218,7 +215,7 @@ impl Store for StoreService {
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let request = request.into_inner();
-        let selectors = selectors_from_wire(&request)?;
+        let selectors = selectors_from_wire(&request.selectors).await?;
         let form = request.form();
         let read = self.head(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
@@ -285,9 +282,7 @@ impl Store for StoreService {
         request: Request<ExemplarsRequest>,
     ) -> Result<Response<ExemplarsResponse>, Status> {
         let request = request.into_inner();
-        let selectors: Result<Vec<_>, Status> =
-            request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect();
-        let selectors = selectors?;
+        let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let read = self.head(request.scope).await?;
         // Exemplars stay while there is room, regardless of blocks.

@@ -5,12 +5,10 @@ use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::histogram::{CounterResetHint, HistogramSpan};
 use model::labels::LabelError;
 use model::{
-    ErrorKind, Exemplar, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata, MetricType,
-    SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs,
+    Exemplar, FloatHistogram, LabelSet, MatchOp, Matcher, MetricMetadata, MetricType, SeriesCardinality,
+    SeriesExemplars, TimeRange, TimestampMs,
 };
-use tonic::Status;
 
-use crate::error::status;
 use crate::prometheus::{BucketSpan, Histogram, histogram};
 use crate::{scrape, store};
 
@@ -34,22 +32,6 @@ pub fn matcher_to_wire(matcher: &Matcher) -> store::Matcher {
 /// Returns the wire form of all matchers of a selector.
 pub fn matchers_to_wire(matchers: &[Matcher]) -> Vec<store::Matcher> {
     matchers.iter().map(matcher_to_wire).collect()
-}
-
-/// Reads matchers from the wire.
-///
-/// # Errors
-/// `InvalidArgument` when a pattern does not compile.
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-pub fn matchers_from_wire(matchers: &[store::Matcher]) -> Result<Vec<Matcher>, Status> {
-    let op = |m: &store::Matcher| match m.op() {
-        store::matcher::Op::Equal => MatchOp::Equal,
-        store::matcher::Op::NotEqual => MatchOp::NotEqual,
-        store::matcher::Op::Regex => MatchOp::Regex,
-        store::matcher::Op::NotRegex => MatchOp::NotRegex,
-    };
-    let parts = matchers.iter().map(|m| (op(m), m.name.as_str(), m.value.as_str()));
-    Matcher::selector(parts).map_err(|error| status(ErrorKind::Invalid, error.to_string()))
 }
 
 /// Returns metadata's wire form.
@@ -154,17 +136,6 @@ pub fn target_matchers_to_wire(matchers: &[Matcher]) -> Vec<scrape::TargetMatche
         scrape::TargetMatcher { op, name, value }
     };
     matchers.iter().map(convert).collect()
-}
-
-/// Reads target matchers from the wire; their operators have the same numbers as those of series matchers.
-///
-/// # Errors
-/// `InvalidArgument` when a pattern does not compile.
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-pub fn target_matchers_from_wire(matchers: &[scrape::TargetMatcher]) -> Result<Vec<Matcher>, Status> {
-    let convert =
-        |m: &scrape::TargetMatcher| store::Matcher { op: m.op, name: m.name.clone(), value: m.value.clone() };
-    matchers_from_wire(&matchers.iter().map(convert).collect::<Vec<_>>())
 }
 
 /// Converts a native histogram to the format of remote write and remote read.

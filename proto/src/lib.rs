@@ -15,6 +15,7 @@ mod link;
 pub mod lists;
 pub mod pack;
 mod rights;
+pub mod selectors;
 pub mod tls;
 pub mod turns;
 pub mod weight;

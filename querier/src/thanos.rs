@@ -17,8 +17,10 @@ use std::sync::Arc;
 
 use api::{ApiError, Completeness, Queries, RulesSource, TargetsSource};
 use futures::stream::{self, BoxStream, StreamExt as _};
-use model::{ErrorKind, LabelSet, MatchOp, Matcher};
+use model::{LabelSet, Matcher};
 use proto::error::status;
+use proto::selectors::matchers_from_wire;
+use proto::store;
 use proto::thanos::exemplars_server::ExemplarsServer;
 use proto::thanos::info::info_server::InfoServer;
 use proto::thanos::metadata_server::MetadataServer;
@@ -79,16 +81,19 @@ fn completeness(is_partial_disabled: bool, strategy: PartialResponseStrategy) ->
     }
 }
 
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn matchers(matchers: &[wire::LabelMatcher]) -> Result<Vec<Matcher>, Status> {
+async fn matchers(matchers: &[wire::LabelMatcher]) -> Result<Vec<Matcher>, Status> {
     let op = |matcher: &wire::LabelMatcher| match matcher.r#type() {
-        label_matcher::Type::Eq => MatchOp::Equal,
-        label_matcher::Type::Neq => MatchOp::NotEqual,
-        label_matcher::Type::Re => MatchOp::Regex,
-        label_matcher::Type::Nre => MatchOp::NotRegex,
+        label_matcher::Type::Eq => store::matcher::Op::Equal,
+        label_matcher::Type::Neq => store::matcher::Op::NotEqual,
+        label_matcher::Type::Re => store::matcher::Op::Regex,
+        label_matcher::Type::Nre => store::matcher::Op::NotRegex,
     };
-    let parts = matchers.iter().map(|matcher| (op(matcher), matcher.name.as_str(), matcher.value.as_str()));
-    Matcher::selector(parts).map_err(|error| status(ErrorKind::Invalid, error.to_string()))
+    let convert = |matcher: &wire::LabelMatcher| store::Matcher {
+        op: op(matcher).into(),
+        name: matcher.name.clone(),
+        value: matcher.value.clone(),
+    };
+    matchers_from_wire(&matchers.iter().map(convert).collect::<Vec<_>>()).await
 }
 
 fn wire_labels(labels: &LabelSet) -> Vec<wire::Label> {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use config::RelabelRule;
 use model::{LabelSet, MetricMetadata, SharedSort as _};
-use proto::convert::target_matchers_from_wire;
 use proto::scrape::scrape_server::Scrape;
 use proto::scrape::{
     DroppedTarget, RelabelRule as WireRule, RelabelStep as WireStep, RelabelStepsRequest,
     RelabelStepsResponse, Target as WireTarget, TargetMetadata, TargetMetadataRequest,
     TargetMetadataResponse, TargetsRequest, TargetsResponse,
 };
+use proto::selectors::target_matchers_from_wire;
 use scrape::{RelabelResult, RelabelStep, relabel_steps};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -46,7 +46,7 @@ impl Scrape for ScrapeService {
         request: Request<TargetMetadataRequest>,
     ) -> Result<Response<TargetMetadataResponse>, Status> {
         let TargetMetadataRequest { family, matchers, limit } = request.into_inner();
-        let matchers = target_matchers_from_wire(&matchers)?;
+        let matchers = target_matchers_from_wire(&matchers).await?;
         let limit = if limit == 0 { METADATA_MAX } else { METADATA_MAX.min(limit as usize) };
         let mut shown: Vec<Arc<TargetStatus>> = self.board.shown().active.into_values().collect();
         let is_meant = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));

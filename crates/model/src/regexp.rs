@@ -60,6 +60,25 @@ struct RegexpInner {
     names: Vec<Option<String>>,
 }
 
+/// Returns whether patterns, or queries with patterns, may take too long to compile on an async thread.
+///
+/// They do if they are long together, or may compile to much more than their text: by counted repetitions, Unicode classes,
+/// flags that fold case, or escapes that hide one of these in a query's string.
+pub fn may_compile_slowly<'a>(texts: impl IntoIterator<Item = &'a str>) -> bool {
+    const QUICK_BYTES_MAX: usize = 4096;
+    let grows = |pair: &[u8]| {
+        matches!(
+            pair,
+            [b'{', b'0'..=b'9'] | [b'(', b'?'] | [b'\\', b'p' | b'P' | b'x' | b'u' | b'U' | b'0' | b'1']
+        )
+    };
+    let mut bytes = 0;
+    texts.into_iter().any(|text| {
+        bytes += text.len();
+        bytes > QUICK_BYTES_MAX || text.as_bytes().windows(2).any(grows)
+    })
+}
+
 impl Regexp {
     /// Compiles a pattern whose groups may be asked for.
     ///

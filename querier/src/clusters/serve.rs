@@ -8,7 +8,7 @@ use api::{AlertList, ApiError, Completeness, Queries, Targets};
 use bytes::Bytes;
 use futures::Stream;
 use futures::stream::{self, StreamExt as _};
-use model::{ErrorKind, Matcher, SlotAggregate, TimeRange};
+use model::{ErrorKind, SlotAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -16,14 +16,13 @@ use proto::clusters::{
     LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope, SelectPart,
     SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
 };
-use proto::convert::{
-    cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, matchers_from_wire, metadata_to_wire,
-};
+use proto::convert::{cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, metadata_to_wire};
 use proto::error::status;
 use proto::frame::FrameBuilder;
 use proto::pack::{PackableMessage, pack, pack_bytes};
 use proto::rules::GroupsResponse;
 use proto::scrape::TargetsResponse;
+use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
 use selection::PartSeries;
 use service::WorkSize;
@@ -78,24 +77,17 @@ fn completeness(scope: &Scope) -> Completeness {
     }
 }
 
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn selectors(selectors: &[store::Selector]) -> Result<Vec<Vec<Matcher>>, Status> {
-    selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect()
-}
-
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
+async fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
     Ok(LabelRequest {
-        selectors: selectors(&wire.selectors)?,
+        selectors: selectors_from_wire(&wire.selectors).await?,
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         limit: (wire.limit > 0).then_some(wire.limit as usize),
     })
 }
 
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, Status> {
+async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, Status> {
     Ok(SelectRequest {
-        matchers: matchers_from_wire(&wire.matchers)?,
+        matchers: matchers_from_wire(&wire.matchers).await?,
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
         aggregate: SlotAggregate::of_code(wire.aggregate).ok_or_else(|| missing("a known aggregate"))?,
@@ -224,7 +216,7 @@ impl ClustersApi for ClustersService {
         request: Request<WireSelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
         let WireSelectRequest { scope, select } = request.into_inner();
-        let request = select_request(&select.ok_or_else(|| missing("what to select"))?)?;
+        let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
         let memory = self.queries.engine().query_memory();
         let run = |view: Arc<GlobalView>| {
             let request = &request;
@@ -261,7 +253,7 @@ impl ClustersApi for ClustersService {
 
     async fn label_names(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
-        let request = label_request(&labels.unwrap_or_default())?;
+        let request = label_request(&labels.unwrap_or_default()).await?;
         let run = |view: Arc<GlobalView>| {
             let request = &request;
             async move { view.label_names(request).await }
@@ -273,7 +265,7 @@ impl ClustersApi for ClustersService {
     async fn label_values(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
         let labels = labels.unwrap_or_default();
-        let request = label_request(&labels)?;
+        let request = label_request(&labels).await?;
         let run = |view: Arc<GlobalView>| {
             let request = &request;
             let name = &labels.name;
@@ -285,7 +277,7 @@ impl ClustersApi for ClustersService {
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
-        let request = label_request(&labels.unwrap_or_default())?;
+        let request = label_request(&labels.unwrap_or_default()).await?;
         let run = |view: Arc<GlobalView>| {
             let request = &request;
             async move { view.series(request).await }
@@ -310,7 +302,8 @@ impl ClustersApi for ClustersService {
         let ExemplarsRequest { scope, exemplars } = request.into_inner();
         let wire = exemplars.unwrap_or_default();
         let range = TimeRange::from_ms(wire.start_ms, wire.end_ms);
-        let request = LabelRequest { selectors: selectors(&wire.selectors)?, range, limit: None };
+        let request =
+            LabelRequest { selectors: selectors_from_wire(&wire.selectors).await?, range, limit: None };
         let run = |view: Arc<GlobalView>| {
             let request = &request;
             async move { view.exemplars(request).await }

@@ -30,7 +30,7 @@ impl Store for ThanosServices {
         let request = request.into_inner();
         let completeness =
             completeness(request.partial_response_disabled, request.partial_response_strategy());
-        let wanted = wanted(&request.matchers, (request.start, request.end), request.limit)?;
+        let wanted = wanted(&request.matchers, (request.start, request.end), request.limit).await?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_names(&wanted).await?);
         let mut names = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
         let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
@@ -52,7 +52,7 @@ impl Store for ThanosServices {
         }
         let completeness =
             completeness(request.partial_response_disabled, request.partial_response_strategy());
-        let wanted = wanted(&request.matchers, (request.start, request.end), request.limit)?;
+        let wanted = wanted(&request.matchers, (request.start, request.end), request.limit).await?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_values(&request.label, &wanted).await?);
         let values = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
         let (values, warnings) = reported(values, completeness);
@@ -60,9 +60,12 @@ impl Store for ThanosServices {
     }
 }
 
-#[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn wanted(selector: &[LabelMatcher], (start, end): (i64, i64), limit: i64) -> Result<LabelRequest, Status> {
-    let selector = matchers(selector)?;
+async fn wanted(
+    selector: &[LabelMatcher],
+    (start, end): (i64, i64),
+    limit: i64,
+) -> Result<LabelRequest, Status> {
+    let selector = matchers(selector).await?;
     let selectors = if selector.is_empty() { Vec::new() } else { vec![selector] };
     let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     Ok(LabelRequest { selectors, range: TimeRange::from_ms(start, end), limit })

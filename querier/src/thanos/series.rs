@@ -54,7 +54,7 @@ pub(super) async fn series(
 }
 
 async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentSeries, Status> {
-    let matchers = matchers(&request.matchers)?;
+    let matchers = matchers(&request.matchers).await?;
     if matchers.is_empty() {
         return Err(status(ErrorKind::Invalid, "no matchers specified"));
     }

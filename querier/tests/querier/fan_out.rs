@@ -10,7 +10,6 @@ use crate::support::peer::{PeerPart, TestPeer};
 use crate::support::{TestCluster, block};
 use model::{ErrorKind, MetricMetadata, MetricType};
 use promql::{Engine, EngineConfig};
-use proto::convert::target_matchers_from_wire;
 use proto::error::{not_leader, status};
 use proto::query::InstantRequest;
 use proto::query::query_client::QueryClient;
@@ -19,6 +18,7 @@ use proto::scrape::{
     RelabelStep, RelabelStepsRequest, RelabelStepsResponse, Target, TargetMetadata, TargetMetadataRequest,
     TargetMetadataResponse, TargetsRequest, TargetsResponse,
 };
+use proto::selectors::target_matchers_from_wire;
 use querier::QuerierConfig;
 use serde_json::json;
 use tonic::{Request, Response, Status};
@@ -406,7 +406,7 @@ impl Scrape for OneTarget {
         if self.0.is_empty() {
             return Err(Status::unavailable("killed"));
         }
-        let matchers = target_matchers_from_wire(&request.into_inner().matchers)?;
+        let matchers = target_matchers_from_wire(&request.into_inner().matchers).await?;
         let is_meant = matchers.iter().all(|m| m.matches(if *m.name == *"scraper" { self.0 } else { "" }));
         let labels = [("scraper".to_owned(), self.0.to_owned())].into();
         let entry = TargetMetadata { labels, family: "up".into(), ..TargetMetadata::default() };

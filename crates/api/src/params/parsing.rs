@@ -1,21 +1,14 @@
 //! Parses queries and selectors without holding up the async threads.
 //!
-//! A few bytes of a regular expression may take megabytes, and a tenth of a second, to compile. Short texts without
-//! one are parsed where the caller runs: a listing takes less than a millisecond, so a change of threads would show.
+//! A few bytes of a regular expression may take megabytes, and a tenth of a second, to compile. Ordinary texts
+//! are parsed where the caller runs: a listing takes less than a millisecond, so a change of threads would show.
 
 use model::Matcher;
+use model::regexp::may_compile_slowly;
 use promql::{PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX};
 use storage::{RequestMemory, RequestMemoryError};
-use tokio::sync::Semaphore;
 
 use crate::ApiError;
-
-/// The longest text that is parsed on an async thread.
-const INLINE_BYTES_MAX: usize = 4096;
-/// How many parsers of a process run at once. What a parser builds can be counted only when it is done.
-const PARSERS_MAX: usize = 4;
-
-static PARSERS: Semaphore = Semaphore::const_new(PARSERS_MAX);
 
 /// Returns the matchers of one selector, or a message if it is invalid.
 pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, String>;
@@ -24,13 +17,7 @@ pub(crate) type ParseSelector = fn(&str, ParserOptions) -> Result<Vec<Matcher>, 
 pub(crate) async fn off_thread<T: Send + 'static>(
     parse: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    let permit = PARSERS.acquire().await.expect("the semaphore is never closed");
-    let work = move || {
-        // The thread keeps it, since it goes on when the client leaves.
-        let _permit = permit;
-        parse()
-    };
-    let parsed = tokio::task::spawn_blocking(work).await;
+    let parsed = proto::selectors::compile_off_thread(parse).await;
     parsed.map_err(|error| ApiError::Internal(format!("the request could not be parsed: {error}")))
 }
 
@@ -47,7 +34,7 @@ pub(crate) async fn promql_text<T: Send + 'static>(
     text: &str,
     parse: impl FnOnce(&str) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    if is_quick(&[text]) {
+    if !may_compile_slowly([text]) {
         return Ok(parse(text));
     }
     let text = text.to_owned();
@@ -61,16 +48,10 @@ pub(crate) async fn selectors(
     options: ParserOptions,
     parse: ParseSelector,
 ) -> Result<Result<Vec<Vec<Matcher>>, String>, ApiError> {
-    if is_quick(&texts) {
+    if !may_compile_slowly(texts.iter().map(String::as_str)) {
         return Ok(selectors_within(PATTERN_BYTES_MAX, &texts, options, parse));
     }
     off_thread(move || selectors_within(PATTERN_BYTES_MAX, &texts, options, parse)).await
-}
-
-/// Returns whether texts are short and have no regular expression, which follows `=~` or `!~`.
-fn is_quick(texts: &[impl AsRef<str>]) -> bool {
-    let bytes: usize = texts.iter().map(|text| text.as_ref().len()).sum();
-    bytes <= INLINE_BYTES_MAX && !texts.iter().any(|text| text.as_ref().contains('~'))
 }
 
 fn selectors_within(
@@ -115,11 +96,18 @@ mod tests {
         assert!(parse(4).unwrap_err().starts_with("the regular expressions of match[] take more than"));
     }
 
-    #[tokio::test]
-    async fn only_short_plain_texts_are_parsed_where_the_caller_runs() {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_ordinary_texts_are_parsed_where_the_caller_runs() {
         let caller = std::thread::current().id();
-        let long = "a".repeat(INLINE_BYTES_MAX + 1);
-        for (text, is_inline) in [(r#"up{a="b"}"#, true), (r#"up{a!~"b"}"#, false), (long.as_str(), false)] {
+        let long = "a".repeat(4097);
+        for (text, is_inline) in [
+            (r#"up{a="b"}"#, true),
+            (r#"up{a!~"b.*|c"}"#, true),
+            (r#"up{a!~"b{9}"}"#, false),
+            (r#"up{a!~"b\x7b9}"}"#, false),
+            (r#"up{a!~"b\1739}"}"#, false),
+            (long.as_str(), false),
+        ] {
             let thread = promql_text(text, |_| std::thread::current().id()).await.unwrap();
             assert_eq!(thread == caller, is_inline, "{text}");
         }

@@ -1,6 +1,7 @@
 //! Plans queries without reading data, and refuses those that cannot be evaluated.
 
 use model::TimestampMs;
+use model::regexp::may_compile_slowly;
 
 use super::workers::on_pool;
 use super::{Engine, QueryOptions};
@@ -9,17 +10,8 @@ use crate::error::QueryError;
 use crate::parser::parse_with;
 use crate::plan::{QueryPlan, StepGrid};
 
-/// The longest query that is parsed where the caller runs; a longer one would hold up an async thread.
-const INLINE_QUERY_BYTES_MAX: usize = 4096;
 /// Maximum number of steps of a range query, as in Prometheus's API.
 pub(crate) const STEPS_MAX: i64 = 11_000;
-
-/// Returns whether a query is long, or may hold regular expressions that compile to much more than their text: counted
-/// repetitions, Unicode classes and flags, which may fold case.
-fn takes_a_while(query: &str) -> bool {
-    let grows = |pair: &[u8]| matches!(pair, [b'{', b'0'..=b'9'] | [b'\\', b'p' | b'P'] | [b'(', b'?']);
-    query.len() > INLINE_QUERY_BYTES_MAX || query.as_bytes().windows(2).any(grows)
-}
 
 impl Engine {
     /// Plans a query, on the CPU pool when that may take a while.
@@ -28,7 +20,7 @@ impl Engine {
         query: &str,
         plan: impl FnOnce(&Self, &str) -> Result<T, QueryError> + Send + 'static,
     ) -> Result<T, QueryError> {
-        if !takes_a_while(query) {
+        if !may_compile_slowly([query]) {
             return plan(self, query);
         }
         let engine = self.clone();

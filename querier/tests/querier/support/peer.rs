@@ -13,8 +13,9 @@ use futures::Stream;
 use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, EngineConfig};
-use proto::convert::{matchers_from_wire, metadata_to_wire};
+use proto::convert::metadata_to_wire;
 use proto::frame::FrameBuilder;
+use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
 use proto::store::served::How;
 use proto::store::store_server::Store;
@@ -189,10 +190,8 @@ impl TestPeer {
             .collect()
     }
 
-    fn series_of(&self, request: &LabelsRequest) -> Result<BTreeSet<LabelSet>, Status> {
-        let selectors: Result<Vec<_>, _> =
-            request.selectors.iter().map(|selector| matchers_from_wire(&selector.matchers)).collect();
-        let selectors = selectors?;
+    async fn series_of(&self, request: &LabelsRequest) -> Result<BTreeSet<LabelSet>, Status> {
+        let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let mut found = BTreeSet::new();
         for (part, from_ms) in self.parts(request.scope.clone())? {
@@ -327,7 +326,7 @@ impl Store for TestPeer {
             let stream = EndlessStream::begin(events);
             return Ok(Response::new(Box::pin(stream)));
         }
-        let matchers = matchers_from_wire(&request.matchers)?;
+        let matchers = matchers_from_wire(&request.matchers).await?;
         let mut selected: BTreeMap<LabelSet, Vec<EncodedChunk>> = BTreeMap::new();
         let parts = self.parts(request.scope.clone())?;
         let last = SelectFrame { served: self.served(request.scope.as_ref()), ..SelectFrame::default() };
@@ -365,7 +364,7 @@ impl Store for TestPeer {
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
         let served = self.served(request.scope.as_ref());
-        let series = self.series_of(&request)?;
+        let series = self.series_of(&request).await?;
         let names = series.iter().flat_map(LabelSet::iter).map(|(name, _)| name.to_owned()).collect();
         Ok(Response::new(StringsResponse::new(&first(names, request.limit), request.form(), served)))
     }
@@ -376,7 +375,7 @@ impl Store for TestPeer {
     ) -> Result<Response<StringsResponse>, Status> {
         let request = request.into_inner();
         let served = self.served(request.scope.as_ref());
-        let series = self.series_of(&request)?;
+        let series = self.series_of(&request).await?;
         let values = series.iter().map(|labels| labels.get(&request.name).to_owned());
         let values = values.filter(|value| !value.is_empty()).collect();
         // As an earlier release answers.
@@ -386,7 +385,7 @@ impl Store for TestPeer {
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {
         let request = request.into_inner();
         let served = self.served(request.scope.as_ref());
-        let series = first(self.series_of(&request)?, request.limit);
+        let series = first(self.series_of(&request).await?, request.limit);
         Ok(Response::new(SeriesResponse::new(&series, request.form(), served)))
     }
 
