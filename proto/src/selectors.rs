@@ -56,7 +56,7 @@ pub async fn selectors_from_wire(selectors: &[store::Selector]) -> Result<Vec<Ve
     compile_off_thread(move || compile_all(&selectors)).await.map_err(failed)?
 }
 
-/// Reads the matchers that select targets.
+/// Reads target matchers; their operators have the same numbers as those of series matchers.
 ///
 /// # Errors
 /// Fails like [`matchers_from_wire`].
