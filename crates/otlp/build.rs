@@ -1,7 +1,5 @@
 //! Compiles the .proto file, with what serde needs to read the same messages as JSON.
 
-use tonic_prost_build::manual::{Builder, Method, Service};
-
 /// Fields that JSON does not store as plain values: the end of each path, and its reader function in `src/json.rs`.
 const READERS: [(&str, &str); 23] = [
     ("value.int_value", "number"),
@@ -45,19 +43,5 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             builder.field_attribute(path, format!("#[serde(deserialize_with = \"crate::json::{reader}\")]"));
     }
     builder.compile_fds(set)?;
-    compile_server();
     Ok(())
-}
-
-/// The server takes its request as bytes, which a .proto file cannot say.
-fn compile_server() {
-    let export = Method::builder()
-        .name("export")
-        .route_name("Export")
-        .input_type("bytes::Bytes")
-        .output_type("super::ExportMetricsServiceResponse")
-        .codec_path("crate::codec::ServerCodec");
-    let service =
-        Service::builder().package("opentelemetry.proto.collector.metrics.v1").name("MetricsService");
-    Builder::new().build_client(false).compile(&[service.method(export.build()).build()]);
 }

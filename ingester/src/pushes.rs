@@ -18,14 +18,10 @@ use axum::Router;
 use config::OtlpConfig;
 use consensus::{ConsensusError, RaftGroup};
 use model::TimestampMs;
-use otlp::wire::metrics_service_server::MetricsServiceServer;
-use proto::connect::MESSAGE_BYTES_MAX;
-use proto::turns::ConcurrencyLimited;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use storage::{RequestPool, StorageError};
 use tokio::time::Instant;
-use tonic::codec::CompressionEncoding;
 
 use self::groups::PushedGroupsPort;
 use self::ha_pairs::HaPairsPort;
@@ -64,7 +60,7 @@ impl Default for PushConfig {
 pub(crate) struct PushReceivers {
     intake: Arc<Intake>,
     otlp: OtlpReceiver,
-    otlp_service: ConcurrencyLimited<MetricsServiceServer<OtlpService>>,
+    otlp_service: OtlpService,
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     session: Arc<ClusterSession>,
@@ -87,10 +83,6 @@ impl PushReceivers {
         let intake = Intake::new(writer.clone(), pairs, Arc::new(metrics));
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
         let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
-        let otlp_service = MetricsServiceServer::new(otlp_service)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .accept_compressed(CompressionEncoding::Gzip);
-        let otlp_service = ConcurrencyLimited::new(otlp_service);
         Self {
             intake,
             otlp,
@@ -115,7 +107,7 @@ impl PushReceivers {
     }
 
     /// Returns the gRPC service of OpenTelemetry.
-    pub(crate) fn otlp_service(&self) -> ConcurrencyLimited<MetricsServiceServer<OtlpService>> {
+    pub(crate) fn otlp_service(&self) -> OtlpService {
         self.otlp_service.clone()
     }
 

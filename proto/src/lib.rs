@@ -17,7 +17,6 @@ pub mod pack;
 mod rights;
 pub mod selectors;
 pub mod tls;
-pub mod turns;
 pub mod weight;
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));

@@ -14,9 +14,11 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use config::OtlpConfig;
+use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
+use proto::connect::MESSAGE_BYTES_MAX;
 use storage::{RequestMemory, StorageError};
 
 use crate::body::{decompress, read_body, request_memory};
@@ -64,17 +66,20 @@ impl OtlpReceiver {
         Router::new().route("/api/v1/otlp/v1/metrics", post(export)).with_state(self.clone())
     }
 
-    /// Stores all points of an uncompressed protobuf request that can be stored.
+    /// Stores all points of a gRPC message that can be stored.
     ///
     /// # Errors
     /// The outcome of the push, when it cannot be decoded or is not known to be stored.
-    pub async fn receive_protobuf(
+    pub async fn receive_grpc(
         &self,
-        message: Bytes,
+        mut message: Bytes,
+        is_gzip: bool,
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
         let decode = move |memory: &RequestMemory| {
-            memory.reserve(message.len())?;
+            if is_gzip {
+                message = decompress(MultiGzDecoder::new(&*message), MESSAGE_BYTES_MAX, memory)?;
+            }
             otlp::from_protobuf(&message, memory)
         };
         self.receive(Box::new(decode), memory).await
@@ -117,7 +122,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     };
     let decode = move |memory: &RequestMemory| {
         if is_gzip {
-            body = decompress(flate2::read::MultiGzDecoder::new(&*body), BODY_BYTES_MAX, memory)?;
+            body = decompress(MultiGzDecoder::new(&*body), BODY_BYTES_MAX, memory)?;
         }
         match form {
             Form::Protobuf => otlp::from_protobuf(&body, memory),

@@ -1,6 +1,6 @@
 //! OpenTelemetry's protocol (OTLP): the metrics that others send, in Prometheus's terms, and the spans that Norn sends.
 //!
-//! 1. [`wire`] has the messages and the gRPC service; the same messages are read from JSON (`json`).
+//! 1. [`wire`] has the messages and a gRPC client; the same messages are read from JSON (`json`).
 //! 2. [`translate()`] turns a request into a write: names and units (`names`), attributes as labels (`labels`),
 //!    points as samples (`points`, `histograms`), and one `target_info` series per resource.
 //! 3. [`TraceRequest`] goes in the other direction: spans of this process for a collector.
@@ -11,7 +11,6 @@
 //! Source: the OTLP specification 1.x; Prometheus `storage/remote/otlptranslator` and its library `otlptranslator`.
 
 mod attributes;
-mod codec;
 mod histograms;
 mod json;
 mod labels;
@@ -23,6 +22,9 @@ mod weight;
 
 use model::ErrorKind;
 use storage::{RequestMemory, StorageError};
+use tonic::body::Body;
+use tonic::codec::{BufferSettings, EncodeBody};
+use tonic_prost::ProstEncoder;
 
 pub use spans::TraceRequest;
 pub use translate::{TranslatedRequest, translate};
@@ -31,7 +33,6 @@ pub use translate::{TranslatedRequest, translate};
 #[allow(missing_docs, clippy::all, reason = "generated")]
 pub mod wire {
     include!(concat!(env!("OUT_DIR"), "/opentelemetry.proto.collector.metrics.v1.rs"));
-    include!(concat!(env!("OUT_DIR"), "/opentelemetry.proto.collector.metrics.v1.MetricsService.rs"));
 }
 
 /// Reads a request from its protobuf form.
@@ -58,6 +59,18 @@ pub fn from_json(
     memory.reserve(weight::check_json(bytes).map_err(invalid)? + bytes.len())?;
     serde_json::from_slice(bytes)
         .map_err(|error| invalid(format!("not a JSON of ExportMetricsServiceRequest: {error}")))
+}
+
+/// Encodes a response as the body of a successful gRPC call, with its trailers.
+pub fn grpc_body(response: wire::ExportMetricsServiceResponse) -> Body {
+    let encoder = ProstEncoder::new(BufferSettings::default());
+    Body::new(EncodeBody::new_server(
+        encoder,
+        tokio_stream::once(Ok(response)),
+        None,
+        Default::default(),
+        None,
+    ))
 }
 
 fn invalid(reason: String) -> StorageError {

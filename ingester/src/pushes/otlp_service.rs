@@ -1,29 +1,75 @@
 //! OpenTelemetry's metrics by gRPC.
+//!
+//! A generated server would buffer and decompress each message on the async threads, before its memory can be counted.
+//! This one reads a call like an HTTP body.
+//!
+//! Source: gRPC's `PROTOCOL-HTTP2.md` and `compression.md`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use api::{OtlpReceiver, PushVerdict};
+use api::{BodyError, OtlpReceiver, PushVerdict};
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, Request, header};
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use otlp::wire::ExportMetricsServiceResponse;
-use otlp::wire::metrics_service_server::MetricsService;
-use storage::RequestPool;
-use tonic::{Request, Response, Status};
+use proto::connect::MESSAGE_BYTES_MAX;
+use storage::{RequestMemory, RequestPool};
+use tonic::Status;
+use tonic::server::NamedService;
+use tower::Service;
+
+const EXPORT_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
+/// Before a message, one byte says whether it is compressed, and four give its length.
+const PREFIX_BYTES: usize = 5;
 
 /// gRPC service to which OpenTelemetry exporters send metrics.
+#[derive(Clone)]
 pub(crate) struct OtlpService {
     pub(crate) receiver: OtlpReceiver,
     pub(crate) pool: Arc<RequestPool>,
 }
 
-#[tonic::async_trait]
-impl MetricsService for OtlpService {
-    async fn export(
-        &self,
-        request: Request<Bytes>,
-    ) -> Result<Response<ExportMetricsServiceResponse>, Status> {
-        api::warn_of_tenant(|name| request.metadata().contains_key(name));
-        let received = self.receiver.receive_protobuf(request.into_inner(), &self.pool.request()).await;
-        received.map(Response::new).map_err(|pushed| match pushed.fate {
+#[derive(Debug, PartialEq, Eq)]
+struct EncodedMessage {
+    bytes: Bytes,
+    is_gzip: bool,
+}
+
+impl NamedService for OtlpService {
+    const NAME: &'static str = "opentelemetry.proto.collector.metrics.v1.MetricsService";
+}
+
+impl Service<Request<tonic::body::Body>> for OtlpService {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move {
+            let mut response =
+                service.export(request.map(Body::new)).await.map_or_else(Status::into_http, respond);
+            response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,identity"));
+            Ok(response)
+        })
+    }
+}
+
+impl OtlpService {
+    async fn export(&self, request: Request<Body>) -> Result<ExportMetricsServiceResponse, Status> {
+        api::warn_of_tenant(|name| request.headers().contains_key(name));
+        let memory = self.pool.request();
+        let message = read_message(request, &memory).await?;
+        let received = self.receiver.receive_grpc(message.bytes, message.is_gzip, &memory).await;
+        received.map_err(|pushed| match pushed.fate {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),
             PushVerdict::Refused(reason) => Status::invalid_argument(reason),
@@ -31,5 +77,106 @@ impl MetricsService for OtlpService {
                 Status::internal(format!("{:?}", pushed.fate))
             }
         })
+    }
+}
+
+async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<EncodedMessage, Status> {
+    if request.uri().path() != EXPORT_PATH {
+        return Err(Status::unimplemented("unknown method: this service has only Export"));
+    }
+    let may_be_gzip = announces_gzip(request.headers())?;
+    let body = api::read_body(request.into_body(), PREFIX_BYTES + MESSAGE_BYTES_MAX, memory).await;
+    let body = body.map_err(|error| match error {
+        BodyError::TooLarge(_) => Status::out_of_range(error.to_string()),
+        BodyError::Unreadable(reason) => Status::invalid_argument(reason),
+        BodyError::Late => Status::deadline_exceeded(error.to_string()),
+        BodyError::Memory(_) => Status::unavailable(error.to_string()),
+    })?;
+    let is_gzip = match body.split_first_chunk::<PREFIX_BYTES>() {
+        Some((&[flag @ (0 | 1), ref length @ ..], rest))
+            if u32::from_be_bytes(*length) as usize == rest.len() =>
+        {
+            flag == 1
+        }
+        _ => return Err(Status::internal("the call must consist of one whole gRPC message")),
+    };
+    if is_gzip && !may_be_gzip {
+        return Err(Status::internal("the message is compressed, but grpc-encoding does not say how"));
+    }
+    Ok(EncodedMessage { bytes: body.slice(PREFIX_BYTES..), is_gzip })
+}
+
+fn announces_gzip(headers: &HeaderMap) -> Result<bool, Status> {
+    match headers.get("grpc-encoding").map(|value| value.to_str().unwrap_or("unreadable")) {
+        None | Some("identity") => Ok(false),
+        Some("gzip") => Ok(true),
+        Some(other) => {
+            Err(Status::unimplemented(format!("unsupported compression: {other}, supported: [gzip]")))
+        }
+    }
+}
+
+fn respond(message: ExportMetricsServiceResponse) -> Response {
+    ([(header::CONTENT_TYPE, "application/grpc")], Body::new(otlp::grpc_body(message))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt as _, StreamExt as _, stream};
+    use tonic::Code;
+
+    use super::*;
+
+    async fn read(encoding: &str, body: Body, memory: RequestMemory) -> Result<EncodedMessage, Code> {
+        let request = Request::post(EXPORT_PATH).header("grpc-encoding", encoding).body(body).unwrap();
+        read_message(request, &memory).await.map_err(|status| status.code())
+    }
+
+    fn stalled_after(bytes: usize) -> Body {
+        Body::from_stream(stream::iter([Ok::<_, Infallible>(vec![0; bytes])]).chain(stream::pending()))
+    }
+
+    #[tokio::test]
+    async fn a_call_is_one_message_however_it_arrives() {
+        let message = |text: &'static str, is_gzip| Ok(EncodedMessage { bytes: text.into(), is_gzip });
+        for (encoding, body, expected) in [
+            ("identity", "\0\0\0\0\0", message("", false)),
+            ("identity", "\0\0\0\0\x02hi", message("hi", false)),
+            ("gzip", "\x01\0\0\0\x02hi", message("hi", true)),
+            ("gzip", "\0\0\0\0\x02hi", message("hi", false)),
+            ("zstd", "\x01\0\0\0\x02hi", Err(Code::Unimplemented)),
+            ("identity", "\x01\0\0\0\x02hi", Err(Code::Internal)),
+            ("gzip", "\x02\0\0\0\x02hi", Err(Code::Internal)),
+            ("identity", "\0\0\0\0\x03hi", Err(Code::Internal)),
+            ("identity", "\0\0\0\0\x01hi", Err(Code::Internal)),
+            ("identity", "\0\0\0\0", Err(Code::Internal)),
+            ("identity", "", Err(Code::Internal)),
+        ] {
+            let single_bytes = stream::iter(body.as_bytes().chunks(1).map(Ok::<_, Infallible>));
+            for arriving in [Body::from(body), Body::from_stream(single_bytes)] {
+                assert_eq!(
+                    read(encoding, arriving, RequestMemory::default()).await,
+                    expected,
+                    "{encoding} {body:?}"
+                );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn stalled_calls_hold_only_what_they_sent() {
+        let pool = RequestPool::new(1000);
+        let start = |bytes| read("identity", stalled_after(bytes), pool.request()).boxed();
+        let mut stalled: Vec<_> = [1; 100].into_iter().chain([2000]).map(start).collect();
+        assert!(stalled.iter_mut().all(|call| call.now_or_never().is_none()));
+        assert_eq!(pool.usage().pooled_bytes, 100);
+        assert_eq!(start(2000).await, Err(Code::Unavailable));
+        assert!(read("identity", "\0\0\0\0\x02hi".into(), pool.request()).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_message_past_the_limit_is_refused_before_its_end() {
+        let body = stalled_after(PREFIX_BYTES + MESSAGE_BYTES_MAX + 1);
+        assert_eq!(read("identity", body, RequestMemory::default()).await, Err(Code::OutOfRange));
     }
 }
