@@ -28,7 +28,8 @@ use model::{InsertAll as _, TimestampMs};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, watch};
+use service::BlockingLimit;
+use tokio::sync::watch;
 
 use self::fault::ApiFault;
 use crate::book::{BookView, NotifierBook};
@@ -54,8 +55,8 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) failures: watch::Receiver<FailureReasons>,
     /// The silences as of the last request, kept so that each pattern is compiled once. Locked only off the async threads.
     pub(crate) silences: Mutex<Arc<SilenceIndex>>,
-    /// Has [`LISTINGS_MAX`] permits.
-    pub(crate) listings: Arc<Semaphore>,
+    /// Allows [`LISTINGS_MAX`] at once.
+    pub(crate) listings: BlockingLimit,
 }
 
 impl AlertmanagerApi {
@@ -64,13 +65,8 @@ impl AlertmanagerApi {
         self: Arc<Self>,
         make: impl FnOnce(&Self) -> Result<Response, ApiFault> + Send + 'static,
     ) -> Result<Response, ApiFault> {
-        let permit = Arc::clone(&self.listings).acquire_owned().await.expect("the semaphore is never closed");
-        let work = move || {
-            // The thread keeps it, since it goes on when the client leaves.
-            let _permit = permit;
-            make(&self)
-        };
-        service::blocking(work).await?
+        let api = Arc::clone(&self);
+        self.listings.run(move || make(&api)).await?
     }
 
     /// Returns the present state with its silences. Sorts all alerts and compiles new patterns: not for the async threads.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use alertmanager::{LastSteps, SilenceIndex};
 use axum::Router;
 use model::TimestampMs;
-use service::ServiceContext;
-use tokio::sync::{Semaphore, watch};
+use service::{BlockingLimit, ServiceContext};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -75,7 +75,7 @@ impl NotifierRole {
             metrics: self.metrics.clone(),
             failures: self.failures.subscribe(),
             silences: parking_lot::Mutex::default(),
-            listings: Arc::new(Semaphore::new(api::LISTINGS_MAX)),
+            listings: BlockingLimit::new(api::LISTINGS_MAX),
         }))
     }
 

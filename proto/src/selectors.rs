@@ -1,8 +1,10 @@
 //! Compiles the selectors of a request without holding up the async threads, which also carry Raft and writes.
 
+use std::sync::LazyLock;
+
 use model::regexp::may_compile_slowly;
 use model::{ErrorKind, MatchOp, Matcher};
-use tokio::sync::Semaphore;
+use service::BlockingLimit;
 use tokio::task::JoinError;
 use tonic::Status;
 
@@ -12,7 +14,7 @@ use crate::{scrape, store};
 /// How many requests of a process compile at once. Their memory can be counted only when they are done.
 const COMPILERS_MAX: usize = 4;
 
-static COMPILERS: Semaphore = Semaphore::const_new(COMPILERS_MAX);
+static COMPILERS: LazyLock<BlockingLimit> = LazyLock::new(|| BlockingLimit::new(COMPILERS_MAX));
 
 /// Waits for its turn, and runs work that compiles patterns off the async threads.
 ///
@@ -21,13 +23,7 @@ static COMPILERS: Semaphore = Semaphore::const_new(COMPILERS_MAX);
 pub async fn compile_off_thread<T: Send + 'static>(
     compile: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
-    let permit = COMPILERS.acquire().await.expect("the semaphore is never closed");
-    service::blocking(move || {
-        // The thread keeps it, since it goes on when the client leaves.
-        let _permit = permit;
-        compile()
-    })
-    .await
+    COMPILERS.run(compile).await
 }
 
 /// Reads the matchers of one selector.
@@ -96,9 +92,13 @@ mod tests {
         store::Selector { matchers: vec![store::Matcher { op, name: "a".into(), value: pattern.into() }] }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn only_slow_patterns_wait_for_a_turn() {
-        let busy = COMPILERS.acquire_many(COMPILERS_MAX as u32).await.unwrap();
+        let busy = [(); COMPILERS_MAX].map(|()| {
+            let (finish, finished) = tokio::sync::oneshot::channel::<()>();
+            assert!(compile_off_thread(|| finished.blocking_recv()).now_or_never().is_none());
+            finish
+        });
         for (pattern, waits) in [("kube-.*|default", false), ("a{50}", true), (r"\pL", true)] {
             let selectors = [selector("a"), selector(pattern)];
             assert_eq!(

@@ -1,7 +1,9 @@
 //! Runs CPU-bound or blocking work off the async tasks.
 
+use std::sync::Arc;
+
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Runs work on the runtime's blocking threads.
@@ -25,6 +27,34 @@ async fn blocking_boxed(work: Box<dyn FnOnce() + Send>) -> Result<(), JoinError>
         return Ok(());
     }
     spawn_blocking(work).await
+}
+
+/// Limits how many blocking threads one kind of work uses.
+#[derive(Debug)]
+pub struct BlockingLimit(Arc<Semaphore>);
+
+impl BlockingLimit {
+    /// Allows this many threads at once.
+    pub fn new(threads_max: usize) -> Self {
+        Self(Arc::new(Semaphore::new(threads_max)))
+    }
+
+    /// Waits for its turn, and runs work as [`blocking`] does.
+    ///
+    /// # Errors
+    /// As [`blocking`].
+    pub async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let permit = Arc::clone(&self.0).acquire_owned().await.expect("the semaphore is never closed");
+        blocking(move || {
+            // The thread keeps it, since it goes on when the caller leaves.
+            let _permit = permit;
+            work()
+        })
+        .await
+    }
 }
 
 /// How long some CPU-bound work takes, as far as is known beforehand.
@@ -54,5 +84,22 @@ impl WorkSize {
             Self::Small => Ok(work()),
             Self::Large => blocking(work).await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn work_keeps_its_turn_when_the_caller_leaves() {
+        let limit = BlockingLimit::new(1);
+        let (finish, finished) = oneshot::channel::<()>();
+        assert!(limit.run(|| finished.blocking_recv()).now_or_never().is_none());
+        assert_eq!(limit.0.available_permits(), 0);
+        drop(finish);
+        assert_eq!(limit.run(|| 7).await.unwrap(), 7);
     }
 }

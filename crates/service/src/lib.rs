@@ -21,7 +21,7 @@ pub mod readiness;
 pub mod spans;
 pub mod tls;
 
-pub use blocking::{WorkSize, blocking};
+pub use blocking::{BlockingLimit, WorkSize, blocking};
 pub use context::ServiceContext;
 pub use error::{ServiceError, chain};
 pub use metrics::MetricsRegistry;
