@@ -20,9 +20,14 @@ use crate::rights::may_call;
 /// The header with the cluster key.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("norn-key");
 /// Open to all callers, unless [`CallGuard::close_to_exporters`] was called: exporters of OpenTelemetry are not members.
-const PUBLIC: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/";
+pub const OTLP_SERVICE: &str = "opentelemetry.proto.collector.metrics.v1.MetricsService";
 /// Refused calls are logged at most this often.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
+
+/// Returns the method that a call's path names, if it is one of [`OTLP_SERVICE`].
+pub fn otlp_method(path: &str) -> Option<&str> {
+    path.strip_prefix('/')?.strip_prefix(OTLP_SERVICE)?.strip_prefix('/')
+}
 
 /// How a server with a key treats calls without one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +109,7 @@ impl CallGuard {
             return Err(Status::permission_denied(format!("{who} may not call {path}")));
         }
         let keyless = Ok(GrpcCaller { has_key: false, role });
-        let is_export = path.starts_with(PUBLIC);
+        let is_export = otlp_method(path).is_some();
         if is_export && self.is_closed_to_exporters.load(Ordering::Relaxed) {
             // Members never export, so the patience for members without a key does not apply.
             if self.credentials.keys.is_none() || !request.headers().contains_key(KEY) {

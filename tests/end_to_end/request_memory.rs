@@ -10,6 +10,7 @@ use proto::connect::Connector;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tonic::Code;
+use tonic::codec::CompressionEncoding;
 
 use crate::harness::{ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 
@@ -73,13 +74,15 @@ fn growing_requests(address: &str) -> Vec<reqwest::RequestBuilder> {
     ]
 }
 
-async fn export(address: &str) -> Result<(), Code> {
+/// Makes gRPC calls that outgrow the pool: one as it is decoded, one as it arrives, and one as it is decompressed.
+async fn export(address: &str) -> [Code; 3] {
     let channel = Connector::default().channel(address).expect("an address");
-    MetricsServiceClient::new(channel)
-        .export(many_resources())
-        .await
-        .map(drop)
-        .map_err(|status| status.code())
+    let mut plain = MetricsServiceClient::new(channel);
+    let mut gzip = plain.clone().send_compressed(CompressionEncoding::Gzip);
+    let long =
+        ExportMetricsServiceRequest { resource_metrics: vec![ResourceMetrics::default(); POOL_BYTES / 2] };
+    [plain.export(many_resources()).await, plain.export(long.clone()).await, gzip.export(long).await]
+        .map(|answer| answer.map_or_else(|status| status.code(), |_| Code::Ok))
 }
 
 async fn write_and_read(api: &ApiClient) {
@@ -117,7 +120,10 @@ async fn large_requests_of_each_protocol_are_refused_until_there_is_memory() {
         assert!(answer.text().await.expect("a text").contains(FLAG), "case {case}");
         assert_eq!(metric(&api, "norn_request_memory_refusals_total").await, Ok(case + 1));
     }
-    assert_eq!(export(&grpc).await, Err(Code::Unavailable));
+    let postponed = r#"norn_push_requests_total{protocol="otlp",result="later"}"#;
+    let by_http = metric(&api, postponed).await.expect("they are counted");
+    assert_eq!(export(&grpc).await, [Code::Unavailable; 3]);
+    assert_eq!(metric(&api, postponed).await, Ok(by_http + 3));
     write_and_read(&api).await;
 
     drop(outside);
@@ -126,7 +132,7 @@ async fn large_requests_of_each_protocol_are_refused_until_there_is_memory() {
         let answer = request.send().await.expect("an answer");
         assert!(answer.status().is_success(), "case {case}: {:?}", answer.text().await);
     }
-    assert_eq!(export(&grpc).await, Ok(()));
+    assert_eq!(export(&grpc).await, [Code::Ok; 3]);
     until_held(&api, |bytes| bytes == 0).await;
 }
 

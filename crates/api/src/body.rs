@@ -57,6 +57,19 @@ pub fn request_memory(extensions: &Extensions) -> RequestMemory {
 /// # Errors
 /// Any [`BodyError`].
 pub async fn read_body(body: Body, bytes_max: usize, memory: &RequestMemory) -> Result<Bytes, BodyError> {
+    read_prefixed_body(body, |_| None, bytes_max, memory).await
+}
+
+/// Like [`read_body`], for a body whose first bytes announce its length: one that will be too large is refused at once.
+///
+/// # Errors
+/// Any [`BodyError`].
+pub async fn read_prefixed_body(
+    body: Body,
+    announced_bytes: fn(&[u8]) -> Option<usize>,
+    bytes_max: usize,
+    memory: &RequestMemory,
+) -> Result<Bytes, BodyError> {
     let read = async {
         let mut reserved = memory.growing();
         let mut bytes = Vec::new();
@@ -74,6 +87,9 @@ pub async fn read_body(body: Body, bytes_max: usize, memory: &RequestMemory) -> 
                 return Ok(chunk);
             }
             bytes.extend_from_slice(&chunk);
+            if announced_bytes(&bytes).is_some_and(|announced| announced > bytes_max) {
+                return Err(BodyError::TooLarge(bytes_max));
+            }
         }
         Ok(bytes.into())
     };

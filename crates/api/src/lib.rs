@@ -55,7 +55,7 @@ mod write;
 use std::sync::Arc;
 
 pub use self::otlp::OtlpReceiver;
-pub use body::{BodyError, read_body, request_memory};
+pub use body::{BodyError, read_body, read_prefixed_body, request_memory};
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;

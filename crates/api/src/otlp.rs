@@ -85,6 +85,11 @@ impl OtlpReceiver {
         self.receive(Box::new(decode), memory).await
     }
 
+    /// Counts a gRPC call whose message was not read.
+    pub fn count_unread(&self, error: &StorageError) {
+        self.intake.refuse(Protocol::Otlp, error);
+    }
+
     async fn receive(
         &self,
         decode: DecodeRequest,

@@ -15,14 +15,15 @@ use axum::http::{HeaderMap, HeaderValue, Request, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use model::ErrorKind;
 use otlp::wire::ExportMetricsServiceResponse;
 use proto::connect::MESSAGE_BYTES_MAX;
-use storage::{RequestMemory, RequestPool};
-use tonic::Status;
+use proto::guard::{OTLP_SERVICE, otlp_method};
+use storage::{RequestMemory, RequestPool, StorageError};
 use tonic::server::NamedService;
+use tonic::{Code, Status};
 use tower::Service;
 
-const EXPORT_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 /// Before a message, one byte says whether it is compressed, and four give its length.
 const PREFIX_BYTES: usize = 5;
 
@@ -40,7 +41,7 @@ struct EncodedMessage {
 }
 
 impl NamedService for OtlpService {
-    const NAME: &'static str = "opentelemetry.proto.collector.metrics.v1.MetricsService";
+    const NAME: &'static str = OTLP_SERVICE;
 }
 
 impl Service<Request<tonic::body::Body>> for OtlpService {
@@ -65,9 +66,18 @@ impl Service<Request<tonic::body::Body>> for OtlpService {
 
 impl OtlpService {
     async fn export(&self, request: Request<Body>) -> Result<ExportMetricsServiceResponse, Status> {
+        if otlp_method(request.uri().path()) != Some("Export") {
+            return Err(Status::unimplemented("unknown method: this service has only Export"));
+        }
         api::warn_of_tenant(|name| request.headers().contains_key(name));
         let memory = self.pool.request();
-        let message = read_message(request, &memory).await?;
+        let message = read_message(request, &memory).await.inspect_err(|status| {
+            let kind = match status.code() {
+                Code::Unavailable | Code::DeadlineExceeded => ErrorKind::Unavailable,
+                _ => ErrorKind::Invalid,
+            };
+            self.receiver.count_unread(&StorageError::new(kind, status.message()));
+        })?;
         let received = self.receiver.receive_grpc(message.bytes, message.is_gzip, &memory).await;
         received.map_err(|pushed| match pushed.fate {
             // Exporters retry on this status.
@@ -81,29 +91,29 @@ impl OtlpService {
 }
 
 async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<EncodedMessage, Status> {
-    if request.uri().path() != EXPORT_PATH {
-        return Err(Status::unimplemented("unknown method: this service has only Export"));
-    }
     let may_be_gzip = announces_gzip(request.headers())?;
-    let body = api::read_body(request.into_body(), PREFIX_BYTES + MESSAGE_BYTES_MAX, memory).await;
+    let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
+    let body = api::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
     let body = body.map_err(|error| match error {
         BodyError::TooLarge(_) => Status::out_of_range(error.to_string()),
         BodyError::Unreadable(reason) => Status::invalid_argument(reason),
         BodyError::Late => Status::deadline_exceeded(error.to_string()),
         BodyError::Memory(_) => Status::unavailable(error.to_string()),
     })?;
-    let is_gzip = match body.split_first_chunk::<PREFIX_BYTES>() {
-        Some((&[flag @ (0 | 1), ref length @ ..], rest))
-            if u32::from_be_bytes(*length) as usize == rest.len() =>
-        {
-            flag == 1
-        }
+    let is_gzip = match body.first() {
+        Some(&flag @ (0 | 1)) if announced_bytes(&body) == Some(body.len()) => flag == 1,
         _ => return Err(Status::internal("the call must consist of one whole gRPC message")),
     };
     if is_gzip && !may_be_gzip {
         return Err(Status::internal("the message is compressed, but grpc-encoding does not say how"));
     }
     Ok(EncodedMessage { bytes: body.slice(PREFIX_BYTES..), is_gzip })
+}
+
+/// Returns the length of a message with its prefix, once the prefix has arrived.
+fn announced_bytes(arrived: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = *arrived.first_chunk::<PREFIX_BYTES>()?;
+    Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize))
 }
 
 fn announces_gzip(headers: &HeaderMap) -> Result<bool, Status> {
@@ -123,17 +133,16 @@ fn respond(message: ExportMetricsServiceResponse) -> Response {
 #[cfg(test)]
 mod tests {
     use futures::{FutureExt as _, StreamExt as _, stream};
-    use tonic::Code;
 
     use super::*;
 
     async fn read(encoding: &str, body: Body, memory: RequestMemory) -> Result<EncodedMessage, Code> {
-        let request = Request::post(EXPORT_PATH).header("grpc-encoding", encoding).body(body).unwrap();
+        let request = Request::builder().header("grpc-encoding", encoding).body(body).unwrap();
         read_message(request, &memory).await.map_err(|status| status.code())
     }
 
-    fn stalled_after(bytes: usize) -> Body {
-        Body::from_stream(stream::iter([Ok::<_, Infallible>(vec![0; bytes])]).chain(stream::pending()))
+    fn stalled_after(bytes: Vec<u8>) -> Body {
+        Body::from_stream(stream::iter([Ok::<_, Infallible>(bytes)]).chain(stream::pending()))
     }
 
     #[tokio::test]
@@ -166,7 +175,7 @@ mod tests {
     #[tokio::test]
     async fn stalled_calls_hold_only_what_they_sent() {
         let pool = RequestPool::new(1000);
-        let start = |bytes| read("identity", stalled_after(bytes), pool.request()).boxed();
+        let start = |bytes| read("identity", stalled_after(vec![0; bytes]), pool.request()).boxed();
         let mut stalled: Vec<_> = [1; 100].into_iter().chain([2000]).map(start).collect();
         assert!(stalled.iter_mut().all(|call| call.now_or_never().is_none()));
         assert_eq!(pool.usage().pooled_bytes, 100);
@@ -174,9 +183,16 @@ mod tests {
         assert!(read("identity", "\0\0\0\0\x02hi".into(), pool.request()).await.is_ok());
     }
 
-    #[tokio::test]
-    async fn a_message_past_the_limit_is_refused_before_its_end() {
-        let body = stalled_after(PREFIX_BYTES + MESSAGE_BYTES_MAX + 1);
-        assert_eq!(read("identity", body, RequestMemory::default()).await, Err(Code::OutOfRange));
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_call_is_refused_at_once_if_too_large_and_otherwise_when_its_time_is_up() {
+        let prefix = |bytes: usize| [&[0][..], &(bytes as u32).to_be_bytes()].concat();
+        for (sent, expected) in [
+            (Vec::new(), Code::DeadlineExceeded),
+            (prefix(MESSAGE_BYTES_MAX), Code::DeadlineExceeded),
+            (prefix(MESSAGE_BYTES_MAX + 1), Code::OutOfRange),
+            (vec![0; PREFIX_BYTES + MESSAGE_BYTES_MAX + 1], Code::OutOfRange),
+        ] {
+            assert_eq!(read("identity", stalled_after(sent), RequestMemory::default()).await, Err(expected));
+        }
     }
 }
