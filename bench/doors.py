@@ -2,30 +2,36 @@
 """What closed doors cost: the same writes and queries to two small clusters, one open, one with TLS and users for HTTP and with certificates and
 a key between its processes.
 
-    bench/doors.py --promload PATH --norn PATH [--series 50000] [--minutes 10] [--repeat 10] [--rounds 8]
+    bench/doors.py --promload PATH --norn PATH [--series 100000] [--minutes 120] [--repeat 5] [--rounds 5] [--both-open]
 
-Each has three ingesters and a querier. The requests are those of beside.py and of the standard set of queries.py; the load generator speaks no
-TLS, so they are recorded from it first. They go to both clusters by turns over connections that stay open, so whatever else the machine does
-meets both alike. Two equal clusters differ by some percent, so each round starts a new pair. Processor time is that of all processes of
-a cluster. Everything runs on 127.0.0.1 and stops by itself. Needs Python 3 and openssl.
+Each has three ingesters, a querier and a gateway. The load is that of beside.py, and the queries are the standard set of queries.py. The clusters take
+short turns, so whatever else the machine does meets both alike. Two equal clusters differ by some percent, so each round starts a new pair.
+Latencies are the load generator's, and include its own encryption. Processor time is that of all processes of a cluster,
+with one handshake for each turn of a query.
+
+Everything runs on 127.0.0.1 and stops by itself. Needs Python 3, openssl, and a load generator that speaks TLS and reads SSL_CERT_FILE:
+build promload with `--features reqwest/rustls-tls-native-roots`.
 """
 
 import argparse
-import http.client
-import http.server
+import contextlib
+import json
 import os
+import select
+import signal
 import ssl
 import statistics
 import subprocess
 import sys
 import tempfile
-import threading
 import time
+import urllib.request
 
-from beside import cpu_seconds
+from beside import promload, settle
 from explosion import free_ports
+from queries import sets, start_of_load
 
-PROCESSES = ["ingester-0", "ingester-1", "ingester-2", "querier"]
+PROCESSES = ["ingester-0", "ingester-1", "ingester-2", "querier", "gateway"]
 QUERIER = PROCESSES.index("querier")
 PORTS = 3 * len(PROCESSES)
 # The user `me` with the password `secret`.
@@ -35,8 +41,9 @@ basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//Em
 """
 HEADERS = {"Authorization": "Basic bWU6c2VjcmV0"}
 FIRST_ANSWER_SECONDS_MAX = 120
-ROWS = ["writes: median latency, ms", "less the client's own work", "processor time, s",
-        "queries: sum of median latencies, ms", "less the client's own work", "processor time, s"]
+# Long enough that few requests are in flight at the end of a turn: their latency includes the pause.
+WRITE_TURN_SECONDS = 1
+TURNS_PER_QUERY = 10
 
 
 def openssl(directory, *words):
@@ -55,17 +62,16 @@ def certificates(directory):
 
 
 class Cluster:
-    """Three ingesters and a querier, open or closed."""
+    """Three ingesters, a querier and a gateway, open or closed."""
 
     def __init__(self, norn, directory, first, is_closed, shards=3):
-        self.first, self.is_closed, self.processes, self.connections = first, is_closed, [], {}
-        self.context = ssl.create_default_context(cafile=f"{directory}/ca.pem") if is_closed else None
+        self.first, self.is_closed, self.processes = first, is_closed, []
         ingesters = ", ".join(f"{{name: ingester-{at}, address: '127.0.0.1:{first + 2 * at}'}}" for at in range(3))
         tls = f"key_file: {directory}/key, tls: {{cert_file: {directory}/own.pem, key_file: {directory}/own.key, ca_file: {directory}/ca.pem}}, "
         for at, name in enumerate(PROCESSES):
-            home = f"{directory}/{'closed' if is_closed else 'open'}/{name}"
+            home = f"{directory}/{first}/{name}"
             os.makedirs(home)
-            otlp = "" if name == "querier" else f", otlp_listen_address: '127.0.0.1:{first + 2 * len(PROCESSES) + at}'"
+            otlp = "" if at >= QUERIER else f", otlp_listen_address: '127.0.0.1:{first + 2 * len(PROCESSES) + at}'"
             config = f"""
 norn:
   cluster: {{name: local, {tls if is_closed else ''}shards: {shards}, ingesters: [{ingesters}]}}
@@ -79,26 +85,24 @@ norn:
             log = open(f"{home}/log", "w")
             self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
 
-    def ask(self, process, method, path, body=None, headers={}):
-        """Sends one request over the process's connection; returns status, answer, and the seconds in all and of the client's own work."""
-        port = self.first + 2 * process + 1
-        if process not in self.connections:
-            self.connections[process] = (http.client.HTTPSConnection("127.0.0.1", port, context=self.context) if self.is_closed
-                                         else http.client.HTTPConnection("127.0.0.1", port))
-        connection, began, worked = self.connections[process], time.perf_counter(), time.thread_time()
-        try:
-            connection.request(method, path, body, {**headers, **HEADERS})
-            answer = connection.getresponse()
-            return answer.status, answer.read(), (time.perf_counter() - began, time.thread_time() - worked)
-        except OSError as error:
-            connection.close()
-            return 0, str(error).encode(), (0, 0)
+    def url(self, process, user="me:secret@"):
+        return f"{f'https://{user}' if self.is_closed else 'http://'}127.0.0.1:{self.first + 2 * process + 1}"
 
-    def is_answering(self):
-        return self.ask(QUERIER, "GET", "/api/v1/query?query=up")
+    def wait_for_answer(self):
+        request = urllib.request.Request(self.url(QUERIER, user="") + "/api/v1/query?query=up", headers=HEADERS)
+        end = time.time() + FIRST_ANSWER_SECONDS_MAX
+        while all(process.poll() is None for process in self.processes):
+            try:
+                return urllib.request.urlopen(request, timeout=FIRST_ANSWER_SECONDS_MAX, context=ssl.create_default_context()).close()
+            except OSError as error:
+                if time.time() > end:
+                    sys.exit(f"{request.full_url}: {error}")
+            time.sleep(0.2)
+        sys.exit("a process ended at its start")
 
     def cpu(self):
-        return sum(cpu_seconds(process.pid) for process in self.processes)
+        # The clock that clock_getcpuclockid(3) gives on Linux. The ticks of /proc are too coarse for a turn.
+        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self.processes)
 
     def stop(self):
         for process in self.processes:
@@ -107,106 +111,111 @@ norn:
             process.wait(60)
 
 
-def until_answered(cluster, what, ask):
-    end = time.time() + FIRST_ANSWER_SECONDS_MAX
-    while time.time() < end:
-        status, text, _ = ask()
-        if 200 <= status < 300:
-            return
-        if any(process.poll() is not None for process in cluster.processes):
-            sys.exit("a process ended at its start")
-        time.sleep(0.2)
-    sys.exit(f"{what} of the {'closed' if cluster.is_closed else 'open'} cluster: {status} {text[:300]}")
+def run_by_turns(commands):
+    """Lets one of the load generators run at a time. Returns for each its report, and the seconds of its turns."""
+    seconds = {}
+    try:
+        for command in commands:
+            process = subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE)
+            process.send_signal(signal.SIGSTOP)
+            seconds[process] = 0
+        while running := [process for process in seconds if process.poll() is None]:
+            for process in running:
+                began = time.perf_counter()
+                process.send_signal(signal.SIGCONT)
+                if select.select([process.stdout], [], [], WRITE_TURN_SECONDS)[0] and process.wait() != 0:
+                    sys.exit(f"not all samples were taken: {process.stdout.read().decode()}")
+                process.send_signal(signal.SIGSTOP)
+                seconds[process] += time.perf_counter() - began
+        return [(json.load(process.stdout), own) for process, own in seconds.items()]
+    finally:
+        for process in seconds:
+            process.kill()
 
 
-def record(args, answer, command, path, *words):
-    """Returns the requests that the load generator sends, as method, path, body and headers; `answer` gives each its response."""
-    requests = []
-
-    class Recorder(http.server.BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-
-        def do_GET(self):
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            requests.append((self.command, self.path, body, {name: value for name, value in self.headers.items() if name.lower() != "host"}))
-            text = answer(*requests[-1])
-            self.send_response(200)
-            self.send_header("Content-Length", len(text))
-            self.end_headers()
-            self.wfile.write(text)
-
-        do_POST = do_GET
-
-        def log_message(self, *_):
-            pass
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        url = f"http://127.0.0.1:{server.server_port}{path}"
-        subprocess.run([args.promload, command, "--url", url, *map(str, words)], capture_output=True)
-        server.shutdown()
-    return requests or sys.exit(f"promload {command} sent nothing")
+def measure_writes(args, clusters, start):
+    """Returns rows with a figure for each cluster."""
+    load = [args.promload, "ingest", "--series", args.series, "--start", start, "--duration", f"{args.minutes}m"]
+    before = [cluster.cpu() for cluster in clusters]
+    runs = run_by_turns(load + [f"--url={cluster.url(at)}/api/v1/write" for at in range(QUERIER)] for cluster in clusters)
+    used = [cluster.cpu() - earlier for cluster, earlier in zip(clusters, before)]
+    return {
+        "writes: time for all, s": [seconds for _, seconds in runs],
+        "writes: median latency, ms": [report["latency_ms"]["p50"] for report, _ in runs],
+        "writes: processor time, s": used,
+    }
 
 
-def compare(clusters, requests, group):
-    """Sends each request to both by turns. Returns for each cluster the median latency in ms, summed over groups of so many requests;
-    the same less the client's work; and the cluster's processor time in seconds."""
-    before, times = [cluster.cpu() for cluster in clusters], [[], []]
-    for turn, request in enumerate(requests):
-        # Who comes first changes, since the second one finds warm caches.
-        for at in (0, 1) if turn % 2 else (1, 0):
-            status, text, (seconds, worked) = clusters[at].ask(*request)
-            if not 200 <= status < 300:
-                sys.exit(f"{status} {text[:300]}")
-            times[at].append((seconds * 1000, (seconds - worked) * 1000))
-    medians = lambda column: sum(statistics.median(column[at:at + group]) for at in range(0, len(column), group))
-    return [[*map(medians, zip(*own)), cluster.cpu() - start] for cluster, own, start in zip(clusters, times, before)]
+def ask(args, cluster, end, file):
+    """Returns the load generator's row for one turn of a query, with the cluster's processor time."""
+    before = cluster.cpu()
+    code, report = promload(args, "query", "--url", cluster.url(QUERIER), "--file", file, "--at", end, "--repeat", args.repeat,
+                            "--param", "nocache=1")
+    if code != 0:
+        sys.exit(f"a query failed: {report}")
+    return report["queries"][0] | {"cpu_seconds": cluster.cpu() - before}
 
 
-def measure(args, clusters, start, writes):
-    """Returns for each of ROWS the figures of the open cluster and of the closed one."""
-    for cluster in clusters:
-        until_answered(cluster, "the first write", lambda: cluster.ask(0, *writes[0]))
-        until_answered(cluster, "the first query", cluster.is_answering)
-    written = compare(clusters, [(turn % QUERIER, *request) for turn, request in enumerate(writes)], len(writes))
-    # Both answer, so that both have filled their caches before they are timed.
-    answer = lambda *request: [cluster.ask(QUERIER, *request) for cluster in clusters][0][1]
-    queries = record(args, answer, "query", "", "--at", start + args.minutes * 60, "--repeat", 1, "--param", "nocache=1")
-    queries = {request[:3]: request for request in queries}.values()
-    asked = compare(clusters, [(QUERIER, *request) for request in queries for _ in range(args.repeat)], args.repeat)
-    return [*zip(*written), *zip(*asked)]
+def measure_queries(args, clusters, end, directory):
+    """Returns rows with a figure for each cluster."""
+    latencies, used, file = {}, [0, 0], f"{directory}/query.tsv"
+    for line in dict(sets(args))["standard"]:
+        with open(file, "w") as out:
+            out.write(line + "\n")
+        # This also fills the caches of both before they are timed.
+        one, other = (ask(args, cluster, end, file) for cluster in clusters)
+        if any(one[key] != other[key] for key in ["series", "points"]):
+            sys.exit(f"the answers differ: {one} {other}")
+        turns = [[], []]
+        for turn in range(TURNS_PER_QUERY):
+            for at in (0, 1) if turn % 2 else (1, 0):
+                row = ask(args, clusters[at], end, file)
+                turns[at].append(row["p50_ms"])
+                used[at] += row["cpu_seconds"]
+        latencies[f"`{one['name']}`, ms"] = list(map(statistics.median, turns))
+    return {"queries: sum of median latencies, ms": list(map(sum, zip(*latencies.values()))), "queries: processor time, s": used} | latencies
 
 
-def one_round(args, start, writes):
-    with tempfile.TemporaryDirectory() as directory:
+def one_round(args):
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
         certificates(directory)
+        os.environ.pop("SSL_CERT_DIR", None)
+        os.environ["SSL_CERT_FILE"] = f"{directory}/ca.pem"
         open(f"{directory}/web.yml", "w").write(WEB)
         open(f"{directory}/key", "w").write(subprocess.run([args.norn, "key"], check=True, capture_output=True, text=True).stdout)
-        first = free_ports(2 * PORTS)
-        clusters = [Cluster(args.norn, directory, first + at * PORTS, is_closed) for at, is_closed in enumerate([False, True])]
-        try:
-            return measure(args, clusters, start, writes)
-        finally:
-            for cluster in clusters:
-                cluster.stop()
+        first, clusters, start = free_ports(2 * PORTS), [], start_of_load(args.minutes)
+        for at, is_closed in enumerate([False, not args.both_open]):
+            clusters.append(Cluster(args.norn, directory, first + at * PORTS, is_closed))
+            running.callback(clusters[-1].stop)
+        for cluster in clusters:
+            cluster.wait_for_answer()
+        written = measure_writes(args, clusters, start)
+        for process in clusters[0].processes + clusters[1].processes:
+            settle(process.pid)
+        return written | measure_queries(args, clusters, start + args.minutes * 60, directory)
+
+
+def print_table(rounds):
+    print(f"| mean of {len(rounds)} pairs | open | closed | more, % | standard error | least and most of a pair |\n" + "|---" * 6 + "|")
+    for name in rounds[0]:
+        pairs = [rows[name] for rows in rounds]
+        means = " | ".join(f"{statistics.mean(column):.2f}" for column in zip(*pairs))
+        more = [100 * (closed / opened - 1) for opened, closed in pairs]
+        error = f"{statistics.stdev(more) / len(more) ** 0.5:.1f}" if len(more) > 1 else ""
+        print(f"| {name} | {means} | {statistics.mean(more):.1f} | {error} | {min(more):.1f} to {max(more):.1f} |")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--norn", required=True)
     parser.add_argument("--promload", required=True)
-    for name, default in [("series", 50_000), ("minutes", 10), ("repeat", 10), ("rounds", 8)]:
+    for name, default in [("series", 100_000), ("minutes", 120), ("repeat", 5), ("rounds", 5)]:
         parser.add_argument(f"--{name}", type=int, default=default)
+    parser.add_argument("--match", default="", help="only queries whose name contains this")
+    parser.add_argument("--both-open", action="store_true", help="leave the second cluster open too, to see the error of the method")
+    parser.set_defaults(set=["standard"])
     args = parser.parse_args()
-    start = int(time.time()) // 60 * 60 - args.minutes * 60
-    writes = record(args, lambda *_: b"", "ingest", "/api/v1/write", "--series", args.series, "--start", start,
-                    "--duration", f"{args.minutes}m", "--concurrency", 1)
-    rounds = [one_round(args, start, writes) for _ in range(args.rounds)]
-    print(f"| mean of {args.rounds} rounds | open | closed | more | least and most of a round |\n|---|---|---|---|---|")
-    for name, pairs in zip(ROWS, zip(*rounds)):
-        is_open, is_closed = map(statistics.mean, zip(*pairs))
-        more = [100 * (closed / opened - 1) for opened, closed in pairs]
-        print(f"| {name} | {is_open:.2f} | {is_closed:.2f} | {100 * (is_closed / is_open - 1):.1f} % | {min(more):.0f} to {max(more):.0f} % |")
+    print_table([one_round(args) for _ in range(args.rounds)])
 
 
 if __name__ == "__main__":

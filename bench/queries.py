@@ -81,16 +81,19 @@ class Server:
             out.write("5")
 
 
+def start_of_load(minutes):
+    # Half an hour behind a border, the window before it becomes a block.
+    border = (int(time.time()) - END_MINUTES * 60) // WINDOW_SECONDS * WINDOW_SECONDS
+    return border + (END_MINUTES - minutes) * 60
+
+
 def load(args, name, data):
     """Ingests the samples, unless the directory has them; returns their end."""
     meta_path = os.path.join(args.data, "load.json")
     if os.path.exists(meta_path):
         meta = json.load(open(meta_path))
     else:
-        # Half an hour behind a border, the window before it becomes a block.
-        border = (int(time.time()) - END_MINUTES * 60) // WINDOW_SECONDS * WINDOW_SECONDS
-        start = border + (END_MINUTES - args.minutes) * 60
-        meta = {"start": start, "series": args.series, "minutes": args.minutes}
+        meta = {"start": start_of_load(args.minutes), "series": args.series, "minutes": args.minutes}
         json.dump(meta, open(meta_path, "w"))
     if (meta["series"], meta["minutes"]) != (args.series, args.minutes):
         sys.exit(f"{args.data} holds {meta}; take another directory for another load")

@@ -18,7 +18,7 @@ import tempfile
 import time
 
 from beside import promload
-from doors import PORTS, QUERIER, Cluster, until_answered
+from doors import PORTS, QUERIER, Cluster
 from explosion import free_ports, get
 
 # Until each ingester has seen each series, and need not send its labels any more.
@@ -38,7 +38,7 @@ def network_bytes(first):
 
 def log_bytes(directory):
     """Returns how far the log of one ingester is written. Segments begin as zeros; the load must end before one is used again."""
-    segments = sorted(glob.glob(f"{directory}/open/ingester-0/**/*.wal", recursive=True))
+    segments = sorted(glob.glob(f"{directory}/*/ingester-0/**/*.wal", recursive=True))
     if not segments[0].endswith("0001.wal"):
         sys.exit("the log was cut: take fewer series or minutes")
     return sum(len(open(segment, "rb").read().rstrip(b"\0")) for segment in segments)
@@ -66,7 +66,7 @@ def measure(args, norn, shards):
     with tempfile.TemporaryDirectory(prefix="norn-bench-") as directory:
         cluster = Cluster(norn, directory, first, False, shards)
         try:
-            until_answered(cluster, "the first query", cluster.is_answering)
+            cluster.wait_for_answer()
             start = int(time.time()) // 60 * 60 - (args.minutes + WARM_MINUTES) * 60
             ingest(args, receivers(first, shards), start, WARM_MINUTES)
             before = network_bytes(first), log_bytes(directory), cluster.cpu() * 1e6
