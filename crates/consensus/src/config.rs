@@ -90,6 +90,9 @@ impl HostConfig {
             // A restarted leader that resumed its term could assign lost indices to other commands: openraft 0.10 sends
             // entries before they are on its own disk. Acknowledged commands would be lost.
             enable_leader_restore: Some(false),
+            // A node may delete its replica just after the leader added it again. The next one starts empty, and would get no
+            // entries while this leader lasts. `pipeline` keeps openraft from refilling any other follower that lost entries.
+            allow_log_reversion: Some(true),
             // A leader that can send but not receive pauses its messages, so that another one can be elected.
             quorum_loss_probe_interval: Some(election_max * 5 / 2),
             backoff: format!("{retry_first}ms {}ms ...{retry_max}ms", (retry_first * 2).min(retry_max)),
@@ -121,7 +124,6 @@ mod tests {
         let config = HostConfig::new(NodeId(1), "unused").raft().unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
-        assert_eq!(config.allow_log_reversion, None);
         assert_eq!(config.backoff, "200ms 400ms ...5000ms");
     }
 

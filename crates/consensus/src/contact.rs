@@ -142,6 +142,11 @@ impl FollowerReports {
         Some(LeaderConfirmation { unconfirmed_us: micros(confirmed.elapsed()), committed: committed.index })
     }
 
+    /// Returns the index of the last entry that a node has confirmed to this leader.
+    pub(crate) fn matched_index(&self, node: u64) -> Option<u64> {
+        self.metrics.get()?.borrow_watched().replication.as_ref()?.get(&node)?.map(|id| id.index)
+    }
+
     /// Returns the current wall clocks of these nodes, as far as known.
     pub(crate) fn wall_clocks(&self, nodes: impl Iterator<Item = u64>) -> Vec<TimestampMs> {
         let newest = self.newest.lock();

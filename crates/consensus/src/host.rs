@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{NodeId, TimestampMs};
 use openraft::raft::VoteRequest;
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, Raft, Snapshot};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -38,7 +39,7 @@ use crate::runtime::RaftRuntime;
 use crate::send::{SnapshotRateLimit, SnapshotReceivers};
 use crate::snapshot;
 use crate::store::LogStore;
-use crate::types::{TypeConfig, from_wal_id};
+use crate::types::{TypeConfig, from_wal_id, from_wal_vote};
 use crate::wire::{self, SnapshotPart, SnapshotReply};
 
 /// Directory of the log on the host's disk.
@@ -173,8 +174,11 @@ impl RaftHost {
             snapshot_receivers: Arc::clone(&snapshot_receivers),
             follower_reports: Arc::clone(&follower_reports),
         };
-        let store = LogStore::new(Arc::clone(&self.wal), log.clone());
+        let mut store = LogStore::new(Arc::clone(&self.wal), log.clone());
         let stopped = |reason: String| ConsensusError::Stopped { group: id, reason };
+        if let Some(vote) = promises.missing_vote(&log.state()) {
+            store.save_vote(&from_wal_vote(vote)).await.map_err(|error| stopped(error.to_string()))?;
+        }
         let is_fresh = initial.contains(&self.config.node)
             && store.found(initial).await.map_err(|error| stopped(error.to_string()))?;
         let config = Arc::clone(&self.raft_config);
@@ -331,8 +335,8 @@ impl RaftHost {
 
     /// Stops a group and durably deletes its log and snapshots here. It can be started again as a new replica.
     ///
-    /// Only for a node that no longer votes in the group, since the votes it gave are lost. Does nothing for a group
-    /// without data here.
+    /// Meant for a node that has left the group: the next replica votes only once it has all that this one had. Does
+    /// nothing for a group without data here.
     ///
     /// # Errors
     /// [`ConsensusError::Log`], [`ConsensusError::Snapshot`]: call again to finish.

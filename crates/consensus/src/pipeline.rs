@@ -29,7 +29,7 @@ use crate::error::ConsensusError;
 use crate::group::RunningGroup;
 use crate::network::{GroupNetwork, PeerClient, RpcResult};
 use crate::runtime::RaftRuntime;
-use crate::types::{RaftVote, TypeConfig};
+use crate::types::{LogId, RaftVote, TypeConfig};
 use crate::wire;
 
 /// Maximum number of unanswered messages. Two hide the follower's disk sync, the others the network latency.
@@ -147,13 +147,23 @@ impl PeerClient {
             let ended = Unreachable::from_string("stream ended before all messages were answered");
             return sent.map(|_| (Err(RPCError::Unreachable(ended)), None));
         };
-        let answer = match answer {
+        let answer: RpcResult<((StreamAppendResult<TypeConfig>, _), _)> = match answer {
             Ok(body) => {
                 wire::decode(&body).map_err(|reason| RPCError::Unreachable(Unreachable::from_string(reason)))
             }
             Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),
         };
         match answer {
+            // A follower that lost entries may have lost its vote too, and would give a replaced leader a majority.
+            Ok(((Err(StreamAppendError::Conflict(missing)), _), rest))
+                if rest != wire::RECREATED && self.has_confirmed(&missing) =>
+            {
+                let lost = Unreachable::from_string(format!(
+                    "node {} lacks entry {}, which it had confirmed; if this lasts, check its disk",
+                    self.target, missing.index
+                ));
+                Some((Err(RPCError::Unreachable(lost)), None))
+            }
             Ok(((answer, report), _)) => {
                 self.network.follower_reports.record_report(self.target.0, report);
                 if let Some(sent) = sent.filter(|_| !matches!(answer, Err(StreamAppendError::HigherVote(_))))
@@ -164,6 +174,10 @@ impl PeerClient {
             }
             Err(error) => Some((Err(error), None)),
         }
+    }
+
+    fn has_confirmed(&self, entry: &LogId) -> bool {
+        self.network.follower_reports.matched_index(self.target.0) >= Some(entry.index)
     }
 
     fn overdue(&self) -> RPCError<TypeConfig> {
@@ -219,7 +233,9 @@ pub(crate) fn answer(
         if answer.is_ok() {
             running.contact.accepted();
         }
-        Ok(wire::encode(&(answer, running.contact.report(health.health() == WalHealth::DiskFull))))
+        let rest = if running.promises.is_empty() { &[] } else { wire::RECREATED };
+        let report = running.contact.report(health.health() == WalHealth::DiskFull);
+        Ok(wire::encode_with_rest(&(answer, report), rest))
     });
     // A refused message is reported after the responses to all earlier ones.
     let last =

@@ -5,12 +5,15 @@
 //! entries that a majority had. So a small file beside the snapshots keeps the end of the deleted log and the last term
 //! in which the replica voted. Until the new log reaches that end, the replica neither votes nor starts an election; in
 //! terms up to that one it never votes.
+//!
+//! A leader that missed its own replacement counts on the node too. So the new replica starts with a vote that is at least
+//! as high as the deleted one's, and rejects the same leaders.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 use wal::disk::Disk;
-use wal::{GroupLog, LogState};
+use wal::{GroupLog, LogState, SavedVote};
 
 /// Name of the file.
 pub(crate) const FILE: &str = "promises";
@@ -22,7 +25,7 @@ const BYTES_MAX: u64 = 64;
 /// The promises to keep in one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct VotePromises {
-    /// Last term in which the deleted replica voted.
+    /// The deleted replica voted in no later term.
     term: u64,
     /// Last entry of the deleted replica: term, node and index.
     last: Option<(u64, u64, u64)>,
@@ -32,7 +35,26 @@ impl VotePromises {
     /// Returns the promises of a log that is about to be deleted, including those it still had to keep.
     pub(crate) fn of(state: &LogState, earlier: Self) -> Self {
         let term = state.vote.map_or(0, |vote| vote.term).max(earlier.term);
-        Self { term, last: state.last.map(|id| (id.term, id.node, id.index)).max(earlier.last) }
+        let last = state.last.map(|id| (id.term, id.node, id.index)).max(earlier.last);
+        let promises = Self { term, last };
+        // Votes of one term are ordered by node, and the file names only the node of the last entry.
+        let is_covered = state.vote.is_none_or(|vote| rank(vote) <= rank(promises.lowest_vote()));
+        Self { term: term + u64::from(!is_covered), last }
+    }
+
+    /// Returns the vote that a log must save before its replica answers any leader.
+    pub(crate) fn missing_vote(&self, state: &LogState) -> Option<SavedVote> {
+        Some(self.lowest_vote()).filter(|lowest| rank(*lowest) > state.vote.map(rank).unwrap_or_default())
+    }
+
+    fn lowest_vote(&self) -> SavedVote {
+        let (term, node, _) = self.last.unwrap_or_default().max((self.term, 0, 0));
+        SavedVote { term, node, committed: false }
+    }
+
+    /// Returns whether no deleted replica has promised anything.
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 
     /// Returns whether a log has everything promised: its replica may start elections.
@@ -42,7 +64,7 @@ impl VotePromises {
 
     /// Returns whether the replica may vote in a term.
     pub(crate) fn allow_vote(&self, log: &GroupLog, term: u64) -> bool {
-        *self == Self::default() || (term > self.term && self.are_kept_by(log))
+        self.is_empty() || (term > self.term && self.are_kept_by(log))
     }
 
     /// Reads the file of a group; without a file there are no promises.
@@ -80,12 +102,31 @@ impl VotePromises {
     }
 }
 
+fn rank(vote: SavedVote) -> (u64, u64) {
+    (vote.term, vote.node)
+}
+
 #[cfg(test)]
 mod tests {
+    use wal::LogId;
     use wal::memory::MemoryDisk;
-    use wal::{LogId, SavedVote};
 
     use super::*;
+
+    #[test]
+    fn the_next_replica_starts_with_no_lower_vote() {
+        let last = Some(LogId { term: 5, node: 2, index: 90 });
+        let empty = LogState::default();
+        assert_eq!(VotePromises::default().missing_vote(&empty), None);
+        for ((term, node), expected) in [((5, 2), (5, 2)), ((5, 3), (6, 0)), ((7, 1), (8, 0))] {
+            let deleted = LogState { vote: Some(SavedVote { term, node, committed: true }), last, ..empty };
+            let promises = VotePromises::of(&deleted, VotePromises::default());
+            let next = LogState { vote: promises.missing_vote(&empty), ..empty };
+            assert_eq!(next.vote.map(rank), Some(expected));
+            assert_eq!(promises.missing_vote(&next), None);
+            assert_eq!(VotePromises::of(&next, promises), promises);
+        }
+    }
 
     #[test]
     fn promises_are_remembered_and_only_grow() {

@@ -119,7 +119,7 @@ impl PeerClient {
         let mut repeats = 0;
         loop {
             self.network.snapshot_receivers.note(self.target, index);
-            let body = self.encode_part(vote, file, place).await;
+            let body = self.encode_with_rest(vote, file, place).await;
             let body = body.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
             self.network.snapshot_rate.wait(body.len()).await;
             let timeout = self.network.snapshot_timeout;
@@ -142,7 +142,7 @@ impl PeerClient {
         }
     }
 
-    async fn encode_part(
+    async fn encode_with_rest(
         &self,
         vote: RaftVote,
         file: &SnapshotFile,
@@ -152,7 +152,7 @@ impl PeerClient {
         let encode = move || {
             let data = place.map_or(Ok(Vec::new()), |place| file.read_part(place))?;
             let part = SnapshotPart { vote, snapshot: file.id(), place, crc: crc32c::crc32c(&data) };
-            Ok(wire::encode_part(&part, &data))
+            Ok(wire::encode_with_rest(&part, &data))
         };
         self.network.execution.blocking(encode).await.flatten()
     }

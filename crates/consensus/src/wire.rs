@@ -4,7 +4,8 @@
 //! message = head_bytes u32 (little-endian), head (postcard), rest
 //! ```
 //! The rest of an append message is the payloads of its entries, as they are in the log; the rest of a snapshot message
-//! is a part of one of its files. Neither is copied on decoding. Other messages have no rest.
+//! is a part of one of its files. Neither is copied on decoding. The rest of a response in a stream may be
+//! [`RECREATED`]. Other messages have no rest.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::raft::AppendEntriesRequest;
@@ -21,6 +22,9 @@ pub(crate) const APPEND: u32 = 3;
 pub(crate) const SNAPSHOT: u32 = 4;
 pub(crate) const TRANSFER_LEADER: u32 = 5;
 pub(crate) const READ_INDEX: u32 = 6;
+
+/// Says that the follower replaces a deleted replica and keeps its promises. Release 0.1.0 ignores it, and never sends it.
+pub(crate) const RECREATED: &[u8] = &[1];
 
 const LENGTH_BYTES: usize = 4;
 
@@ -145,9 +149,9 @@ pub(crate) fn decode_append(
     Ok((AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }, head.leader_report))
 }
 
-/// Encodes a message with a part of a snapshot.
-pub(crate) fn encode_part(part: &SnapshotPart, data: &[u8]) -> Bytes {
-    encode_with(part, data.len(), |out| out.put_slice(data))
+/// Encodes a message with a rest.
+pub(crate) fn encode_with_rest(head: &impl Serialize, rest: &[u8]) -> Bytes {
+    encode_with(head, rest.len(), |out| out.put_slice(rest))
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::support::{GROUP, SeededRandom, TestCluster};
-use bytes::Bytes;
+use crate::support::{SeededRandom, TestCluster};
 use consensus::NodeId;
 use tokio::time::Instant;
 use wal::disk::Disk;
@@ -57,7 +56,7 @@ async fn schedule(seed: u64) -> u64 {
 }
 
 /// Runs on one thread with paused time. Panics if it takes more than five virtual minutes.
-fn in_virtual_time<T>(what: impl Future<Output = T>) -> T {
+pub(crate) fn in_virtual_time<T>(what: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let limited = async { tokio::time::timeout(Duration::from_secs(300), what).await };
     runtime.unwrap().block_on(limited).expect("it ends")
@@ -152,43 +151,6 @@ async fn founded_without_the_first(seed: u64) {
 #[test]
 fn a_group_begins_without_the_one_that_was_first() {
     (0..40).for_each(|seed| in_virtual_time(founded_without_the_first(seed)));
-}
-
-/// Two of five voters miss that a third one left. It deletes its replica and is recreated: with its vote the two would
-/// have a majority of the five they know, and lead without the entries acknowledged meanwhile.
-#[test]
-fn a_replica_that_began_anew_does_not_vote_away_what_it_had() {
-    in_virtual_time(async {
-        let mut cluster = TestCluster::simulate(5, 11).await;
-        cluster.propose("before").await;
-        let leader = cluster.leader().await;
-        let followers: Vec<u64> = (1..=5).filter(|node| *node != leader).collect();
-        let [stays, leaves, misses, misses_too] = followers[..] else { panic!("there are five") };
-        cluster.isolate(misses);
-        cluster.isolate(misses_too);
-        let groups = cluster.groups();
-        groups[&leader].propose("acknowledged".into()).await.unwrap();
-        let voters = BTreeSet::from([NodeId(leader), NodeId(stays)]);
-        groups[&leader].change_members(&voters, &groups[&leader].members()).await.unwrap();
-        cluster.nodes[&leaves].host.destroy_group(GROUP).await.unwrap();
-        cluster.start_group(leaves, &BTreeSet::new()).await;
-        cluster.heal();
-        cluster.isolate(leader);
-        cluster.isolate(stays);
-        tokio::time::sleep(Duration::from_secs(30)).await;
-        let groups = cluster.groups();
-        for node in [leaves, misses, misses_too] {
-            assert!(!groups[&node].is_leader(), "node {node} leads without what was acknowledged");
-        }
-        cluster.heal();
-        cluster.propose("after").await;
-        let has = |state: &Vec<(u64, Bytes)>, command: &str| {
-            state.iter().any(|(_, applied)| applied == command.as_bytes())
-        };
-        let ledger = &mut cluster.nodes.get_mut(&stays).unwrap().ledger;
-        let state = ledger.wait_for(|state| has(state, "after")).await.unwrap();
-        assert!(has(&state, "acknowledged"));
-    });
 }
 
 /// Reads on all replicas while nodes are isolated, slow or killed: none may lack what its barrier or staleness
