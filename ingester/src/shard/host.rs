@@ -144,15 +144,18 @@ impl ShardHost {
         };
         let mut foreign = self.host.stored_groups();
         foreign.retain(|group| is_foreign(state, group));
-        if foreign.is_empty() || state.shard_map.shards.is_empty() {
+        if state.shard_map.shards.is_empty() {
             return true;
         }
-        if let Err(error) = self.control.read_barrier().await {
-            debug!(%error, "replicas are placed elsewhere; they stay until the control group says so again");
-            return false;
-        }
-        let state = self.feed.state();
-        for group in foreign.into_iter().filter(|group| is_foreign(&state, group)) {
+        for group in foreign {
+            // Asked for each: a deletion can take long enough for the next shard to be placed here again.
+            if let Err(error) = self.control.read_barrier().await {
+                debug!(%error, "replicas are placed elsewhere; they stay until the control group says so again");
+                return false;
+            }
+            if !is_foreign(&self.feed.state(), &group) {
+                continue;
+            }
             let replica = self.shards.replicas.write().remove(&ShardId(group.0));
             if let Some(replica) = replica {
                 replica.end().await;
