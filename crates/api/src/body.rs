@@ -55,7 +55,7 @@ pub fn request_memory(extensions: &Extensions) -> RequestMemory {
 /// Reads a whole body. Only bytes that have arrived are reserved, so a sender that stalls keeps nobody waiting.
 ///
 /// # Errors
-/// Any [`BodyError`].
+/// If the body has more than `bytes_max` bytes, breaks off or takes too long, or other requests hold the memory.
 pub async fn read_body(body: Body, bytes_max: usize, memory: &RequestMemory) -> Result<Bytes, BodyError> {
     read_prefixed_body(body, |_| None, bytes_max, memory).await
 }
@@ -63,7 +63,7 @@ pub async fn read_body(body: Body, bytes_max: usize, memory: &RequestMemory) -> 
 /// Like [`read_body`], for a body whose first bytes announce its length: one that will be too large is refused at once.
 ///
 /// # Errors
-/// Any [`BodyError`].
+/// If the body has more than `bytes_max` bytes, breaks off or takes too long, or other requests hold the memory.
 pub async fn read_prefixed_body(
     body: Body,
     announced_bytes: fn(&[u8]) -> Option<usize>,

@@ -42,7 +42,7 @@ impl BlockingLimit {
     /// Waits for its turn, and runs work as [`blocking`] does.
     ///
     /// # Errors
-    /// As [`blocking`].
+    /// If the work panicked on another thread.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -75,7 +75,7 @@ impl WorkSize {
     /// Runs small work in place, and large work as [`blocking`] does.
     ///
     /// # Errors
-    /// As [`blocking`].
+    /// If the work panicked on another thread.
     pub async fn run<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,
