@@ -4,11 +4,15 @@
 //! test where possible.
 
 /// Seed and the bug it found.
-pub(crate) const NAMED: [(u64, &str); 8] = [
+pub(crate) const NAMED: [(u64, &str); 9] = [
     (1, "a group that stopped kept the host of shards spinning, and the process from ending"),
     (2, "the same, with another disk"),
     (1001, "the control group was given two voters, one of them away, and never had a leader again"),
     (153_723_753, "a leader left by way of an unfinished change of voters, and panicked"),
+    (
+        997_236_633,
+        "a replaced leader read entries for its followers after its log was shortened, and panicked",
+    ),
     (1_145_310_530, "a refused raise of the level stayed in the log, and an older ingester was admitted"),
     (
         2_373_003_041,

@@ -167,6 +167,7 @@ impl RaftHost {
             transport: Arc::clone(&self.transport),
             group: id,
             me: self.config.node,
+            log: log.clone(),
             append_timeout: self.config.append_timeout,
             snapshot_timeout: self.config.snapshot_timeout,
             execution,

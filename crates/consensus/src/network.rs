@@ -21,7 +21,7 @@ use openraft::storage::Snapshot;
 use openraft::{EmptyNode, OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
-use wal::{ExecutionMode, GroupId};
+use wal::{ExecutionMode, GroupId, GroupLog};
 
 use crate::api::{RaftTransport, TransportError};
 use crate::commits::CommitNotices;
@@ -45,6 +45,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) transport: Arc<dyn RaftTransport>,
     pub(crate) group: GroupId,
     pub(crate) me: NodeId,
+    pub(crate) log: GroupLog,
     pub(crate) quorum_guard: Arc<QuorumGuard>,
     pub(crate) append_timeout: Duration,
     pub(crate) snapshot_timeout: Duration,

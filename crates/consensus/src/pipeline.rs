@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::future::ready;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -83,9 +84,10 @@ impl PeerClient {
     /// Sends append messages until there are no more, and returns the responses.
     pub(crate) async fn pipeline<'s>(
         &'s self,
-        mut requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+        requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     ) -> RpcResult<impl Stream<Item = AppendResult> + Send + 's> {
         let GroupNetwork { transport, group, append_timeout, quorum_guard, .. } = &self.network;
+        let mut requests = self.until_replaced(requests);
         let Some(first) = requests.next().await else {
             return Ok(stream::empty().left_stream());
         };
@@ -127,6 +129,18 @@ impl PeerClient {
             self.next_answer(vote, state)
         };
         Ok(stream::unfold(Some((answers, window)), next).right_stream())
+    }
+
+    /// Ends the requests once this node has voted for another one, which may then shorten its log.
+    ///
+    /// openraft reads the log for a request before it checks who leads, and asserts that the log has not shrunk.
+    fn until_replaced<S: Stream + Unpin>(&self, mut requests: S) -> impl Stream<Item = S::Item> + use<S> {
+        let log = self.network.log.clone();
+        let me = self.network.me.0;
+        stream::poll_fn(move |context| match log.state().vote {
+            Some(vote) if vote.node != me => Poll::Ready(None),
+            _ => requests.poll_next_unpin(context),
+        })
     }
 
     async fn next_answer(
@@ -248,7 +262,8 @@ mod tests {
     use async_trait::async_trait;
     use model::NodeId;
     use openraft::entry::RaftEntry;
-    use wal::{ExecutionMode, GroupId};
+    use wal::memory::MemoryDisk;
+    use wal::{ExecutionMode, GroupId, SavedVote, WalConfig};
 
     use super::*;
     use crate::api::{RaftTransport, TransportError};
@@ -284,22 +299,39 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_stream_that_timed_out_lets_go_of_its_requests() {
-        let timeout = Duration::from_secs(3);
+    const TIMEOUT: Duration = Duration::from_secs(3);
+
+    fn client_of_stalled_follower() -> (PeerClient, Wal) {
+        let config = WalConfig { segment_bytes: 64 << 10, queue_bytes_max: 32 << 10, ..WalConfig::default() };
+        let wal = Wal::open_on(Arc::new(MemoryDisk::default()), config).unwrap();
         let network = GroupNetwork {
             transport: Arc::new(StalledFollower),
             group: GroupId(1),
             me: NodeId(1),
+            log: wal.create_group(GroupId(1)).unwrap(),
             quorum_guard: Arc::default(),
-            append_timeout: timeout,
-            snapshot_timeout: timeout,
+            append_timeout: TIMEOUT,
+            snapshot_timeout: TIMEOUT,
             execution: ExecutionMode::default(),
             snapshot_rate: Arc::new(SnapshotRateLimit::new(1)),
             snapshot_receivers: Arc::default(),
             follower_reports: Arc::default(),
             commit_notices: CommitNotices::new(GroupId(1)),
         };
+        (PeerClient { network, target: NodeId(2) }, wal)
+    }
+
+    #[tokio::test]
+    async fn a_replaced_leader_asks_for_no_more_requests() {
+        let (client, _wal) = client_of_stalled_follower();
+        let vote = SavedVote { term: 2, node: 2, committed: true };
+        client.network.log.save_vote(vote, Box::new(drop)).unwrap();
+        let requests = stream::repeat_with(|| panic!("the log is read"));
+        assert_eq!(client.pipeline(requests).await.unwrap().count().await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_timed_out_lets_go_of_its_requests() {
         let (held, released) = oneshot::channel::<()>();
         let requests = stream::iter(0..).map(move |index| {
             let _held = &held;
@@ -311,9 +343,9 @@ mod tests {
                 leader_commit: None,
             }
         });
-        let client = PeerClient { network, target: NodeId(2) };
+        let (client, _wal) = client_of_stalled_follower();
         let answers: Vec<AppendResult> = client.pipeline(requests).await.unwrap().collect().await;
         assert!(matches!(answers[..], [Err(RPCError::Timeout(_))]), "{answers:?}");
-        assert!(tokio::time::timeout(timeout, released).await.is_ok());
+        assert!(tokio::time::timeout(TIMEOUT, released).await.is_ok());
     }
 }
