@@ -37,8 +37,8 @@ def free_port():
 
 
 def cpu_seconds(pid):
-    fields = open(f"/proc/{pid}/stat").read().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    # The clock that clock_getcpuclockid(3) gives on Linux. The ticks of /proc are too coarse for a few queries.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def memory_mb(pid):

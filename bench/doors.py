@@ -27,7 +27,7 @@ import tempfile
 import time
 import urllib.request
 
-from beside import promload, settle
+from beside import cpu_seconds, promload, settle
 from explosion import free_ports
 from queries import sets, start_of_load
 
@@ -101,8 +101,7 @@ norn:
         sys.exit("a process ended at its start")
 
     def cpu(self):
-        # The clock that clock_getcpuclockid(3) gives on Linux. The ticks of /proc are too coarse for a turn.
-        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self.processes)
+        return sum(cpu_seconds(process.pid) for process in self.processes)
 
     def stop(self):
         for process in self.processes:
@@ -123,10 +122,13 @@ def run_by_turns(commands):
             for process in running:
                 began = time.perf_counter()
                 process.send_signal(signal.SIGCONT)
-                if select.select([process.stdout], [], [], WRITE_TURN_SECONDS)[0] and process.wait() != 0:
-                    sys.exit(f"not all samples were taken: {process.stdout.read().decode()}")
+                if select.select([process.stdout], [], [], WRITE_TURN_SECONDS)[0]:
+                    process.wait()
                 process.send_signal(signal.SIGSTOP)
                 seconds[process] += time.perf_counter() - began
+        for process in seconds:
+            if process.returncode != 0:
+                sys.exit(f"not all samples were taken: {process.stdout.read().decode()}")
         return [(json.load(process.stdout), own) for process, own in seconds.items()]
     finally:
         for process in seconds:
@@ -164,7 +166,7 @@ def measure_queries(args, clusters, end, directory):
             out.write(line + "\n")
         # This also fills the caches of both before they are timed.
         one, other = (ask(args, cluster, end, file) for cluster in clusters)
-        if any(one[key] != other[key] for key in ["series", "points"]):
+        if any(one[key] != other[key] for key in ["series", "points", "labels_checksum", "values_checksum"]):
             sys.exit(f"the answers differ: {one} {other}")
         turns = [[], []]
         for turn in range(TURNS_PER_QUERY):
