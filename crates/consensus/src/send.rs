@@ -119,7 +119,7 @@ impl PeerClient {
         let mut repeats = 0;
         loop {
             self.network.snapshot_receivers.note(self.target, index);
-            let body = self.encode_with_rest(vote, file, place).await;
+            let body = self.encode_part(vote, file, place).await;
             let body = body.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
             self.network.snapshot_rate.wait(body.len()).await;
             let timeout = self.network.snapshot_timeout;
@@ -142,7 +142,7 @@ impl PeerClient {
         }
     }
 
-    async fn encode_with_rest(
+    async fn encode_part(
         &self,
         vote: RaftVote,
         file: &SnapshotFile,
