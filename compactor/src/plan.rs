@@ -90,6 +90,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         assert_eq!(
             state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() }),

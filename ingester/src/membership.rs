@@ -294,6 +294,7 @@ mod tests {
             shards: 1,
             replicas: 3,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         let first =
             |node| FirstIngester { node: NodeId(node), name: node.to_string(), grpc_address: String::new() };

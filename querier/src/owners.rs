@@ -84,6 +84,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: vec![] });
         for number in 0..gateways {

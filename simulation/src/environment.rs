@@ -97,6 +97,7 @@ impl SimulationEnvironment {
             shards: self.shards,
             replicas: REPLICAS as u32,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         }
     }
 }

@@ -192,7 +192,7 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
 async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Path) {
     for (name, reason) in [
         ("ingester-1", "it has format 3, and this version writes 2"),
-        ("scraper-0", "has level 3, which norn 0.1.0 does not read: start norn 0.2.0 or newer"),
+        ("scraper-0", "has level 4, which norn 0.1.0 does not read: start norn 0.3.0 or newer"),
     ] {
         cluster.stop(name).await;
         give_key(cluster, name, BinaryRelease::Earlier(released));

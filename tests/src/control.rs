@@ -67,6 +67,7 @@ impl MemControl {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         let routes = Routes::new(ControlServer::new(control.clone()));

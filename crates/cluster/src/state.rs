@@ -49,6 +49,10 @@ pub struct ClusterSettings {
     pub replicas: u32,
     /// Maximum number of exemplars in the heads of all shards; 0 disables them.
     pub exemplars_max: u32,
+    /// Highest level that the founding release read; 0 before level 4. Defaults that a release changes stay as they were
+    /// for older clusters.
+    #[serde(default, skip_serializing_if = "ClusterLevel::is_first")]
+    pub founder_level: ClusterLevel,
 }
 
 impl ClusterSettings {

@@ -156,6 +156,7 @@ impl GatewayBench {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         assert_eq!(
             self.apply(ControlCommand::Establish { settings, ingesters: vec![] }),

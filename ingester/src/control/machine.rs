@@ -147,6 +147,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         apply(machine, &ControlCommand::Establish { settings, ingesters: Vec::new() }.encode());
         let join = ControlCommand::Join {

@@ -237,6 +237,7 @@ mod tests {
             shards: 1,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         }
     }
 

@@ -49,6 +49,7 @@ impl TestCluster {
                 shards: 2,
                 replicas: 2,
                 exemplars_max: 0,
+                founder_level: cluster::ClusterLevel::NEWEST,
             },
             ingesters: Vec::new(),
         });

@@ -53,6 +53,7 @@ impl DeletesBench {
             shards: 2,
             replicas: 1,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]; 2]) });

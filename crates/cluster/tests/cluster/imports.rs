@@ -18,6 +18,7 @@ fn founded() -> ControlState {
         shards: 2,
         replicas: 1,
         exemplars_max: 0,
+        founder_level: cluster::ClusterLevel::NEWEST,
     };
     let mut state = ControlState::default();
     assert_eq!(

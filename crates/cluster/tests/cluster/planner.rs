@@ -36,6 +36,7 @@ impl PlannedCluster {
             shards,
             replicas: 3,
             exemplars_max: 0,
+            founder_level: cluster::ClusterLevel::NEWEST,
         };
         let first = |(number, _): (usize, &&str)| FirstIngester {
             node: NodeId(number as u64 + 1),

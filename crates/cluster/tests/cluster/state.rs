@@ -20,6 +20,7 @@ fn settings() -> ClusterSettings {
         shards: 1,
         replicas: 1,
         exemplars_max: 0,
+        founder_level: cluster::ClusterLevel::NEWEST,
     }
 }
 

@@ -214,6 +214,7 @@ mod tests {
                 uuid: String::new(),
                 external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
                 exemplars_max: 0,
+                founder_level: cluster::ClusterLevel::NEWEST,
                 block_duration_ms: WINDOW_MS,
                 out_of_order_window_ms: 0,
                 shards: 3,

@@ -107,6 +107,7 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
         shards: settings.cluster.shards,
         replicas: settings.cluster.replicas,
         exemplars_max: settings.cluster.exemplars_max,
+        founder_level: cluster::ClusterLevel::NEWEST,
     })
 }
 

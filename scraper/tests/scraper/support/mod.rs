@@ -74,6 +74,7 @@ fn founded(shards: u32) -> ControlState {
         shards,
         replicas: 1,
         exemplars_max: 0,
+        founder_level: cluster::ClusterLevel::NEWEST,
     };
     let node = NodeId(1);
     let name = "ingester-0".to_owned();
