@@ -176,7 +176,7 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
 
     admin_level(&cluster, "raise");
     until("the newest level", async || match status(&cluster).await?["level"].as_u64() {
-        Some(3) => Ok(()),
+        Some(level) if level == u64::from(ClusterLevel::NEWEST.0) => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
