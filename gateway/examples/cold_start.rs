@@ -159,8 +159,11 @@ async fn select(
     mut client: StoreClient<proto::connect::Channel>,
     meta: &BlockMeta,
 ) -> Result<usize, ExampleError> {
-    let scope =
-        Scope { catalogue_version: 0, of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()] })) };
+    let scope = Scope {
+        catalogue_version: 0,
+        for_rule: false,
+        of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()] })),
+    };
     let request =
         SelectRequest { scope: Some(scope), start_ms: 0, end_ms: i64::MAX, ..SelectRequest::default() };
     let mut frames = client.select(request).await?.into_inner();

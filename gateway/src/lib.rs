@@ -30,6 +30,7 @@ mod prefetch;
 mod quarantine;
 mod role;
 mod select;
+mod store_health;
 mod store_service;
 mod union;
 

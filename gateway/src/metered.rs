@@ -1,6 +1,7 @@
 //! Measures reads from the object store, and limits how many run concurrently.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::metrics::{ResultLabel, StoreMetrics};
+use crate::store_health::StoreHealth;
 
 /// Maximum number of concurrent reads of all queries; others wait. Almost all are at most 8 MiB.
 const READS_IN_FLIGHT_MAX: usize = 128;
@@ -18,11 +20,12 @@ pub(crate) struct MeteredReader<R> {
     inner: R,
     metrics: StoreMetrics,
     permits: Semaphore,
+    health: Arc<StoreHealth>,
 }
 
 impl<R> MeteredReader<R> {
-    pub(crate) fn new(inner: R, metrics: StoreMetrics) -> Self {
-        Self { inner, metrics, permits: Semaphore::new(READS_IN_FLIGHT_MAX) }
+    pub(crate) fn new(inner: R, metrics: StoreMetrics, health: Arc<StoreHealth>) -> Self {
+        Self { inner, metrics, permits: Semaphore::new(READS_IN_FLIGHT_MAX), health }
     }
 }
 
@@ -31,7 +34,7 @@ impl<R: RangeReader> RangeReader for MeteredReader<R> {
     async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError> {
         let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
         let started = Instant::now();
-        let read = self.inner.read(key, range).await;
+        let read = self.health.guard(key, self.inner.read(key, range)).await;
         self.metrics.seconds.observe(started.elapsed().as_secs_f64());
         let result = if read.is_ok() { "ok" } else { "failed" };
         self.metrics.reads.get_or_create(&ResultLabel { result }).inc();

@@ -65,12 +65,13 @@ pub(crate) struct StoreMetrics {
     pub(crate) reads: Family<ResultLabel, Counter>,
     pub(crate) bytes: Counter,
     pub(crate) seconds: Histogram,
+    pub(crate) up: Gauge,
 }
 
 impl Default for StoreMetrics {
     fn default() -> Self {
         let seconds = Histogram::new(READ_SECONDS_BUCKETS);
-        Self { reads: Family::default(), bytes: Counter::default(), seconds }
+        Self { reads: Family::default(), bytes: Counter::default(), seconds, up: Gauge::default() }
     }
 }
 
@@ -145,6 +146,11 @@ impl GatewayMetrics {
         let limit = fixed(config.cache_memory_bytes);
         own.register("cache_memory_limit_bytes", "Bytes that pages may take in memory", limit);
         own.register("store_reads", "Reads from the object store, by result", store.reads.clone());
+        own.register(
+            "store_up",
+            "0 while the object store does not answer and reads fail at once",
+            store.up.clone(),
+        );
         own.register("store_read_bytes", "Bytes read from the object store", store.bytes.clone());
         own.register("store_read_seconds", "Duration of reads from the object store", store.seconds.clone());
         own.register("block_opens", "Blocks opened, by result", blocks.opens.clone());

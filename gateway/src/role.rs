@@ -20,6 +20,7 @@ use crate::metered::MeteredReader;
 use crate::metrics::{CacheMetrics, GatewayMetrics};
 use crate::prefetch::PrefetchWorker;
 use crate::quarantine::{self, DamageQuarantine};
+use crate::store_health::StoreHealth;
 use crate::store_service::StoreService;
 use crate::{GatewayConfig, GatewayError};
 
@@ -27,6 +28,7 @@ use crate::{GatewayConfig, GatewayError};
 pub struct Gateway {
     context: ServiceContext,
     service: StoreService,
+    health: Arc<StoreHealth>,
     name: String,
     replicas: usize,
 }
@@ -69,23 +71,27 @@ impl Gateway {
         let metrics = GatewayMetrics::default();
         context.metrics().register(|registry| metrics.register(registry, &config));
         let cache = open_cache(&config, metrics.cache.clone()).await?;
-        let store = MeteredReader::new(ObjectStoreReader::new(objects), metrics.store.clone());
+        let health = Arc::new(StoreHealth::new(Arc::clone(&objects), metrics.store.up.clone()));
+        let store =
+            MeteredReader::new(ObjectStoreReader::new(objects), metrics.store.clone(), Arc::clone(&health));
         let pages = PageMemory::new(config.cache_memory_bytes);
         let reader = CachedReader::new(Arc::new(store), pages, cache, metrics.cache.clone());
         let quarantine = DamageQuarantine::new(catalogue.clone(), metrics.damage.clone());
         let open_bytes_max = config.open_blocks_bytes_max;
         let blocks = OpenBlocks::new(Arc::new(reader), open_bytes_max, quarantine, metrics.blocks.clone());
+        let places = || Arc::new(Semaphore::new(config.selects_in_flight_max.min(Semaphore::MAX_PERMITS)));
         let service = StoreService {
             catalogue,
             blocks: Arc::new(blocks),
             deletes: Arc::default(),
-            selects: Arc::new(Semaphore::new(config.selects_in_flight_max.min(Semaphore::MAX_PERMITS))),
+            selects: places(),
+            rule_selects: places(),
             select_bytes_max: config.select_bytes_max,
             select_series_max: config.select_series_max,
             metrics,
             engine,
         };
-        Ok(Self { context: context.clone(), service, name, replicas: config.replicas })
+        Ok(Self { context: context.clone(), service, health, name, replicas: config.replicas })
     }
 
     /// Returns the gRPC service.
@@ -98,7 +104,7 @@ impl Gateway {
         Router::new()
     }
 
-    /// Spawns the workers for prefetching and for checking damaged parts.
+    /// Spawns the workers for prefetching, and for checking damaged parts and the store.
     pub fn start(&self) {
         let prefetch = PrefetchWorker {
             catalogue: self.service.catalogue.clone(),
@@ -109,6 +115,7 @@ impl Gateway {
         self.context.spawn("block prefetch", prefetch.run(self.context.shutdown()));
         let recheck = quarantine::run(Arc::clone(&self.service.blocks), self.context.shutdown());
         self.context.spawn("block quarantine", recheck);
+        self.context.spawn("bucket probe", Arc::clone(&self.health).run(self.context.shutdown()));
     }
 }
 

@@ -50,6 +50,8 @@ pub(crate) struct StoreService {
     pub(crate) blocks: Arc<OpenBlocks>,
     pub(crate) deletes: Arc<CompiledDeletes>,
     pub(crate) selects: Arc<Semaphore>,
+    /// Apart from `selects`, so that rules do not wait behind dashboards.
+    pub(crate) rule_selects: Arc<Semaphore>,
     pub(crate) select_bytes_max: u64,
     pub(crate) select_series_max: usize,
     pub(crate) metrics: GatewayMetrics,
@@ -106,7 +108,7 @@ impl StoreService {
     /// Finds the requested blocks, at the request's version of the catalogue or a later one, so that each has all
     /// deletes that the request may know. Tombstoned blocks are still served: earlier queries may read them.
     async fn asked(&self, scope: Option<Scope>) -> Result<Vec<AskedBlock>, Status> {
-        let Some(Scope { catalogue_version, of: Some(Of::Blocks(scope)) }) = scope else {
+        let Some(Scope { catalogue_version, of: Some(Of::Blocks(scope)), .. }) = scope else {
             return Err(status(ErrorKind::Invalid, "the request names no blocks"));
         };
         if scope.ids.len() > REQUEST_BLOCKS_MAX {
@@ -143,8 +145,9 @@ impl StoreService {
         BlockFaults { catalogue: self.catalogue.clone() }
     }
 
-    async fn permit(&self) -> InFlight {
-        let permit = Arc::clone(&self.selects).acquire_owned().await;
+    async fn permit(&self, for_rule: bool) -> InFlight {
+        let permit =
+            Arc::clone(if for_rule { &self.rule_selects } else { &self.selects }).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         self.metrics.selects_in_flight.inc();
         InFlight { metrics: self.metrics.clone(), _permit: permit }
@@ -166,10 +169,11 @@ impl StoreService {
             },
             bytes_max: self.select_bytes_max,
         };
+        let for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
         let asked = self.asked(request.scope).await?;
-        let in_flight = self.permit().await;
+        let in_flight = self.permit(for_rule).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
-        let memory = self.engine.memory().query(u64::MAX);
+        let memory = self.engine.for_rules(for_rule).memory_up_to(u64::MAX);
         let SelectedSeries { series, mut memory } =
             selection.run(&self.blocks, &self.faults(), asked, &memory).await?;
         self.metrics.series.inc_by(series.len() as u64);
@@ -184,6 +188,7 @@ impl StoreService {
 
     async fn evaluate_frames(&self, request: EvaluateRequest) -> Result<EvaluateStream, Status> {
         let EvaluateRequest { scope, fragment, external_labels, series_limit } = request;
+        let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
         let data = BlocksOfRequest {
             asked: self.asked(scope).await?,
             blocks: Arc::clone(&self.blocks),
@@ -192,8 +197,9 @@ impl StoreService {
             series_max: if series_limit == 0 { self.select_series_max } else { series_limit as usize },
             bytes_max: self.select_bytes_max,
         };
-        let in_flight = self.permit().await;
-        let frames = self.engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
+        let in_flight = self.permit(for_rule).await;
+        let engine = self.engine.for_rules(for_rule);
+        let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
         let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
         let frames = frames.into_iter().flatten().map(move |frame| {
             let _held_until_the_last_frame = &in_flight;

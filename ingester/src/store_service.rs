@@ -153,6 +153,7 @@ impl Store for StoreService {
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let EvaluateRequest { scope, fragment, external_labels, series_limit } = request.into_inner();
+        let engine = self.engine.for_rules(scope.as_ref().is_some_and(|scope| scope.for_rule));
         let heads = Arc::new(self.heads(scope).await?);
         let data = HeadsOfRequest {
             heads: Arc::clone(&heads),
@@ -160,7 +161,6 @@ impl Store for StoreService {
             external: Arc::new(ExternalLabels::new(&external_labels.into_iter().collect())),
             series_max: limit_of(series_limit).unwrap_or(SERIES_MAX),
         };
-        let engine = self.engine.clone();
         // The caller sees at once that this replica answers, so a long evaluation does not make it ask other replicas.
         let frames = async move {
             let evaluated = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;

@@ -1,5 +1,6 @@
 //! The interface between the role and the store that replicates its state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use alertmanager::{AlertmanagerCommand, AlertmanagerState, CommandResult, PostedAlert, StateError};
@@ -12,7 +13,7 @@ use tokio::sync::watch;
 pub struct BookView {
     /// Posted alerts, silences, and the log of notifications.
     pub state: Arc<AlertmanagerState>,
-    /// Alerts of the cluster's own rules: firing ones, and resolved ones until all receivers are notified.
+    /// Alerts of the cluster's own rules, and its alarms: firing ones, and resolved ones until all receivers are notified.
     pub ruled: Arc<[Arc<PostedAlert>]>,
     /// Whether the book has been loaded: until then, the other fields mean nothing.
     pub is_known: bool,
@@ -53,8 +54,13 @@ pub trait NotifierBook: Send + Sync + 'static {
     /// Returns a receiver of the book's contents.
     fn follow(&self) -> watch::Receiver<BookView>;
 
-    /// Returns since when the book cannot be written, as far as this process knows. The last active notifier continues meanwhile.
+    /// Returns since when the book cannot be written, as far as this process knows.
     fn unavailable_since(&self) -> Option<TimestampMs>;
+
+    /// Returns the labels that all alerts of the book's cluster have.
+    fn external_labels(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
 
     /// Returns whether this process is the one that notifies. Checked right before each request.
     async fn may_notify(&self) -> bool;

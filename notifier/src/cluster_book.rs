@@ -2,26 +2,29 @@
 //!
 //! 1. The session keeps a copy of the alert book and of the notifiers' state; [`ruled`] derives alerts from the alert book.
 //! 2. [`right`] takes the lease whenever it is free.
+//! 3. [`view`] joins the alerts of rules with Norn's alarms, and notices an outage of the control group.
 //!
-//! Invariant: the process that has the right has seen everything that was committed before.
+//! Invariant: the process that has the right has seen everything that was committed before. In a long outage every process may
+//! notify, but only of the outage: none knows whether another is left.
 
 mod right;
 mod ruled;
+mod view;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alertmanager::{AlertmanagerCommand, CommandResult};
+use alerts::Alarm;
 use async_trait::async_trait;
 use model::TimestampMs;
 use parking_lot::Mutex;
-use service::{ReadyGate, ServiceContext};
-use session::{ClusterSession, KnownAlerts};
+use service::ServiceContext;
+use session::{ClusterSession, HeldLease};
 use tokio::sync::watch;
 
-use self::right::NotifyRight;
-use self::ruled::RuledAlerts;
 use crate::book::{BookError, BookView, NotifierBook};
 
 /// How long to wait for the local copy to show a commit: far longer than that takes, unless the copy is being rebuilt.
@@ -33,16 +36,31 @@ pub struct ClusterBook {
     view: watch::Sender<BookView>,
     /// The index in the control group's log that the view has reached.
     shown: watch::Sender<u64>,
-    right: Mutex<NotifyRight>,
+    /// The lease, while this process believes that it has it.
+    right: Mutex<Option<HeldLease>>,
+    /// Since when this process has been without a membership.
+    lost_at: Mutex<Option<TimestampMs>>,
+    configured_labels: BTreeMap<String, String>,
+    external_url: String,
 }
 
 impl ClusterBook {
-    /// Makes the book of the cluster that a session belongs to.
-    pub fn new(session: Arc<ClusterSession>) -> Arc<Self> {
-        let view = watch::Sender::default();
-        let shown = watch::Sender::default();
-        let right = Mutex::default();
-        Arc::new(Self { session, view, shown, right })
+    /// Makes the book of the cluster that a session belongs to. `configured_labels` stand in for the cluster's external labels
+    /// until it is reached. Alarms link to runbooks below `external_url`.
+    pub fn new(
+        session: Arc<ClusterSession>,
+        configured_labels: BTreeMap<String, String>,
+        external_url: String,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            session,
+            view: watch::Sender::default(),
+            shown: watch::Sender::default(),
+            right: Mutex::default(),
+            lost_at: Mutex::default(),
+            configured_labels,
+            external_url,
+        })
     }
 
     /// Spawns the worker that follows the cluster and takes the right to notify when it is free. The process is not ready before it
@@ -60,27 +78,6 @@ impl ClusterBook {
             shutdown.run_until_cancelled(work).await;
             Ok::<(), Infallible>(())
         });
-    }
-
-    /// Publishes the known state to the followers of this book.
-    async fn show(&self, mut known: watch::Receiver<KnownAlerts>, gate: &ReadyGate) {
-        // The cluster's external labels are part of its alerts' identity.
-        self.session.wait_joined().await;
-        let mut alerts = RuledAlerts::new(TimestampMs::now());
-        while known.changed().await.is_ok() {
-            let KnownAlerts { index, states } = known.borrow_and_update().clone();
-            let settings = self.session.state().settings.clone();
-            let labels = settings.map(|settings| settings.external_labels.clone()).unwrap_or_default();
-            let work = service::blocking(move || {
-                let ruled = alerts.take_up(&states.book, labels);
-                (alerts, BookView { state: states.alertmanager, ruled, is_known: true })
-            });
-            let Ok((taken_up, view)) = work.await else { return };
-            alerts = taken_up;
-            self.view.send_replace(view);
-            self.shown.send_replace(index);
-            gate.open();
-        }
     }
 
     /// Commits a command. Also returns whether the view shows it already.
@@ -105,10 +102,20 @@ impl NotifierBook for ClusterBook {
     }
 
     fn unavailable_since(&self) -> Option<TimestampMs> {
-        self.right.lock().lost_at()
+        let mut lost_at = self.lost_at.lock();
+        *lost_at = self.session.membership().is_none().then(|| lost_at.unwrap_or_else(TimestampMs::now));
+        *lost_at
+    }
+
+    fn external_labels(&self) -> BTreeMap<String, String> {
+        let state = self.session.state();
+        state.settings.as_ref().map_or(&self.configured_labels, |settings| &settings.external_labels).clone()
     }
 
     async fn may_notify(&self) -> bool {
-        self.right.lock().stands(&self.session)
+        match self.unavailable_since() {
+            Some(since) => TimestampMs::now() - since >= Alarm::OUTAGE_PATIENCE_MS,
+            None => self.right.lock().as_ref().is_some_and(|lease| self.session.has_lease(lease)),
+        }
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! Rules are not evaluated then, and no other alert would say so.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use alertmanager::PostedAlert;
-use model::{LabelSet, TimestampMs};
+use alerts::Alarm;
+use model::TimestampMs;
 
-/// How long the book must be unwritable before the alert fires.
-pub(crate) const PATIENCE_MS: i64 = 120_000;
+use crate::book::NotifierBook;
+
 /// How far ahead the end of the alert is while it fires.
 const FIRING_MS: i64 = 3_600_000;
 
@@ -18,12 +18,30 @@ const FIRING_MS: i64 = 3_600_000;
 pub(crate) struct OutageAlarm(Option<Arc<PostedAlert>>);
 
 impl OutageAlarm {
-    /// Returns the alert, if any, given the time since which the book has been unwritable.
-    pub(crate) fn look(&mut self, since: Option<TimestampMs>, now: TimestampMs) -> Option<Arc<PostedAlert>> {
-        let began = since.map(|since| since + PATIENCE_MS).filter(|began| *began <= now);
+    /// Returns the alert, if any. `base_url` is for the link to its runbook.
+    pub(crate) fn look(
+        &mut self,
+        book: &dyn NotifierBook,
+        base_url: &str,
+        now: TimestampMs,
+    ) -> Option<Arc<PostedAlert>> {
+        self.advance(book.unavailable_since(), now, |began| {
+            let description = "A notifier cannot reach a majority of the ingesters.";
+            let notice = Alarm::ControlGroupUnavailable.notice(description, base_url, began, now + FIRING_MS);
+            PostedAlert::of_rule(notice, base_url, &book.external_labels(), now)
+        })
+    }
+
+    fn advance(
+        &mut self,
+        since: Option<TimestampMs>,
+        now: TimestampMs,
+        alert: impl FnOnce(TimestampMs) -> PostedAlert,
+    ) -> Option<Arc<PostedAlert>> {
+        let began = since.map(|since| since + Alarm::OUTAGE_PATIENCE_MS).filter(|began| *began <= now);
         match (&mut self.0, began) {
             (None, None) => {}
-            (None, Some(began)) => self.0 = Some(Arc::new(alert(began, now))),
+            (None, Some(began)) => self.0 = Some(Arc::new(alert(began))),
             (Some(alert), Some(_)) => {
                 let alert = Arc::make_mut(alert);
                 alert.ends_at = now + FIRING_MS;
@@ -45,25 +63,6 @@ impl OutageAlarm {
     }
 }
 
-fn alert(began: TimestampMs, now: TimestampMs) -> PostedAlert {
-    let summary =
-        "The control group has no majority: rules are not evaluated, and silences cannot be changed.";
-    PostedAlert {
-        labels: LabelSet::from_pairs([
-            ("alertname", "NornControlGroupUnavailable"),
-            ("severity", "critical"),
-        ]),
-        annotations: Arc::new(BTreeMap::from([("summary".to_owned(), summary.to_owned())])),
-        starts_at: began,
-        ends_at: now + FIRING_MS,
-        has_default_end: false,
-        generator_url: String::new(),
-        received_at: began,
-        updated_at: now,
-        end_known_at: None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -73,14 +72,18 @@ mod tests {
         let mut alarm = OutageAlarm::default();
         let since = Some(TimestampMs(1000));
         let at = TimestampMs;
-        assert_eq!(alarm.look(None, at(0)), None);
-        assert_eq!(alarm.look(since, at(120_999)), None);
-        let fires = alarm.look(since, at(121_000)).expect("it fires");
+        let alert = |began| {
+            let notice = Alarm::ControlGroupUnavailable.notice("", "", began, began + FIRING_MS);
+            PostedAlert::of_rule(notice, "", &Default::default(), began)
+        };
+        assert_eq!(alarm.advance(None, at(0), alert), None);
+        assert_eq!(alarm.advance(since, at(120_999), alert), None);
+        let fires = alarm.advance(since, at(121_000), alert).expect("it fires");
         assert_eq!((fires.starts_at.0, fires.is_resolved(at(121_000))), (121_000, false));
-        let over = alarm.look(None, at(200_000)).expect("its end is to be told");
+        let over = alarm.advance(None, at(200_000), alert).expect("its end is to be told");
         assert_eq!(over.known_end(), at(200_000));
-        assert_eq!(alarm.look(None, at(300_000)), Some(over.clone()));
+        assert_eq!(alarm.advance(None, at(300_000), alert), Some(over.clone()));
         alarm.forget();
-        assert_eq!(alarm.look(None, at(300_001)), None);
+        assert_eq!(alarm.advance(None, at(300_001), alert), None);
     }
 }

@@ -77,8 +77,9 @@ impl NotifierWorker {
         let mut view = self.book.follow();
         loop {
             let planned_at = Instant::now();
-            let outage = self.look_for_outage().await;
+            // In this order: a right that comes from an outage must find the outage's alert.
             let may_notify = self.book.may_notify().await;
+            let outage = self.look_for_outage().await;
             self.metrics.may_notify.set(i64::from(may_notify));
             // Planning is slow with many alerts, so one plan covers all results that have arrived.
             let back = std::iter::from_fn(|| self.sends.try_join_next()).collect();
@@ -140,7 +141,7 @@ impl NotifierWorker {
     /// sends its resolution.
     async fn look_for_outage(&mut self) -> Option<Arc<PostedAlert>> {
         let now = TimestampMs::now();
-        let alert = self.outage.look(self.book.unavailable_since(), now)?;
+        let alert = self.outage.look(&*self.book, &self.external_url, now)?;
         if !alert.is_resolved(now) {
             return Some(alert);
         }

@@ -8,6 +8,7 @@
 //! 3. `serve` answers the queriers of other clusters in the same way; `own` is what it announces of the local cluster.
 //! 4. `pages` serves the rules and targets of all clusters.
 //! 5. `files` watches the files that list additional entries.
+//! 6. `rule_scope` chooses the clusters that a rule reads.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
@@ -18,6 +19,7 @@ mod known;
 mod own;
 mod pages;
 mod remote;
+mod rule_scope;
 mod same_labels;
 mod serve;
 mod usage;
@@ -45,6 +47,7 @@ use self::known::ways;
 pub(crate) use self::own::OwnCluster;
 pub(crate) use self::pages::{AllRules, AllTargets};
 use self::remote::RemoteQuerier;
+pub(crate) use self::rule_scope::RuleReach;
 use self::same_labels::{leave_one, set_times};
 pub(crate) use self::serve::ClustersService;
 pub(crate) use self::usage::ClusterUsage;
@@ -191,7 +194,7 @@ impl ClusterSet {
         for (known, entry, since_ms) in own.chain(far) {
             let (earliest, is_named) = held.entry(&known.external).or_insert((since_ms, names.is_empty()));
             *earliest = (*earliest).min(since_ms);
-            *is_named |= names.iter().any(|name| name == entry || *name == known.name);
+            *is_named |= names.iter().any(|name| name == entry || known.names().any(|known| known == name));
         }
         let held = held.into_iter().map(|(external, (since_ms, is_named))| HeldCluster {
             external: external.clone(),
@@ -211,8 +214,22 @@ impl ClusterSet {
         }
     }
 
-    /// Returns a view of the named clusters, or of all if `names` is empty. A name is that of a configuration entry, or the one
-    /// that a cluster announces.
+    /// Adds the data of Thanos stores and of `remote_read` to a view of Norn's clusters.
+    fn with_other_systems(&self, mut view: Arc<dyn Queryable>, reach: &Reach) -> Arc<dyn Queryable> {
+        if !self.thanos.is_empty() {
+            view = self.thanos.beside(view, self.held(&reach.clusters), reach);
+        }
+        match &self.own {
+            Some(own) if !self.remote_reads.is_empty() => {
+                let state = own.views.fleet.session.state();
+                self.remote_reads.beside(view, Arc::new(external_of(&state)), own::start_ms(&state))
+            }
+            _ => view,
+        }
+    }
+
+    /// Returns a view of the named clusters, or of all if `names` is empty. A name is that of a configuration entry, or one
+    /// of [`KnownCluster::names`].
     fn chosen(&self, completeness: Completeness, names: &[String]) -> GlobalView {
         let mut view = self.global_of(completeness, |_| true);
         if names.is_empty() {
@@ -223,8 +240,11 @@ impl ClusterSet {
             unknown.retain(|wanted| wanted != name);
             names.iter().any(|wanted| wanted == name)
         };
-        view.own = view.own.filter(|(_, known)| known.as_ref().is_some_and(|known| is_named(&known.name)));
-        view.retain(|entry, known| is_named(entry) | is_named(&known.name));
+        // Every name is looked at, so that each one that matches is known.
+        view.own = view.own.filter(|(_, known)| {
+            known.iter().flat_map(KnownCluster::names).filter(|name| is_named(name)).count() > 0
+        });
+        view.retain(|entry, known| known.names().chain([entry]).filter(|name| is_named(name)).count() > 0);
         view.unknown = unknown.into_iter().find(|name| !self.thanos.has(name));
         view
     }
@@ -277,16 +297,6 @@ impl ViewSource for ClusterSet {
                 None => self.all(reach),
             };
         }
-        let mut all = self.all(reach);
-        if !self.thanos.is_empty() {
-            all = self.thanos.beside(all, self.held(&reach.clusters), reach);
-        }
-        match &self.own {
-            Some(own) if !self.remote_reads.is_empty() => {
-                let state = own.views.fleet.session.state();
-                self.remote_reads.beside(all, Arc::new(external_of(&state)), own::start_ms(&state))
-            }
-            _ => all,
-        }
+        self.with_other_systems(self.all(reach), reach)
     }
 }

@@ -16,7 +16,7 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope, Served};
 use session::ClusterSession;
-use storage::{MemoryError, StorageError};
+use storage::{MemoryError, StorageError, admission};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -235,8 +235,9 @@ impl DataFleet {
         let Some(member) = state.members.get(&node) else {
             return Ok(Err(StorageError::new(ErrorKind::Unavailable, format!("node {node} left"))));
         };
+        admission::before_remote_read()?;
         let ids = blocks.iter().map(|block| block.id.to_string()).collect();
-        let scope = Scope { catalogue_version: version, of: Some(Of::Blocks(BlockScope { ids })) };
+        let scope = request_scope(version, Of::Blocks(BlockScope { ids }));
         let name = || format!("gateway {} at {}", member.name, member.grpc_address);
         let begun = Arc::new(Notify::new());
         let client = store_client(noticing(self.channel(&member.grpc_address)?, Some(&begun)));
@@ -272,6 +273,11 @@ impl DataFleet {
         let channel = self.session.connector().channel(address);
         channel.map_err(|text| StorageError::new(ErrorKind::Internal, text))
     }
+}
+
+/// Returns the scope of a request of the current query.
+pub(crate) fn request_scope(catalogue_version: u64, of: Of) -> Scope {
+    Scope { catalogue_version, of: Some(of), for_rule: admission::is_for_rule() }
 }
 
 pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {

@@ -1,42 +1,44 @@
-//! The gRPC service by which roles without data, such as the ruler, evaluate instant queries. They share a queue with HTTP
-//! queries.
+//! The gRPC service by which rulers evaluate their queries.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
-use api::{ApiError, Asked, Completeness, Queries, Steps};
+use api::{ApiError, Asked, Queries, Steps};
 use model::{ErrorKind, TimestampMs};
-use promql::{QueryOptions, QueryValue, VectorSample};
+use promql::{QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
-use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
+use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, Sample};
 use session::ClusterSession;
 use tonic::{Request, Response, Status};
+use tracing::warn;
 
-use selection::ExternalLabels;
+use crate::clusters::{ClusterSet, RuleReach};
 
-use crate::view::external_of;
-
-/// Answers instant queries completely or not at all: a rule must not record a partial result.
-///
-/// External labels are removed again: recorded series go back into this cluster, which stores those labels only once.
+/// Answers instant queries with all samples of the own cluster or not at all: a rule must not record a partial result.
 pub(crate) struct InstantService {
     pub(crate) queries: Arc<Queries>,
     pub(crate) session: Arc<ClusterSession>,
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) scope_warning: Once,
 }
 
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
-        let InstantRequest { query, time_ms } = request.into_inner();
-        let time = TimestampMs(time_ms);
-        let run =
-            async |data, options| Ok(self.queries.engine().instant(data, &query, time, &options).await?);
+        let request = request.into_inner();
+        let reach =
+            RuleReach { scope: request.scope(), is_partial: request.partial_response, query: &request.query };
+        if reach.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
+            self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
+        }
+        let time = TimestampMs(request.time_ms);
+        let run = async |data, options| {
+            Ok(self.queries.engine().instant(data, reach.query, time, &options).await?)
+        };
         let steps = Steps { start_ms: time, end_ms: time, step_ms: 0 };
-        let asked = Asked { text: &query, steps: Some(steps) };
-        let result = self.queries.run(asked, Completeness::Exact, QueryOptions::default(), run).await;
-        let (result, _) = result.map_err(|error: ApiError| status(error.kind(), error.to_string()))?;
-        let external = external_of(&self.session.state());
-        let samples = samples(result.value, &external)?;
-        Ok(Response::new(InstantResponse { samples, warnings: result.warnings }))
+        let asked = Asked { text: reach.query, steps: Some(steps) };
+        let result = self.queries.run_rule(asked, || self.clusters.view_for_rule(&reach), run).await;
+        let result = result.map_err(|error: ApiError| status(error.kind(), error.to_string()))?;
+        Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
@@ -50,12 +52,12 @@ impl Query for InstantService {
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn samples(value: QueryValue, external: &ExternalLabels) -> Result<Vec<Sample>, Status> {
+fn samples(value: QueryValue) -> Result<Vec<Sample>, Status> {
     match value {
         QueryValue::Scalar { time_ms, value } => {
             Ok(vec![Sample { time_ms: time_ms.0, value, ..Sample::default() }])
         }
-        QueryValue::Vector(samples) => samples.into_iter().map(|one| sample(one, external)).collect(),
+        QueryValue::Vector(samples) => samples.into_iter().map(sample).collect(),
         QueryValue::String { .. } => {
             Err(status(ErrorKind::Invalid, "the query yields a string, not samples"))
         }
@@ -66,7 +68,7 @@ fn samples(value: QueryValue, external: &ExternalLabels) -> Result<Vec<Sample>, 
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn sample(sample: VectorSample, external: &ExternalLabels) -> Result<Sample, Status> {
+fn sample(sample: VectorSample) -> Result<Sample, Status> {
     let VectorSample { labels, time_ms, value, histogram } = sample;
     let mut stored = Vec::new();
     if let Some(histogram) = histogram {
@@ -78,6 +80,6 @@ fn sample(sample: VectorSample, external: &ExternalLabels) -> Result<Sample, Sta
         }
         histogram.write_to(&mut stored);
     }
-    let labels = bytes::Bytes::copy_from_slice(external.detach(&labels).as_bytes());
+    let labels = bytes::Bytes::copy_from_slice(labels.as_bytes());
     Ok(Sample { labels, time_ms: time_ms.0, value, histogram: stored.into() })
 }

@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use crate::fleet::{
     CallError, DataFleet, ServedAnswer, ViewTerms, is_unreachable, is_worth_another_try, kind_of,
-    store_client,
+    request_scope, store_client,
 };
 use crate::plan::HeadScope;
 use crate::reads::HeadReads;
@@ -140,8 +140,8 @@ impl DataFleet {
                 Duration::ZERO
             };
             let ask = |channel, consistency| {
-                let of = Some(Of::Shard(shard_scope(terms, head, consistency, age_max)));
-                call(store_client(channel), Scope { catalogue_version: terms.version, of })
+                let of = Of::Shard(shard_scope(terms, head, consistency, age_max));
+                call(store_client(channel), request_scope(terms.version, of))
             };
             match self.ask_replicas(head.shard, &ask).await {
                 Ok((answer, served)) => {
@@ -198,8 +198,8 @@ impl DataFleet {
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
     {
         let shards = heads.iter().map(|head| shard_scope(terms, *head, Consistency::Leader, Duration::ZERO));
-        let of = Some(Of::Shards(ShardsScope { shards: shards.collect() }));
-        match call(Scope { catalogue_version: terms.version, of }).await {
+        let of = Of::Shards(ShardsScope { shards: shards.collect() });
+        match call(request_scope(terms.version, of)).await {
             Ok((answer, served)) => {
                 self.note_served(terms.reads, &served);
                 Ok(Some(answer))

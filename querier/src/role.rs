@@ -5,9 +5,11 @@
 //! 3. [`QuerierRole::start`] waits for the control state; with it the process becomes ready.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Once};
+use std::time::Duration;
 
+use alerts::Alarm;
 use api::{Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
 use axum::Router;
 use model::TimestampMs;
@@ -34,6 +36,11 @@ use crate::thanos::ThanosServices;
 use crate::thanos_stores::ThanosStores;
 use crate::view::ClusterViews;
 use crate::{QuerierConfig, QuerierError, forward};
+
+/// How often the other clusters are checked for the alarm.
+const CLUSTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long another cluster may be unreachable before an alarm is raised: longer than a restart of its querier takes.
+const CLUSTER_ALARM_PATIENCE: Duration = Duration::from_secs(90);
 
 /// The querier role of one process.
 pub struct QuerierRole {
@@ -147,8 +154,12 @@ impl QuerierRole {
 
     /// Returns the service by which other roles query.
     pub fn grpc_routes(&self) -> Option<Routes> {
-        let service =
-            InstantService { queries: Arc::clone(&self.queries), session: Arc::clone(&self.session) };
+        let service = InstantService {
+            queries: Arc::clone(&self.queries),
+            session: Arc::clone(&self.session),
+            clusters: Arc::clone(&self.clusters),
+            scope_warning: Once::new(),
+        };
         Some(Routes::new(QueryServer::new(service)))
     }
 
@@ -217,6 +228,22 @@ impl QuerierRole {
         });
         self.context.spawn("query log", Arc::clone(&self.log).run(self.context.shutdown()));
         self.follow_clusters();
+        self.check_clusters();
+    }
+
+    /// Raises an alarm while another cluster or a Thanos store does not answer.
+    fn check_clusters(&self) {
+        let mut check = self.session.alarm_check(Alarm::ClusterUnreachable, CLUSTER_ALARM_PATIENCE);
+        let clusters = Arc::clone(&self.clusters);
+        let shutdown = self.context.shutdown();
+        self.context.spawn("check of other clusters", async move {
+            while shutdown.run_until_cancelled(tokio::time::sleep(CLUSTER_CHECK_INTERVAL)).await.is_some() {
+                let away = clusters.others().into_iter().filter(|other| !other.fault.is_empty());
+                let away = away.map(|other| format!("cluster {:?}: {}", other.name, other.fault));
+                check.report(away.reduce(|all, next| format!("{all}; {next}")));
+            }
+            Ok::<(), Infallible>(())
+        });
     }
 
     fn follow_clusters(&self) {

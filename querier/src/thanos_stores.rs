@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use api::{OtherCluster, Reach};
 use config::norn::{GlobalConfig, ThanosSource};
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 use service::ServiceContext;
 use storage::Queryable;
 
@@ -69,6 +69,21 @@ impl ThanosStores {
     /// Returns whether a source has this name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.sources.iter().any(|source| source.config.name == name)
+    }
+
+    /// Returns the name of each source with the external labels of its stores; `None` for a store that has not answered yet.
+    pub(crate) fn labels(&self) -> Vec<(&str, Option<LabelSet>)> {
+        let mut found = Vec::new();
+        for source in &self.sources {
+            let name = source.config.name.as_str();
+            for endpoint in source.endpoints().iter() {
+                match endpoint.announced_labels() {
+                    [] => found.push((name, None)),
+                    sets => found.extend(sets.iter().map(|set| (name, Some(set.clone())))),
+                }
+            }
+        }
+        found
     }
 
     /// Returns the sources, for display.

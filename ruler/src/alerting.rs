@@ -3,18 +3,17 @@
 //!
 //! 1. [`GroupAlerts::begin`] takes the group over in the book, and continues with the alerts that another ruler left there.
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
-//! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due to the senders. Built-in notifiers read them from the book instead.
+//! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the book instead.
 //!
 //! Below the cluster level that introduces the book, alerts exist only in this process.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use alertmanager::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
-use alerts::{
-    AlertNotice, AlertTimes, BookCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory, RuleTerms,
-};
-use cluster::{ClusterLevel, LeaseFence, MemberRole, StateError};
+use alerts::{BookCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
+use cluster::{ClusterLevel, StateError};
 use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, InsertAll as _, LabelSet, TimestampMs};
@@ -23,16 +22,15 @@ use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
 use crate::expand::{TemplateExpander, generator_url};
+use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
-use crate::query::LiveQueriers;
-use crate::senders::{AlertSenders, SendRight};
+use crate::notices::{GroupNotices, SharedMemory};
+use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 
 /// How often the last slots of rules with alerts are committed to the book, if nothing else changed.
 const SLOTS_COMMITTED_EACH_MS: i64 = 60_000;
-/// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
-const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
 /// The longest link to a rule that the book gets; a longer one is left out.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 /// How many commands with alerts of one rule are in flight at a time. The control group accepts that many bytes at once.
@@ -40,14 +38,12 @@ const COMMANDS_AT_ONCE: usize = 4;
 /// How many rules' last slots one command carries: far below the command size limit.
 const RULES_A_COMMAND_MAX: usize = 4_096;
 
-/// Shared with work on the CPU pool, which continues even if its caller is dropped.
-type SharedMemory = Arc<Mutex<RuleMemory>>;
-
 /// Alert state of one rule group.
 pub(crate) struct GroupAlerts {
     group: Arc<LoadedGroup>,
     session: Arc<ClusterSession>,
-    senders: Arc<AlertSenders>,
+    notices: GroupNotices,
+    gaps: DataGaps,
     settings: AlertSettings,
     metrics: AlertMetrics,
     /// The group's alerting rules, by their index in the group.
@@ -76,13 +72,8 @@ pub(crate) struct AlertEvaluation {
 }
 
 impl GroupAlerts {
-    pub(crate) fn new(
-        group: Arc<LoadedGroup>,
-        session: Arc<ClusterSession>,
-        senders: Arc<AlertSenders>,
-        settings: AlertSettings,
-        metrics: AlertMetrics,
-    ) -> Self {
+    pub(crate) fn new(notices: GroupNotices, gaps: DataGaps, metrics: AlertMetrics) -> Self {
+        let GroupNotices { group, session, settings, .. } = notices.clone();
         let rules = rule_ids(&group.rules);
         let left = LeftAlerts::default();
         let slots_committed_ms = TimestampMs::ZERO;
@@ -90,7 +81,8 @@ impl GroupAlerts {
         Self {
             group,
             session,
-            senders,
+            notices,
+            gaps,
             settings,
             metrics,
             rules,
@@ -164,7 +156,7 @@ impl GroupAlerts {
         self.session.change_alerts(&BookCommand::Take { right, at_ms: TimestampMs::now() }).await
     }
 
-    /// Evaluates a rule, and commits the result.
+    /// Applies the outcome of a rule's query, and commits the changes.
     ///
     /// # Errors
     /// [`RulerError`]; [`RulerError::Deposed`] when another ruler has the group.
@@ -172,9 +164,18 @@ impl GroupAlerts {
         &mut self,
         (index, rule): (usize, &AlertingRule),
         slot_ms: TimestampMs,
+        answer: Result<Vec<QuerySample>, RulerError>,
         queriers: &LiveQueriers,
     ) -> Result<AlertEvaluation, RulerError> {
-        let result = queriers.instant(&rule.expr, slot_ms - self.group.query_offset_ms).await?;
+        let id = self.rules[&index];
+        let memory = Arc::clone(self.left.memories.entry(id).or_default());
+        if answer.as_ref().is_err_and(RulerError::is_unavailable) {
+            memory.lock().note_unavailable(slot_ms);
+        }
+        let result = answer?;
+        if let Some(gap) = self.gaps.last() {
+            memory.lock().note_gap(gap);
+        }
         let expander = TemplateExpander {
             rule: rule.clone(),
             external_labels: self.external_labels(),
@@ -183,10 +184,8 @@ impl GroupAlerts {
             metrics: self.metrics.templates.clone(),
         };
         let found = expander.expand(result, queriers).await?;
-        let id = self.rules[&index];
-        let terms = self.terms(rule);
+        let terms = self.notices.terms((index, rule));
         let times = self.settings.times;
-        let memory = Arc::clone(self.left.memories.entry(id).or_default());
         let shared = Arc::clone(&memory);
         let work = service::blocking(move || {
             let mut memory = shared.lock();
@@ -201,16 +200,6 @@ impl GroupAlerts {
         memory.lock().release_news();
         outcome?;
         Ok(evaluation)
-    }
-
-    fn terms(&self, rule: &AlertingRule) -> RuleTerms {
-        let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-        RuleTerms {
-            for_ms: ms(rule.for_ms),
-            keep_firing_for_ms: ms(rule.keep_firing_for_ms),
-            limit: self.group.limit,
-            interval_ms: self.group.interval_ms,
-        }
     }
 
     /// Commits the changes to a rule's alerts that the book does not have yet.
@@ -311,7 +300,12 @@ impl GroupAlerts {
         if self.has_new_annotations(slot_ms) {
             self.annotations_committed_ms = slot_ms;
         }
-        if !self.left.is_in_book || (slot_ms - self.slots_committed_ms).abs() < SLOTS_COMMITTED_EACH_MS {
+        // For notifiers a heartbeat ends a few resend delays after the slot that the book has.
+        let each_ms = match self.group.inputs.rules.iter().any(|rule| rule.is_heartbeat) {
+            true => SLOTS_COMMITTED_EACH_MS.min(self.settings.times.resend_delay_ms),
+            false => SLOTS_COMMITTED_EACH_MS,
+        };
+        if !self.left.is_in_book || (slot_ms - self.slots_committed_ms).abs() < each_ms {
             return Ok(());
         }
         let gone: Vec<RuleId> = self
@@ -359,86 +353,44 @@ impl GroupAlerts {
         at_ms: TimestampMs,
         membership: LiveMembership,
     ) {
-        self.tell_due(place, membership, |memory, terms, times| memory.notices(at_ms, terms, times)).await;
+        if let Some(memory) = self.rules.get(&place.0).and_then(|id| self.left.memories.get(id)) {
+            self.notices.send_due(place, memory, at_ms, (membership, self.right().epoch)).await;
+        }
     }
 
-    /// Resends the last state while the rule's query gets no answer: silence would count as a resolution.
-    pub(crate) async fn resend_last_state(
-        &self,
-        place: (usize, &AlertingRule),
-        at_ms: TimestampMs,
+    /// Returns the work that keeps alerts firing while their rules are not evaluated.
+    pub(crate) fn keep_firing(
+        &mut self,
         membership: LiveMembership,
-    ) {
-        let due = |memory: &mut RuleMemory, terms: &RuleTerms, times: &AlertTimes| {
-            memory.notices_unanswered(at_ms, terms, times)
-        };
-        self.tell_due(place, membership, due).await;
-    }
-
-    async fn tell_due(
-        &self,
-        (index, rule): (usize, &AlertingRule),
-        membership: LiveMembership,
-        due: impl FnOnce(&mut RuleMemory, &RuleTerms, &AlertTimes) -> Vec<AlertNotice>,
-    ) {
-        let terms = self.terms(rule);
-        let notices = self.memory(index).map(|memory| due(&mut memory.lock(), &terms, &self.settings.times));
-        self.send(rule, notices.unwrap_or_default(), Some(membership)).await;
+    ) -> impl Future<Output = Infallible> + use<> {
+        self.notices.clone().keep_firing(self.memories(), (membership, self.right().epoch))
     }
 
     /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
-    pub(crate) async fn send_final(&self) {
-        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
-        for (index, rule) in self.group.rules.iter().enumerate() {
-            if let (RuleConfig::Alerting(rule), Some(memory)) = (rule, self.memory(index)) {
-                let notices = memory.lock().last_notices(ends_at_ms);
-                self.send(rule, notices, None).await;
-            }
-        }
+    pub(crate) async fn send_final(&mut self) {
+        let memories = self.memories();
+        self.notices.send_final(&memories).await;
     }
 
-    fn memory(&self, index: usize) -> Option<&SharedMemory> {
-        self.left.memories.get(self.rules.get(&index)?)
-    }
-
-    async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, membership: Option<LiveMembership>) {
-        if notices.is_empty() {
-            return;
-        }
-        let right = membership.map(|membership| {
-            let lease = LeaseFence { lease: self.group.lease(), epoch: self.left.epoch.unwrap_or_default() };
-            Arc::new(SendRight { membership, lease })
-        });
-        let url = generator_url(&self.external_url(), &rule.expr);
-        let senders = Arc::clone(&self.senders);
-        let labels = self.external_labels();
-        // Relabeling an alert storm takes long. The work continues even if this future is dropped.
-        let work = service::blocking(move || senders.send_alerts(notices, &labels, &url, right.as_ref()));
-        if work.await.is_err() {
-            warn!(rule = rule.alert, "telling Alertmanagers ended unexpectedly");
-        }
+    /// Returns the memory of each alerting rule, with its index in the group.
+    fn memories(&mut self) -> Vec<(usize, SharedMemory)> {
+        self.rules
+            .iter()
+            .map(|(index, id)| (*index, Arc::clone(self.left.memories.entry(*id).or_default())))
+            .collect()
     }
 
     fn external_labels(&self) -> BTreeMap<String, String> {
-        let state = self.session.state();
-        state.settings.as_ref().map(|settings| settings.external_labels.clone()).unwrap_or_default()
+        self.settings.labels_in(&self.session.state())
     }
 
-    /// Returns the external URL of the web page. If only a path is configured, it is joined to a querier's address.
     fn external_url(&self) -> String {
-        let configured = &self.settings.external_url;
-        if configured.contains("://") {
-            return configured.clone();
-        }
-        let state = self.session.state();
-        let querier =
-            state.live(MemberRole::Querier).next().map_or("localhost", |querier| &querier.http_address);
-        format!("http://{querier}{configured}")
+        self.settings.url_in(&self.session.state())
     }
 }
 
 /// Names a group's alerting rules so that a reload finds them again.
-fn rule_ids(rules: &[RuleConfig]) -> BTreeMap<usize, RuleId> {
+pub(crate) fn rule_ids(rules: &[RuleConfig]) -> BTreeMap<usize, RuleId> {
     let mut seen: BTreeMap<RuleId, usize> = BTreeMap::new();
     let alerting = rules.iter().enumerate().filter_map(|(index, rule)| match rule {
         RuleConfig::Alerting(rule) => Some((index, rule)),

@@ -1,10 +1,13 @@
 //! The configuration of a ruler.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use alerts::AlertTimes;
+use cluster::{ControlState, MemberRole};
 use config::AlertingConfig;
+use config::rules::RuleReads;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
 
@@ -21,6 +24,8 @@ pub struct RulerConfig {
     pub evaluation_interval: Duration,
     /// How far in the past groups without an offset of their own are evaluated.
     pub query_offset: Duration,
+    /// Which clusters the groups read that do not say it themselves.
+    pub reads: RuleReads,
     /// How long one querier may take for one query before the next one is asked.
     pub query_timeout: Duration,
     /// The Alertmanagers that receive alerts.
@@ -47,6 +52,26 @@ pub struct AlertSettings {
     pub queue_capacity: usize,
     /// The external URL of the web page, without a trailing slash. A bare path, or an empty value, refers to a querier's address.
     pub external_url: String,
+    /// The external labels of the configuration file, for the alarm of a ruler that has never reached its cluster.
+    pub external_labels: BTreeMap<String, String>,
+}
+
+impl AlertSettings {
+    /// Returns the labels that all alerts of the cluster get.
+    pub(crate) fn labels_in(&self, state: &ControlState) -> BTreeMap<String, String> {
+        state.settings.as_ref().map_or(&self.external_labels, |settings| &settings.external_labels).clone()
+    }
+
+    /// Returns the external URL of the web page. If only a path is configured, it is joined to a querier's address.
+    pub(crate) fn url_in(&self, state: &ControlState) -> String {
+        let configured = &self.external_url;
+        if configured.contains("://") {
+            return configured.clone();
+        }
+        let querier =
+            state.live(MemberRole::Querier).next().map_or("localhost", |querier| &querier.http_address);
+        format!("http://{querier}{configured}")
+    }
 }
 
 impl RulerConfig {
@@ -62,6 +87,7 @@ impl Default for RulerConfig {
             rule_files: Vec::new(),
             evaluation_interval: Duration::from_secs(60),
             query_offset: Duration::ZERO,
+            reads: RuleReads::default(),
             query_timeout: Self::QUERY_TIMEOUT,
             alerting: AlertingConfig::default(),
             alerts: AlertSettings::default(),
@@ -77,6 +103,6 @@ impl Default for AlertSettings {
             grace_ms: 10 * 60_000,
             resend_delay_ms: 60_000,
         };
-        Self { times, queue_capacity: 10_000, external_url: String::new() }
+        Self { times, queue_capacity: 10_000, external_url: String::new(), external_labels: BTreeMap::new() }
     }
 }

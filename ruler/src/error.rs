@@ -76,6 +76,11 @@ pub enum RulerError {
 }
 
 impl RulerError {
+    /// Returns whether the query found its data unreachable.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Query { kind: ErrorKind::Unavailable | ErrorKind::NotLeader, .. })
+    }
+
     /// Returns whether the query got no answer, which says nothing about its result.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(

@@ -83,7 +83,7 @@ impl TemplateExpander {
                 let answer = if answered > ANSWERED_SERIES_MAX || round.answers.len() >= QUESTIONS_MAX {
                     Err("the templates of this rule ask for too much".to_owned())
                 } else {
-                    this.answer(&query, queries, &round.added).await
+                    this.answer(&query, queries).await
                 };
                 answered += answer.as_ref().map_or(0, Vec::len);
                 round.answers.insert(query, answer);
@@ -96,12 +96,11 @@ impl TemplateExpander {
         &self,
         query: &str,
         queries: &Q,
-        added: &BTreeMap<String, String>,
     ) -> Result<Vec<templates::QuerySample>, String> {
         let result = queries.ask(query, self.slot_ms).await.map_err(|error| error.to_string())?;
-        let sample = |sample: QuerySample| {
-            let labels = own_labels(&sample.labels, added);
-            templates::QuerySample { labels: pairs(&labels), value: float(&sample.value) }
+        let sample = |sample: QuerySample| templates::QuerySample {
+            labels: pairs(&sample.labels),
+            value: float(&sample.value),
         };
         Ok(result.into_iter().map(sample).collect())
     }
@@ -138,12 +137,11 @@ impl TemplateExpander {
         added: &BTreeMap<String, String>,
         is_last: bool,
     ) -> Result<FoundAlert, String> {
-        let own = own_labels(&sample.labels, added);
         let value = float(&sample.value);
         let external: Vec<(String, String)> =
             self.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let data = AlertData {
-            labels: &pairs(&own),
+            labels: &pairs(&sample.labels),
             external_labels: &external,
             external_url: &self.external_url,
             value,
@@ -153,7 +151,7 @@ impl TemplateExpander {
             let expanded = template.as_ref().map_err(TemplateError::clone);
             self.text(expanded.and_then(|template| template.expand(&data, answers)), is_last)
         };
-        let mut labels = own.to_builder();
+        let mut labels = sample.labels.to_builder();
         labels.remove(METRIC_NAME);
         for (name, template) in labels_of_rule {
             labels.set(*name, text(template)?);
@@ -189,7 +187,7 @@ impl TemplateExpander {
     }
 }
 
-/// Removes the cluster's external labels: they are not stored on series, and queries put them back.
+/// Removes the cluster's external labels: they are not stored on series or alerts, and queries and senders put them back.
 fn own_labels(labels: &LabelSet, added: &BTreeMap<String, String>) -> LabelSet {
     let is_added = |name: &str| added.get(name).is_some_and(|value| labels.get(name) == value);
     labels.filtered(|name| !is_added(name))

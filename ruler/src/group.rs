@@ -1,13 +1,16 @@
-//! Evaluates one group at one time: rule after rule, each result stored before the next rule is evaluated.
+//! Evaluates one group at one time. A rule's result is stored before a rule that may read it is evaluated; the queries of
+//! independent rules run concurrently.
 //!
 //! Invariant: `previous` holds, for each rule, the series that were written and have not been ended by a staleness marker;
 //! `inherited` those of the group that was replaced by this one.
 
 use std::collections::HashSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
 use config::rules::{AlertingRule, RecordingRule, RuleConfig};
+use futures::StreamExt as _;
 use model::{Epoch, LabelSet, SampleValue, TimestampMs, stale_nan};
 use service::chain;
 use session::{ClusterSession, LiveMembership, SessionError};
@@ -18,9 +21,20 @@ use crate::RulerError;
 use crate::alerting::{GroupAlerts, LeftAlerts};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
-use crate::query::LiveQueriers;
+use crate::query::{LiveQueriers, QuerySample};
 use crate::record::name_results;
 use crate::status::SharedStatus;
+
+/// How many queries of one group run at once.
+const QUERIES_AT_ONCE_MAX: usize = 4;
+
+/// The outcome of one rule's query.
+struct RuleAnswer {
+    index: usize,
+    began: Instant,
+    began_ms: TimestampMs,
+    result: Result<Vec<QuerySample>, RulerError>,
+}
 
 /// One group with its state between evaluations.
 pub(crate) struct GroupEvaluator {
@@ -118,8 +132,16 @@ impl GroupEvaluator {
     }
 
     /// Sends the firing alerts one last time, because this process has lost the cluster.
-    pub(crate) async fn send_final(&self) {
+    pub(crate) async fn send_final(&mut self) {
         self.alerts.send_final().await;
+    }
+
+    /// Returns the work that keeps alerts firing while their rules are not evaluated.
+    pub(crate) fn keep_firing(
+        &mut self,
+        membership: LiveMembership,
+    ) -> impl Future<Output = Infallible> + use<> {
+        self.alerts.keep_firing(membership)
     }
 
     /// Evaluates all rules for one slot, as long as the membership is valid.
@@ -135,15 +157,24 @@ impl GroupEvaluator {
         let began_ms = TimestampMs::now();
         let mut samples = 0;
         let mut is_whole = true;
-        for (index, rule) in group.rules.iter().enumerate() {
+        let queriers = self.queriers.clone();
+        for run in &group.inputs.independent {
             if self.session.membership() != Some(membership) {
                 return EvaluationEnd::Stopped;
             }
-            match self.evaluate_rule(index, rule, slot_ms, membership).await {
-                // A rule at a limit has run to its end, so `previous` has all its series.
-                Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => samples += series,
-                Err(RulerError::Deposed) => return EvaluationEnd::Stopped,
-                Err(_) => is_whole = false,
+            let queries =
+                futures::stream::iter(run.clone()).map(|index| ask(&queriers, &group, index, slot_ms));
+            let mut answers = queries.buffer_unordered(QUERIES_AT_ONCE_MAX);
+            while let Some(answer) = answers.next().await {
+                if self.session.membership() != Some(membership) {
+                    return EvaluationEnd::Stopped;
+                }
+                match self.apply(&group.rules[answer.index], answer, slot_ms, membership).await {
+                    // A rule at a limit has run to its end, so `previous` has all its series.
+                    Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => samples += series,
+                    Err(RulerError::Deposed) => return EvaluationEnd::Stopped,
+                    Err(_) => is_whole = false,
+                }
             }
         }
         if is_whole && !self.inherited.is_empty() {
@@ -174,19 +205,18 @@ impl GroupEvaluator {
         EvaluationEnd::Whole
     }
 
-    /// Evaluates one rule, and updates its metrics and status; returns the number of its series.
-    async fn evaluate_rule(
+    /// Stores and sends the result of one rule, and updates its metrics and status; returns the number of its series.
+    async fn apply(
         &mut self,
-        index: usize,
         rule: &RuleConfig,
+        answer: RuleAnswer,
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
-        let began = Instant::now();
-        let began_ms = TimestampMs::now();
-        let (name, result) = match rule {
-            RuleConfig::Recording(rule) => (&rule.record, self.record(index, rule, slot_ms).await),
-            RuleConfig::Alerting(rule) => (&rule.alert, self.alert(index, rule, slot_ms, membership).await),
+        let RuleAnswer { index, began, began_ms, result } = answer;
+        let result = match rule {
+            RuleConfig::Recording(rule) => self.record((index, rule), result, slot_ms).await,
+            RuleConfig::Alerting(rule) => self.alert((index, rule), result, slot_ms, membership).await,
         };
         if matches!(result, Err(RulerError::Deposed)) {
             return result;
@@ -199,44 +229,41 @@ impl GroupEvaluator {
             self.metrics.failures.inc();
             let file = &self.group.file;
             let group = &self.group.name;
-            warn!(file, group, rule = name, slot_ms = slot_ms.0, error, "evaluating a rule failed");
+            warn!(file, group, rule = rule.name(), slot_ms = slot_ms.0, error, "evaluating a rule failed");
         }
-        self.status.note_rule(index, began_ms, took, error);
+        self.status.note_rule(
+            index,
+            began_ms,
+            took,
+            error,
+            result.as_ref().is_err_and(RulerError::is_unanswered),
+        );
         result
     }
 
     async fn record(
         &mut self,
-        index: usize,
-        rule: &RecordingRule,
+        (index, rule): (usize, &RecordingRule),
+        answer: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
-        let time_ms = slot_ms - self.group.query_offset_ms;
-        let result = self.queriers.instant(&rule.expr, time_ms).await?;
-        let named = self.name(result, rule).await?;
-        self.store(index, named, time_ms).await
+        let named = self.name(answer?, rule).await?;
+        self.store(index, named, slot_ms - self.group.query_offset_ms).await
     }
 
     /// Evaluates an alerting rule. Its alerts are sent even if their series could not be stored.
     async fn alert(
         &mut self,
-        index: usize,
-        rule: &AlertingRule,
+        (index, rule): (usize, &AlertingRule),
+        answer: Result<Vec<QuerySample>, RulerError>,
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<usize, RulerError> {
-        let evaluation = match self.alerts.evaluate((index, rule), slot_ms, &self.queriers).await {
-            Ok(evaluation) => evaluation,
-            Err(error) => {
-                if matches!(error, RulerError::Alerts(alerts::RuleError::Limit { .. })) {
-                    self.status.note_alerts(index, Vec::new());
-                }
-                if error.is_unanswered() {
-                    self.alerts.resend_last_state((index, rule), slot_ms, membership).await;
-                }
-                return Err(error);
-            }
-        };
+        let evaluation = self.alerts.evaluate((index, rule), slot_ms, answer, &self.queriers).await;
+        if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
+            self.status.note_alerts(index, Vec::new());
+        }
+        let evaluation = evaluation?;
         self.status.note_alerts(index, evaluation.active);
         // Send the alerts first: storing the series of many alerts takes long.
         self.alerts.send_alerts((index, rule), slot_ms, membership).await;
@@ -280,7 +307,7 @@ impl GroupEvaluator {
     /// Names the result's series on the CPU pool; results may have many.
     async fn name(
         &self,
-        result: Vec<crate::query::QuerySample>,
+        result: Vec<QuerySample>,
         rule: &RecordingRule,
     ) -> Result<Vec<(LabelSet, SampleValue)>, RulerError> {
         let rule = rule.clone();
@@ -317,10 +344,7 @@ impl GroupEvaluator {
     fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
         // Refusals by a limit are logged as the rule's error.
         if outcome.refused() > outcome.over_limit {
-            let rule = match &self.group.rules[index] {
-                RuleConfig::Recording(rule) => &rule.record,
-                RuleConfig::Alerting(rule) => &rule.alert,
-            };
+            let rule = self.group.rules[index].name();
             warn!(
                 file = self.group.file,
                 group = self.group.name,
@@ -331,4 +355,10 @@ impl GroupEvaluator {
             );
         }
     }
+}
+
+async fn ask(queriers: &LiveQueriers, group: &LoadedGroup, index: usize, slot_ms: TimestampMs) -> RuleAnswer {
+    let (began, began_ms) = (Instant::now(), TimestampMs::now());
+    let result = queriers.instant(group.rules[index].expr(), slot_ms - group.query_offset_ms).await;
+    RuleAnswer { index, began, began_ms, result }
 }

@@ -14,18 +14,20 @@ use session::ClusterSession;
 use storage::Appender;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 
-use crate::RulerConfig;
 use crate::alerting::GroupAlerts;
+use crate::gaps::DataGaps;
 use crate::group::{GroupEvaluator, GroupMemory};
 use crate::load::{LoadedGroup, NamedFile, resolve};
 use crate::metrics::RulerMetrics;
+use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
 use crate::schedule::GroupSchedule;
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
 use crate::worker::{GroupWorker, WorkerLife};
+use crate::{AlertSettings, RulerConfig};
 
 /// The dependencies that all workers share.
 pub(crate) struct WorkerPorts {
@@ -34,11 +36,12 @@ pub(crate) struct WorkerPorts {
     pub(crate) appender: Arc<dyn Appender>,
     pub(crate) metrics: RulerMetrics,
     pub(crate) senders: Arc<AlertSenders>,
+    pub(crate) gaps: DataGaps,
 }
 
 /// One worker for each rule group.
 pub(crate) struct GroupWorkers {
-    ports: WorkerPorts,
+    pub(crate) ports: WorkerPorts,
     rules: Mutex<RunningRules>,
 }
 
@@ -87,6 +90,18 @@ impl GroupWorkers {
     /// Returns all groups with their local evaluation status, ordered by file and position.
     pub(crate) fn status(&self) -> Vec<GroupStatus> {
         self.rules.lock().running.iter().map(|running| running.status.get()).collect()
+    }
+
+    /// Returns the groups that have rules, with their status.
+    pub(crate) fn with_rules(&self) -> Vec<(Arc<LoadedGroup>, SharedStatus)> {
+        let rules = self.rules.lock();
+        let running = rules.running.iter().filter(|running| running.worker.is_some());
+        running.map(|running| (Arc::clone(&running.group), running.status.clone())).collect()
+    }
+
+    /// Returns the settings for all alerting rules.
+    pub(crate) fn alert_settings(&self) -> AlertSettings {
+        self.rules.lock().config.alerts.clone()
     }
 
     /// Returns whether this configuration and these files are already in force.
@@ -142,16 +157,27 @@ impl GroupWorkers {
             return RunningGroup { group, status, worker: None };
         }
         let former = former.map(RetireSignal::hand_over);
-        let WorkerPorts { context, session, appender, metrics, senders } = &self.ports;
-        let queriers =
-            LiveQueriers { session: Arc::clone(session), timeout: config.query_timeout, key: group.key() };
-        let alerts = GroupAlerts::new(
-            Arc::clone(&group),
-            Arc::clone(session),
-            Arc::clone(senders),
-            config.alerts.clone(),
-            metrics.alerts.clone(),
-        );
+        let WorkerPorts { context, session, appender, metrics, senders, gaps } = &self.ports;
+        if group.reads.scope.is_none() && group.reads.partial_response.is_some() {
+            warn!(
+                file = group.file,
+                group = group.name,
+                "partial_response_strategy does not make rules read other clusters: set scope to all or own"
+            );
+        }
+        let queriers = LiveQueriers {
+            session: Arc::clone(session),
+            timeout: config.query_timeout,
+            key: group.key(),
+            reads: group.reads,
+        };
+        let notices = GroupNotices {
+            group: Arc::clone(&group),
+            session: Arc::clone(session),
+            senders: Arc::clone(senders),
+            settings: config.alerts.clone(),
+        };
+        let alerts = GroupAlerts::new(notices, gaps.clone(), metrics.alerts.clone());
         let evaluator = GroupEvaluator::new(
             Arc::clone(&group),
             Arc::clone(session),

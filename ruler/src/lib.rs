@@ -6,11 +6,12 @@
 //! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`turn`). The
 //! life of a group in one process is:
 //! 1. wait until the group is this ruler's turn, and take its lease;
-//! 2. at each slot of the group's schedule (`schedule`) evaluate its rules one after another, each only after the results of
-//!    the one before are stored (`group`); alerts are committed to the cluster's alert book before they are sent (`alerting`,
-//!    `expand`, `senders`);
+//! 2. at each slot of the group's schedule (`schedule`) evaluate its rules, each only after the results that it may read are
+//!    stored (`group`, `inputs`); alerts are committed to the cluster's alert book before they are sent (`alerting`, `expand`,
+//!    `notices`, `senders`);
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
+//! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
 //! [`RuleRehearsal`] runs the same steps over samples in memory, for tests of rules.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
@@ -18,14 +19,19 @@
 //! hand-over writes no staleness markers, and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
 
 mod alerting;
+mod checks;
 mod config;
 mod doubts;
 mod error;
 mod expand;
+mod gaps;
 mod group;
 mod groups;
+mod inputs;
 mod load;
 mod metrics;
+mod notices;
+mod outage;
 mod query;
 mod record;
 mod rehearsal;

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use config::TextPosition;
-use config::rules::{RuleConfig, RuleFile, UnknownKeys};
+use config::rules::{RuleConfig, RuleFile, RuleReads, UnknownKeys};
 use promql::ParserOptions;
 use service::chain;
 use service::files::expand;
 
 use crate::expand::check_templates;
+use crate::inputs::GroupInputs;
 use crate::{RulerConfig, RulerError};
 
 /// A valid rule file with its name.
@@ -32,8 +33,10 @@ pub(crate) struct LoadedGroup {
     pub(crate) query_offset_ms: i64,
     /// 0 for none.
     pub(crate) limit: u64,
+    pub(crate) reads: RuleReads,
     /// The group's labels are merged into each rule's.
     pub(crate) rules: Vec<RuleConfig>,
+    pub(crate) inputs: GroupInputs,
 }
 
 impl LoadedGroup {
@@ -122,6 +125,8 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
         interval_ms: group.interval_ms.map_or(interval, |ms| ms as i64).max(1),
         query_offset_ms: group.query_offset_ms.map_or(offset, |ms| ms as i64),
         limit: group.limit,
+        reads: group.reads.or(config.reads),
+        inputs: GroupInputs::of(&group.rules, config.syntax.parser),
         rules: group.rules.iter().map(|rule| with_labels(rule, &group.labels)).collect(),
         name: group.name.clone(),
     })

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{MemberRole, rendezvous};
+use config::rules::{PartialResponse, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::error::{kind_of_status, row_of};
 use proto::query::query_client::QueryClient;
-use proto::query::{InstantRequest, InstantResponse};
+use proto::query::{InstantRequest, InstantResponse, RuleScope as WireScope};
 use session::ClusterSession;
 use tonic::{Code, Status};
 use tracing::warn;
@@ -47,6 +48,7 @@ pub(crate) struct LiveQueriers {
     pub(crate) timeout: Duration,
     /// Spreads groups over queriers: each has its own order of preference.
     pub(crate) key: String,
+    pub(crate) reads: RuleReads,
 }
 
 impl LiveQueriers {
@@ -61,9 +63,20 @@ impl LiveQueriers {
     ) -> Result<Vec<QuerySample>, RulerError> {
         let mut last =
             RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
+        let scope = match self.reads.scope {
+            None => WireScope::Unset,
+            Some(RuleScope::Own) => WireScope::Own,
+            Some(RuleScope::All) => WireScope::All,
+        };
+        let partial_response = self.reads.partial_response == Some(PartialResponse::Warn);
+        let request = InstantRequest {
+            query: query.to_owned(),
+            time_ms: time_ms.0,
+            scope: scope.into(),
+            partial_response,
+        };
         for address in self.addresses() {
-            let request = InstantRequest { query: query.to_owned(), time_ms: time_ms.0 };
-            let status = match self.ask_one(&address, request).await {
+            let status = match self.ask_one(&address, request.clone()).await {
                 Ok(response) => return decode(&address, response),
                 Err(status) => status,
             };

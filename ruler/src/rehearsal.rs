@@ -194,6 +194,7 @@ impl RuleProgress {
             keep_firing_for_ms: ms(rule.keep_firing_for_ms),
             limit,
             interval_ms: terms.interval_ms,
+            ..RuleTerms::default()
         };
         self.alerts.evaluate(found, slot_ms, &rule_terms, &AlertSettings::default().times)?;
         let series = self.alerts.series().into_iter();

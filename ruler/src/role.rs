@@ -15,12 +15,13 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
+use crate::gaps::DataGaps;
 use crate::groups::{GroupWorkers, WorkerPorts};
 use crate::load::{NamedFile, load, parse_rules};
 use crate::metrics::RulerMetrics;
 use crate::rules_service::RulesService;
 use crate::senders::{AlertSenders, SendersMetrics};
-use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError};
+use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError, checks, outage};
 
 /// The ruler role of one process.
 pub struct RulerRole {
@@ -79,6 +80,7 @@ impl RulerRole {
             appender,
             metrics,
             senders: Arc::clone(&senders),
+            gaps: DataGaps::default(),
         };
         let groups = Arc::new(GroupWorkers::new(ports, first.config.clone()));
         let context = context.clone();
@@ -109,6 +111,13 @@ impl RulerRole {
         if let Some(first) = self.first.lock().take() {
             self.replace(first);
         }
+        let (groups, shutdown) = (Arc::clone(&self.groups), self.context.shutdown());
+        self.context.spawn("ruler's alarms", async move {
+            shutdown
+                .run_until_cancelled(futures::future::join(checks::run(&groups), outage::run(&groups)))
+                .await;
+            Ok::<(), RulerError>(())
+        });
         let Some(operator) = self.operator.clone() else { return };
         let rules = watch::Sender::<Arc<[NamedFile]>>::new(Arc::from([]));
         let mut seen = rules.subscribe();

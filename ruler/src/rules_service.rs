@@ -46,6 +46,7 @@ fn group_to_wire(group: GroupStatus) -> WireGroup {
         name: group.name,
         interval_seconds: group.interval.as_secs_f64(),
         limit: group.limit,
+        has_scope: group.scope.is_some(),
         held: group.held,
         last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),

@@ -2,7 +2,7 @@
 //!
 //! 1. `places` lists the Alertmanagers; the list changes with the configuration and with discovery.
 //! 2. Each has a `sender` with a `queue` of its own, which holds the newest state of each alert.
-//! 3. [`AlertSenders::send_alerts`] relabels alerts and puts them into all queues.
+//! 3. [`AlertSenders::send`] relabels alerts and puts them into all queues.
 //!
 //! Source: Prometheus `notifier/`. Unlike there, no alert is dropped because an Alertmanager is unreachable for a while, and
 //! alerts wait until discovery has answered.
@@ -173,14 +173,36 @@ impl AlertSenders {
         }
     }
 
-    /// Queues alerts for all Alertmanagers. Without a right, they are the last alerts of a process that has lost the cluster.
-    /// The cost grows with alerts times relabeling rules.
-    pub(crate) fn send_alerts(
+    /// Waits until the configuration has a section that names Alertmanagers.
+    pub(crate) async fn wait_configured(&self) {
+        // The sender is in `self`.
+        drop(self.alerting.subscribe().wait_for(|alerting| !alerting.alertmanagers.is_empty()).await);
+    }
+
+    /// Queues alerts for all Alertmanagers.
+    pub(crate) async fn send(
+        self: &Arc<Self>,
+        notices: Vec<AlertNotice>,
+        external_labels: BTreeMap<String, String>,
+        generator_url: Arc<str>,
+        right: SendRight,
+    ) {
+        let senders = Arc::clone(self);
+        // Relabeling an alert storm takes long. The work continues even if this future is dropped.
+        let work = service::blocking(move || {
+            senders.queue(notices, &external_labels, &generator_url, &Arc::new(right))
+        });
+        if work.await.is_err() {
+            warn!("queueing alerts for Alertmanagers ended unexpectedly");
+        }
+    }
+
+    fn queue(
         &self,
         notices: Vec<AlertNotice>,
         external_labels: &BTreeMap<String, String>,
         generator_url: &Arc<str>,
-        right: Option<&Arc<SendRight>>,
+        right: &Arc<SendRight>,
     ) {
         let now_ms = TimestampMs::now();
         let mut present = self.present.lock();

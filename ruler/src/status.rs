@@ -1,10 +1,11 @@
 //! The status of rule groups: the source of `/api/v1/rules`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use alerts::RuleAlert;
-use config::rules::RuleConfig;
+use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 
@@ -62,6 +63,8 @@ pub struct GroupStatus {
     pub interval: Duration,
     /// How many series one rule may make; 0 for no limit.
     pub limit: u64,
+    /// The clusters that it reads, if a setting says so.
+    pub scope: Option<RuleScope>,
     /// Whether this process evaluates it now.
     pub held: bool,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
@@ -91,6 +94,7 @@ impl GroupStatus {
             name: group.name.clone(),
             interval: Duration::from_millis(group.interval_ms as u64),
             limit: group.limit,
+            scope: group.reads.scope,
             held: false,
             last_evaluation_ms: None,
             evaluation_time: Duration::ZERO,
@@ -100,13 +104,10 @@ impl GroupStatus {
 }
 
 fn rule_status(rule: &RuleConfig) -> RuleStatus {
-    let expr = match rule {
-        RuleConfig::Recording(rule) => &rule.expr,
-        RuleConfig::Alerting(rule) => &rule.expr,
-    };
+    let expr = rule.expr();
     RuleStatus {
         rule: rule.clone(),
-        query: promql::parse(expr).map_or_else(|_| expr.clone(), |expr| expr.to_string()),
+        query: promql::parse(expr).map_or_else(|_| expr.to_owned(), |expr| expr.to_string()),
         health: RuleHealth::Unknown,
         last_error: String::new(),
         last_evaluation_ms: None,
@@ -115,21 +116,48 @@ fn rule_status(rule: &RuleConfig) -> RuleStatus {
     }
 }
 
-/// A group's status, written by its worker and read by the API.
+/// How long after its slot a group may be without any answer before it counts as not evaluated.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// What is wrong with a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum GroupProblem {
+    /// None of its queries has been answered for too long.
+    Stalled(String),
+    /// The last evaluation of a rule failed.
+    Failing(String),
+}
+
+struct GroupProgress {
+    status: GroupStatus,
+    /// When a query was last answered, or this process was last not responsible for the group.
+    answered_at: Instant,
+    /// The rules that have failed since the group is held here, and whether each lacked an answer.
+    failed: BTreeMap<usize, bool>,
+}
+
+/// A group's status, written by its worker and read by the API and the checks.
 #[derive(Clone)]
-pub(crate) struct SharedStatus(Arc<Mutex<GroupStatus>>);
+pub(crate) struct SharedStatus(Arc<Mutex<GroupProgress>>);
 
 impl SharedStatus {
     pub(crate) fn new(group: &LoadedGroup) -> Self {
-        Self(Arc::new(Mutex::new(GroupStatus::new(group))))
+        let status = GroupStatus::new(group);
+        Self(Arc::new(Mutex::new(GroupProgress {
+            status,
+            answered_at: Instant::now(),
+            failed: BTreeMap::new(),
+        })))
     }
 
     pub(crate) fn get(&self) -> GroupStatus {
-        self.0.lock().clone()
+        self.0.lock().status.clone()
     }
 
     pub(crate) fn set_held(&self, held: bool) {
-        self.0.lock().held = held;
+        let mut progress = self.0.lock();
+        progress.status.held = held;
+        progress.failed.clear();
     }
 
     pub(crate) fn note_rule(
@@ -138,9 +166,17 @@ impl SharedStatus {
         began_ms: TimestampMs,
         took: Duration,
         error: Option<String>,
+        is_unanswered: bool,
     ) {
-        let mut status = self.0.lock();
-        let rule = &mut status.rules[index];
+        let mut progress = self.0.lock();
+        if !is_unanswered {
+            progress.answered_at = Instant::now();
+        }
+        match error {
+            Some(_) => progress.failed.insert(index, is_unanswered),
+            None => progress.failed.remove(&index),
+        };
+        let rule = &mut progress.status.rules[index];
         rule.last_evaluation_ms = Some(began_ms);
         rule.evaluation_time = took;
         rule.health = if error.is_none() { RuleHealth::Good } else { RuleHealth::Bad };
@@ -149,17 +185,78 @@ impl SharedStatus {
 
     pub(crate) fn note_alerts(&self, index: usize, alerts: Vec<(LabelSet, RuleAlert)>) {
         let alerts = alerts.into();
-        self.0.lock().rules[index].alerts = alerts;
+        self.0.lock().status.rules[index].alerts = alerts;
     }
 
     /// Forgets the alerts of all rules: another ruler knows them.
     pub(crate) fn forget_alerts(&self) {
-        self.0.lock().rules.iter_mut().for_each(|rule| rule.alerts = Arc::from([]));
+        self.0.lock().status.rules.iter_mut().for_each(|rule| rule.alerts = Arc::from([]));
     }
 
     pub(crate) fn note_group(&self, began_ms: TimestampMs, took: Duration) {
-        let mut status = self.0.lock();
+        let status = &mut self.0.lock().status;
         status.last_evaluation_ms = Some(began_ms);
         status.evaluation_time = took;
+    }
+
+    /// Notes that this process need not evaluate the group now.
+    pub(crate) fn excuse(&self) {
+        self.0.lock().answered_at = Instant::now();
+    }
+
+    /// Returns what is wrong with a group that this process should evaluate.
+    pub(crate) fn problem(&self, now: Instant) -> Option<GroupProblem> {
+        let progress = self.0.lock();
+        let GroupProgress { status, answered_at, failed } = &*progress;
+        let place = || format!("group {:?} of {}", status.name, status.file);
+        let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
+        if now.saturating_duration_since(*answered_at) > status.interval + STALLED_AFTER {
+            let otherwise = if status.held { "its queries hang" } else { "no ruler can take it" };
+            let reason = first_failed.map_or(otherwise, |rule| &rule.last_error);
+            return Some(GroupProblem::Stalled(format!("{}: {reason}", place())));
+        }
+        // A group without any answer is about to count as stalled, and one alarm is enough.
+        let is_stalling =
+            failed.values().filter(|is_unanswered| **is_unanswered).count() == status.rules.len();
+        let rule = first_failed.filter(|_| !is_stalling)?;
+        Some(GroupProblem::Failing(format!(
+            "rule {:?} in {}: {}",
+            rule.rule.name(),
+            place(),
+            rule.last_error
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RulerConfig;
+    use crate::load::{NamedFile, resolve};
+
+    #[test]
+    fn a_group_fails_by_one_rule_and_stalls_without_any_answer() {
+        let text = "groups: [{name: g, interval: 30s, rules: [{record: a, expr: x}, {record: b, expr: y}]}]";
+        let file =
+            NamedFile { name: "r.yml".to_owned(), file: config::rules::parse(text).expect("valid rules") };
+        let status = SharedStatus::new(&resolve(&file, &RulerConfig::default()).next().expect("one group"));
+        let after = |seconds| status.problem(Instant::now() + Duration::from_secs(seconds));
+        let fail = |index| {
+            status.note_rule(index, TimestampMs::ZERO, Duration::ZERO, Some("no querier".to_owned()), true)
+        };
+        assert_eq!(after(0), None);
+        assert_eq!(
+            after(91),
+            Some(GroupProblem::Stalled("group \"g\" of r.yml: no ruler can take it".to_owned()))
+        );
+        status.set_held(true);
+        fail(1);
+        assert_eq!(
+            after(0),
+            Some(GroupProblem::Failing("rule \"b\" in group \"g\" of r.yml: no querier".to_owned()))
+        );
+        fail(0);
+        assert_eq!(after(0), None);
+        assert_eq!(after(91), Some(GroupProblem::Stalled("group \"g\" of r.yml: no querier".to_owned())));
     }
 }

@@ -165,7 +165,7 @@ impl GroupWorker {
     async fn evaluate_while_held(&mut self, held: &GroupLease) {
         let session = Arc::clone(&self.evaluator.session);
         let lapsed = tokio::select! {
-            () = self.evaluate_slots(held) => None,
+            () = self.evaluate_and_keep_firing(held) => None,
             lapsed = session.wait_lapsed(held.membership) => lapsed,
         };
         if lapsed.is_some_and(|ago| ago < LAST_WORD_WITHIN) {
@@ -190,11 +190,19 @@ impl GroupWorker {
         true
     }
 
-    /// Evaluates slot after slot.
-    async fn evaluate_slots(&mut self, held: &GroupLease) {
+    async fn evaluate_and_keep_firing(&mut self, held: &GroupLease) {
         if !self.begin(held).await {
             return;
         }
+        let keep_firing = self.evaluator.keep_firing(held.membership);
+        tokio::select! {
+            () = self.evaluate_slots(held) => {}
+            never = keep_firing => match never {},
+        }
+    }
+
+    /// Evaluates slot after slot.
+    async fn evaluate_slots(&mut self, held: &GroupLease) {
         let mut slot_ms = self.schedule.next_after(TimestampMs::now());
         loop {
             let due = tokio::select! {

@@ -273,7 +273,7 @@ async fn select(
 ) -> Result<BTreeMap<SeriesNumber, Vec<(i64, f64)>>, Status> {
     let channel = session.connector().channel(address).map_err(Status::internal)?;
     let mut client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let scope = Scope { catalogue_version: 0, of: Some(Of::Shard(scope)) };
+    let scope = Scope { catalogue_version: 0, for_rule: false, of: Some(Of::Shard(scope)) };
     let request = SelectRequest {
         scope: Some(scope),
         matchers: matchers_to_wire(&[Matcher::equal("__name__", METRIC)]),

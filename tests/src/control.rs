@@ -182,7 +182,7 @@ impl Control for MemControl {
             let queriers = state.live(MemberRole::Querier);
             let oldest = queriers.map(|member| reads.get(&member.node).copied().unwrap_or_default()).min();
             let oldest_version = oldest.unwrap_or(u64::MAX).min(state.version);
-            Ok(Response::new(HeartbeatResponse { oldest_version }))
+            Ok(Response::new(HeartbeatResponse { oldest_version, causes: Vec::new() }))
         } else {
             Err(status(ErrorKind::NotFound, "the membership has ended"))
         }

@@ -14,6 +14,7 @@ const ALERT_BYTES_MAX: usize = 64 << 10;
 const FIRED: u8 = 1;
 const KEPT_FIRING: u8 = 2;
 const RESOLVED: u8 = 4;
+const LIFETIME: u8 = 8;
 
 /// The state of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,12 +49,20 @@ pub struct AlertStage {
     pub kept_since_ms: Option<TimestampMs>,
     /// Time at which the alert resolved.
     pub resolved_at_ms: Option<TimestampMs>,
+    /// For a heartbeat: how long after the last evaluation of its rule it ends.
+    pub lifetime_ms: Option<i64>,
 }
 
 impl AlertStage {
     /// Returns the stage of an alert whose series has just appeared.
     pub fn begun(at_ms: TimestampMs) -> Self {
-        Self { active_at_ms: at_ms, fired_at_ms: None, kept_since_ms: None, resolved_at_ms: None }
+        Self {
+            active_at_ms: at_ms,
+            fired_at_ms: None,
+            kept_since_ms: None,
+            resolved_at_ms: None,
+            lifetime_ms: None,
+        }
     }
 
     /// Returns the state.
@@ -97,12 +106,13 @@ impl RuleAlert {
     }
 
     fn encode_stage(&self) -> Vec<u8> {
-        let AlertStage { active_at_ms, fired_at_ms, kept_since_ms, resolved_at_ms } = self.stage;
+        let AlertStage { active_at_ms, fired_at_ms, kept_since_ms, resolved_at_ms, lifetime_ms } = self.stage;
         let times = [(FIRED, fired_at_ms), (KEPT_FIRING, kept_since_ms), (RESOLVED, resolved_at_ms)];
-        let given = times.into_iter().filter_map(|(flag, time)| Some((flag, time?)));
+        let given = times.into_iter().filter_map(|(flag, time)| Some((flag, time?.0)));
+        let given = given.chain(lifetime_ms.map(|ms| (LIFETIME, ms)));
         let mut out = vec![given.clone().map(|(flag, _)| flag).sum()];
         push_signed(&mut out, active_at_ms.0);
-        given.for_each(|(_, time)| push_signed(&mut out, time.0));
+        given.for_each(|(_, time)| push_signed(&mut out, time));
         out.extend_from_slice(&self.value.to_bits().to_le_bytes());
         out
     }
@@ -114,7 +124,7 @@ impl RuleAlert {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ReadError> {
         let mut cursor = ByteCursor::new(bytes);
         let flags = cursor.byte()?;
-        if flags & !(FIRED | KEPT_FIRING | RESOLVED) != 0 {
+        if flags & !(FIRED | KEPT_FIRING | RESOLVED | LIFETIME) != 0 {
             return Err(cursor.malformed("an alert has unknown times"));
         }
         let active_at_ms = TimestampMs(cursor.signed()?);
@@ -125,6 +135,7 @@ impl RuleAlert {
             fired_at_ms: time(FIRED)?,
             kept_since_ms: time(KEPT_FIRING)?,
             resolved_at_ms: time(RESOLVED)?,
+            lifetime_ms: time(LIFETIME)?.map(|ms| ms.0),
         };
         let value = f64::from_bits(cursor.word()?);
         let mut annotations = BTreeMap::new();

@@ -9,11 +9,12 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
-use model::{LabelSet, TimestampMs};
+use model::{LabelSet, TimeRange, TimestampMs};
 
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 use crate::book::RuleBook;
 use crate::command::{RuleChange, RuleId};
+use crate::gap::settling_ms;
 
 /// How long a resolved alert keeps being sent, as in Prometheus. It is last sent before that period ends, as the compliance
 /// specification of alert generators requires.
@@ -36,8 +37,15 @@ pub struct AlertTimes {
     pub resend_delay_ms: i64,
 }
 
+impl AlertTimes {
+    /// Returns for how long a notice of a rule with this interval is valid, as in Prometheus.
+    pub fn validity_ms(&self, interval_ms: i64) -> i64 {
+        4 * interval_ms.max(self.resend_delay_ms)
+    }
+}
+
 /// The settings of a rule and its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleTerms {
     /// Duration of `for`.
     pub for_ms: i64,
@@ -47,6 +55,10 @@ pub struct RuleTerms {
     pub limit: u64,
     /// How often the group is evaluated.
     pub interval_ms: i64,
+    /// The ranges of the rule's expression.
+    pub ranges_ms: Vec<i64>,
+    /// See [`AlertStage::lifetime_ms`].
+    pub lifetime_ms: Option<i64>,
 }
 
 /// One series of a query's result, as an alert.
@@ -97,6 +109,10 @@ pub struct RuleMemory {
     evaluated_ms: Option<TimestampMs>,
     /// Until which slot an absent series ends nothing: there was an outage, and data may still be missing.
     settled_ms: TimestampMs,
+    /// The longest gap in the data since the last answer.
+    gap_ms: i64,
+    /// The first slot since the last answer at which the data was unavailable.
+    unavailable_ms: Option<TimestampMs>,
     in_book: BTreeMap<LabelSet, BookedAlert>,
     /// In how many changes without an answer each alert was sent: the book may have it as in any of them, or as `in_book` says.
     in_doubt: BTreeMap<LabelSet, u64>,
@@ -177,6 +193,7 @@ impl RuleMemory {
                 Entry::Vacant(place) => place.insert(new),
             };
             advance_present(&mut alert.stage, slot_ms, terms.for_ms);
+            alert.stage.lifetime_ms = terms.lifetime_ms;
         }
         self.evaluated_ms = Some(slot_ms);
         let alerts = self.active().count();
@@ -187,14 +204,33 @@ impl RuleMemory {
         Ok(())
     }
 
-    /// Discounts the time since the last answer if it was so long that data may be missing.
+    /// Notes a time in which the cluster stored no samples; it counts once, at the first answer after it.
+    pub fn note_gap(&mut self, gap: TimeRange) {
+        if self.evaluated_ms.is_some_and(|evaluated_ms| evaluated_ms < gap.end) {
+            self.gap_ms = self.gap_ms.max(gap.end - gap.start);
+        }
+    }
+
+    /// Notes that the data was unavailable at a slot: what cannot be read may not have been written either.
+    pub fn note_unavailable(&mut self, slot_ms: TimestampMs) {
+        self.unavailable_ms.get_or_insert(slot_ms);
+    }
+
+    /// Keeps alerts as they are while an outage distorts the result, and discounts a long one from `for`.
     fn mind_outage(&mut self, slot_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) {
+        let unavailable_ms = self.unavailable_ms.take().map_or(0, |since_ms| slot_ms - since_ms);
+        let gap_ms = std::mem::take(&mut self.gap_ms).max(unavailable_ms);
         let Some(evaluated_ms) = self.evaluated_ms.filter(|_| !self.alerts.is_empty()) else { return };
         let away_ms = slot_ms - evaluated_ms - terms.interval_ms;
-        if away_ms < times.lookback_ms {
+        let is_long = away_ms >= times.lookback_ms;
+        let gap_ms = if is_long { gap_ms.max(away_ms) } else { gap_ms };
+        if gap_ms > 0 {
+            let settled_ms = slot_ms.saturating_add(settling_ms(gap_ms, &terms.ranges_ms, times.lookback_ms));
+            self.settled_ms = self.settled_ms.max(settled_ms);
+        }
+        if !is_long {
             return;
         }
-        self.settled_ms = slot_ms + times.lookback_ms;
         let is_forgotten = away_ms > times.outage_tolerance_ms;
         self.alerts.retain(|_, alert| alert.stage.state() != AlertState::Pending || !is_forgotten);
         for alert in self.alerts.values_mut().filter(|alert| alert.stage.state() == AlertState::Pending) {
@@ -349,7 +385,7 @@ impl RuleMemory {
 
     /// Returns the notices that are due at a time, and marks them as sent.
     pub fn notices(&mut self, at_ms: TimestampMs, terms: &RuleTerms, times: &AlertTimes) -> Vec<AlertNotice> {
-        let ends_at_ms = at_ms + 4 * terms.interval_ms.max(times.resend_delay_ms);
+        let ends_at_ms = at_ms + times.validity_ms(terms.interval_ms);
         let mut notices = Vec::new();
         let in_book = self.withholds_news.then_some(&self.in_book);
         for (labels, alert) in
@@ -367,18 +403,9 @@ impl RuleMemory {
         notices
     }
 
-    /// Returns the notices to send while the query gets no answer: the last state, for as long as an outage is tolerated.
-    pub fn notices_unanswered(
-        &mut self,
-        at_ms: TimestampMs,
-        terms: &RuleTerms,
-        times: &AlertTimes,
-    ) -> Vec<AlertNotice> {
-        let since = self.evaluated_ms.map(|evaluated_ms| at_ms - evaluated_ms);
-        if since.is_some_and(|since| since <= times.outage_tolerance_ms) {
-            return self.notices(at_ms, terms, times);
-        }
-        Vec::new()
+    /// Returns the last slot at which the rule's query was answered.
+    pub fn evaluated_ms(&self) -> Option<TimestampMs> {
+        self.evaluated_ms
     }
 
     /// Returns the firing alerts for receivers that will get no further update from here until `ends_at_ms`.
@@ -391,10 +418,11 @@ impl RuleMemory {
 
 impl RuleBook {
     /// Returns the notice for one of the rule's alerts, as the book has it; `None` for a pending one. A firing one ends at
-    /// `ends_at_ms`, unless it is updated before.
-    pub fn notice(labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
+    /// `ends_at_ms` unless it is updated before, and a heartbeat when its lifetime is over.
+    pub fn notice(&self, labels: &LabelSet, stored: &[u8], ends_at_ms: TimestampMs) -> Option<AlertNotice> {
         let alert = RuleAlert::decode(stored).expect("the book holds only alerts that were decoded once");
-        notice(labels, &alert, ends_at_ms)
+        let expires_at_ms = alert.stage.lifetime_ms.map(|ms| self.evaluated_ms.saturating_add(ms));
+        notice(labels, &alert, expires_at_ms.unwrap_or(ends_at_ms))
     }
 }
 

@@ -25,6 +25,7 @@ fn terms(for_minutes: i64, keep_minutes: i64) -> RuleTerms {
         keep_firing_for_ms: keep_minutes * MINUTE,
         limit: 0,
         interval_ms: MINUTE,
+        ..RuleTerms::default()
     }
 }
 
@@ -45,7 +46,10 @@ fn states(script: &str, terms: RuleTerms) -> String {
         let at_ms = minute * MINUTE;
         let notices = match now {
             '?' => return '?',
-            'e' => memory.notices_unanswered(TimestampMs(at_ms), &terms, &TIMES),
+            'e' => {
+                memory.note_unavailable(TimestampMs(at_ms));
+                memory.notices(TimestampMs(at_ms), &terms, &TIMES)
+            }
             _ => {
                 let result = if now == 'x' { vec![found("a", minute as f64)] } else { Vec::new() };
                 assert_eq!(memory.evaluate(result, TimestampMs(at_ms), &terms, &TIMES), Ok(()));
@@ -251,7 +255,7 @@ fn what_may_not_be_committed_is_told_to_nobody() {
         .expect("they differ");
     memory.withhold_news();
     assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a")]);
-    assert_eq!(starts(memory.notices_unanswered(TimestampMs(2 * MINUTE), &terms, &TIMES)), [labels("a")]);
+    assert_eq!(starts(memory.notices(TimestampMs(2 * MINUTE), &terms, &TIMES)), [labels("a")]);
     memory.note_committed(&memory.changes(id).expect("one is new"));
     assert_eq!(starts(memory.last_notices(TimestampMs(2 * MINUTE))), [labels("a"), labels("b")]);
     memory

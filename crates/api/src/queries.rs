@@ -6,7 +6,9 @@
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
 //!    permit is released and its entry removed.
 //!
-//! HTTP requests and the queries of other roles share this queue.
+//! Queries, reads of labels and the queries of rules each have their own `gate`.
+
+mod gate;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,14 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::TimestampMs;
-use model::time::format_duration_ms;
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{Queryable, ShardRead};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 
+use self::gate::{GateLane, QueryGate};
 use crate::ApiError;
 use crate::costs::{Ended, EndedQuery, QueryCost};
 use crate::origin::RequestOrigin;
@@ -67,12 +68,6 @@ struct RunningQueries {
     by_id: BTreeMap<u64, RunningQuery>,
 }
 
-/// Limits how many queries run at once, and how many wait.
-struct QueryGate {
-    permits: Semaphore,
-    queue: Semaphore,
-}
-
 /// The dependencies that queries need.
 pub struct QueryPorts {
     /// Engine that evaluates the queries.
@@ -93,6 +88,7 @@ pub struct Queries {
     gate: QueryGate,
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
     label_gate: QueryGate,
+    rule_gate: QueryGate,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
@@ -147,11 +143,14 @@ impl Drop for TrackedQuery<'_> {
 impl Queries {
     /// Creates an empty list.
     pub fn new(ports: QueryPorts) -> Self {
-        let gate = || QueryGate {
-            permits: Semaphore::new(ports.limits.concurrency_max),
-            queue: Semaphore::new(ports.limits.queued_max),
-        };
-        Self { gate: gate(), label_gate: gate(), ports, active: Mutex::default(), ended: Mutex::default() }
+        Self {
+            gate: QueryGate::new(&ports.limits, false),
+            label_gate: QueryGate::new(&ports.limits, false),
+            rule_gate: QueryGate::new(&ports.limits, true),
+            ports,
+            active: Mutex::default(),
+            ended: Mutex::default(),
+        }
     }
 
     /// Returns the engine that evaluates the queries.
@@ -180,16 +179,39 @@ impl Queries {
         options: QueryOptions,
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
+        let reach = reach.into();
+        self.run_at(&self.gate, asked.into(), || self.ports.views.view_of(&reach), options, run).await
+    }
+
+    /// Runs the query of a rule with a view of the caller's. No other query takes its place or its memory.
+    ///
+    /// # Errors
+    /// Fails like [`Queries::run`].
+    pub async fn run_rule<F: Future<Output = Result<QueryResult, ApiError>>>(
+        &self,
+        asked: Asked<'_>,
+        view: impl Fn() -> Arc<dyn Queryable>,
+        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
+    ) -> Result<QueryResult, ApiError> {
+        Ok(self.run_at(&self.rule_gate, asked, view, QueryOptions::default(), run).await?.0)
+    }
+
+    async fn run_at<F: Future<Output = Result<QueryResult, ApiError>>>(
+        &self,
+        gate: &QueryGate,
+        asked: Asked<'_>,
+        view: impl Fn() -> Arc<dyn Queryable>,
+        options: QueryOptions,
+        run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
+    ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
         let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
-        let control = self.engine().control(Some(timeout));
-        let asked = asked.into();
-        let reach = reach.into();
+        let control = self.engine().for_rules(gate.is_for_rules).control(Some(timeout));
         let span = span_of(asked);
         let answer = async {
             let mut tracked = self.track(asked.text, &control);
             tracked.report.steps = asked.steps;
-            let answer = self.run_tracked(&mut tracked, (&reach, timeout), options, control, run).await;
+            let answer = self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await;
             if let Err(error) = &answer {
                 let reason = error.to_string();
                 Span::current().record("error", &reason);
@@ -203,31 +225,34 @@ impl Queries {
     async fn run_tracked<F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
         tracked: &mut TrackedQuery<'_>,
-        (reach, timeout): (&Reach, Duration),
-        options: QueryOptions,
-        control: QueryControl,
+        (gate, timeout): (&QueryGate, Duration),
+        view: impl Fn() -> Arc<dyn Queryable>,
+        (options, control): (QueryOptions, QueryControl),
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let deadline = tracked.began + timeout;
-        let turn = self.turn(&self.gate, deadline, timeout);
-        let permit = tokio::select! {
-            // A permit that is free at once needs no waiter for the stop.
-            biased;
-            permit = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => permit?,
-            error = control.stopped() => return Err(error.into()),
-        };
-        tracked.report.queued = tracked.began.elapsed();
-        if let Some(entry) = self.active.lock().by_id.get_mut(&tracked.id) {
-            entry.is_waiting = false;
-        }
         let run = |data| {
             let left = deadline.saturating_duration_since(Instant::now());
             run(data, QueryOptions { timeout: Some(left), control: Some(control.clone()), ..options.clone() })
         };
-        let evaluation = info_span!(target: "spans", "promqlEval");
-        let view = || self.ports.views.view_of(reach);
-        let (mut result, data) = read_fresh(view, run).instrument(evaluation).await?;
-        drop(permit);
+        let mut lane = GateLane::Local;
+        let (mut result, data) = loop {
+            let turn = gate.enter(lane, deadline, timeout);
+            let place = tokio::select! {
+                // A place that is free at once needs no waiter for the stop.
+                biased;
+                place = turn.instrument(info_span!(target: "spans", "promqlExecQueue")) => place?,
+                error = control.stopped() => return Err(error.into()),
+            };
+            tracked.report.queued = tracked.began.elapsed();
+            self.set_waiting(tracked.id, false);
+            let attempt = read_fresh(&view, &run).instrument(info_span!(target: "spans", "promqlEval"));
+            if let Some(answer) = place.run(attempt).await {
+                break answer?;
+            }
+            self.set_waiting(tracked.id, true);
+            lane = GateLane::Remote;
+        };
         tracked.report.reads = data.reads();
         result.warnings.extend(tracked.report.reads.iter().filter_map(ShardRead::warning));
         tracked.report.succeeded = true;
@@ -281,8 +306,15 @@ impl Queries {
         run: impl Fn(V) -> F,
     ) -> Result<T, ApiError> {
         let timeout = self.engine().timeout();
-        let _permit = self.turn(&self.label_gate, Instant::now() + timeout, timeout).await?;
-        Ok(read_fresh(view, run).await?.0)
+        let deadline = Instant::now() + timeout;
+        let mut lane = GateLane::Local;
+        loop {
+            let place = self.label_gate.enter(lane, deadline, timeout).await?;
+            if let Some(answer) = place.run(read_fresh(&view, &run)).await {
+                return Ok(answer?.0);
+            }
+            lane = GateLane::Remote;
+        }
     }
 
     /// Returns the queries that run or wait, the oldest first.
@@ -330,23 +362,10 @@ impl Queries {
         TrackedQuery { queries: self, id, began, report }
     }
 
-    async fn turn<'a>(
-        &self,
-        gate: &'a QueryGate,
-        deadline: Instant,
-        timeout: Duration,
-    ) -> Result<SemaphorePermit<'a>, ApiError> {
-        // A permit is available at once only if no other query waits.
-        if let Ok(permit) = gate.permits.try_acquire() {
-            return Ok(permit);
+    fn set_waiting(&self, id: u64, is_waiting: bool) {
+        if let Some(entry) = self.active.lock().by_id.get_mut(&id) {
+            entry.is_waiting = is_waiting;
         }
-        let QueryLimits { concurrency_max, queued_max, .. } = *self.limits();
-        let full = |_| ApiError::QueueFull { concurrency_max, queued_max };
-        let _waiting = gate.queue.try_acquire().map_err(full)?;
-        let permit = tokio::time::timeout_at(deadline, gate.permits.acquire()).await;
-        let timeout = format_duration_ms(timeout.as_millis() as u64);
-        let permit = permit.map_err(|_| ApiError::QueueTimeout { timeout, concurrency_max })?;
-        Ok(permit.expect("the semaphore is never closed"))
     }
 }
 

@@ -20,7 +20,7 @@ const LEVELS: [&str; 5] = [
     "0.2.0", // Command::RaiseLevel; compressed appends in the logs of shards; the alert book; notifiers and their state; Command::RequireKey.
     "0.2.0", // Limits of series: Command::SetSeriesLimits and ReportHeads, entries and snapshots of shards; heads that keep published samples.
     "0.2.0", // Packed batches, from writers to leaders and in the logs of shards.
-    "0.3.0", // ClusterSettings::founder_level.
+    "0.3.0", // ClusterSettings::founder_level; the lifetime of heartbeats in the alert book.
 ];
 
 /// Formats that members may write; 0 is the format of the first release.
@@ -41,6 +41,8 @@ impl ClusterLevel {
     pub const PACKED_APPENDS: Self = Self(3);
     /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.
     pub const OWN_RULE_SCOPE: Self = Self(4);
+    /// Since this level the alert book has the lifetime of heartbeats.
+    pub const HEARTBEAT_LIFETIME: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -39,6 +39,8 @@ mod recover;
 mod reload;
 mod request_pool;
 mod roles;
+mod runbooks;
+mod self_watch;
 mod server;
 mod settings;
 mod signals;

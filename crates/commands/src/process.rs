@@ -109,7 +109,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
     let router =
         service::http::base_router(&context).merge(std::mem::take(&mut built.http)).merge(reload_route);
-    let router = guard::protect(router, &settings, request_pool);
+    let router = guard::protect(router.merge(crate::runbooks::routes()), &settings, request_pool);
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
     answer_calls(&context, grpc, built.grpc.take(), &built.guard);

@@ -255,8 +255,10 @@ impl ConfigReloader {
     fn read(&self) -> Result<(Config, Option<RuleFiles>), String> {
         let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
         let mut config = settings::read(file).map_err(|fault| fault.to_string())?;
-        if let Some(file) = self.node_file.as_ref().filter(|_| config.norn.limits.is_none()) {
-            config.norn.limits = settings::read(file).map_err(|fault| fault.to_string())?.norn.limits;
+        if let Some(file) = &self.node_file {
+            let of_node = settings::read(file).map_err(|fault| fault.to_string())?.norn;
+            config.norn.limits = config.norn.limits.or(of_node.limits);
+            config.norn.rules = config.norn.rules.or(of_node.rules);
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|fault| fault.to_string())?;

@@ -28,15 +28,17 @@ use proto::guard::CallGuard;
 use remote_read::RemoteReads;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;
-use session::{ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics};
+use session::{
+    AlarmMetrics, ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics,
+};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tracing::warn;
 
-use crate::access;
 use crate::fault::FatalError;
 use crate::settings::{ProcessMode, ProcessSettings, STANDALONE};
+use crate::{access, self_watch};
 
 /// Where this process is reached, and what it was given.
 pub(crate) struct ProcessContext {
@@ -161,6 +163,7 @@ pub(crate) async fn build(
         roles_answer: CancellationToken::new(),
         writer: OnceLock::new(),
         first_session: OnceLock::new(),
+        alarm_metrics: context.metrics().register(AlarmMetrics::register),
         clusters: OnceLock::new(),
         reloaded: Mutex::default(),
         engine,
@@ -239,6 +242,7 @@ struct RoleBuilder<'a> {
     roles_answer: CancellationToken,
     writer: OnceLock<Arc<ShardWriter>>,
     first_session: OnceLock<Arc<ClusterSession>>,
+    alarm_metrics: AlarmMetrics,
     /// For all roles of this process that look for targets or resources.
     clusters: OnceLock<KubernetesClusters>,
     reloaded: Mutex<ReloadableRoles>,
@@ -317,6 +321,7 @@ impl RoleBuilder<'_> {
     fn session(&self, config: SessionConfig) -> Arc<ClusterSession> {
         let role = config.role;
         let session = ClusterSession::new(config, self.connector.clone());
+        session.count_alarms_in(&self.alarm_metrics);
         let gate = self.context.gate(format!("membership of the {role}"));
         let joining = session.clone();
         let shutdown = self.context.shutdown();
@@ -335,6 +340,8 @@ impl RoleBuilder<'_> {
             running.run(shutdown).await
         });
         if self.first_session.set(session.clone()).is_ok() {
+            let disk = (role == MemberRole::Ingester).then(|| self.settings.data_dir.clone());
+            self.context.spawn("self watch", self_watch::run(self.context.clone(), session.clone(), disk));
             let states = session.watch();
             let guard = Arc::clone(&self.guard);
             self.context

@@ -14,6 +14,7 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::objstore::{self, ObjstoreSource};
 use crate::operator::{self, OperatorConfig};
 use crate::raw;
+use crate::rules::RuleReads;
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use tls::{ListenerTls, ServerTls};
 
@@ -48,6 +49,8 @@ pub struct NornConfig {
     pub global: GlobalConfig,
     /// Limits on the number of series.
     pub limits: Option<SeriesLimits>,
+    /// What rule groups read unless they say it themselves.
+    pub rules: RuleReads,
 }
 
 /// Limits on the number of series; 0 means unlimited.
@@ -178,7 +181,10 @@ pub(crate) fn build(
     let operator = raw.operator.map(operator);
     let alertmanager = raw.alertmanager.unwrap_or_default();
     alertmanager.report(&place.key("alertmanager"), faults);
+    let rules = raw.rules.unwrap_or_default();
+    rules.report(&place.key("rules"), faults);
     NornConfig {
+        rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
         operator,
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),

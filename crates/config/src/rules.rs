@@ -2,12 +2,15 @@
 //!
 //! Expressions stay text: the crate that evaluates them parses them, and reports faults at the rule's [`TextPosition`].
 
+mod reads;
+
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use model::labels::quote;
 use serde_saphyr::Spanned;
 
+pub use self::reads::{PartialResponse, RuleReads, RuleScope};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::{ConfigError, TextPosition};
 use crate::scrape_types::NameValidation;
@@ -23,7 +26,7 @@ pub struct RuleFile {
     pub warnings: Vec<String>,
 }
 
-/// Rules that are evaluated one after another, with the same timestamp.
+/// Rules that are evaluated with the same timestamp; each sees the results of those before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleGroup {
     /// Unique within the file.
@@ -36,6 +39,8 @@ pub struct RuleGroup {
     pub limit: u64,
     /// Labels of everything its rules make; a rule's own label wins.
     pub labels: BTreeMap<String, String>,
+    /// Which clusters its rules read.
+    pub reads: RuleReads,
     /// In the order of evaluation.
     pub rules: Vec<RuleConfig>,
 }
@@ -47,6 +52,24 @@ pub enum RuleConfig {
     Recording(RecordingRule),
     /// Creates alerts from a result.
     Alerting(AlertingRule),
+}
+
+impl RuleConfig {
+    /// Returns the name of the recorded metric, or of the alert.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Recording(rule) => &rule.record,
+            Self::Alerting(rule) => &rule.alert,
+        }
+    }
+
+    /// Returns the expression.
+    pub fn expr(&self) -> &str {
+        match self {
+            Self::Recording(rule) => &rule.expr,
+            Self::Alerting(rule) => &rule.expr,
+        }
+    }
 }
 
 /// Stores the result of an expression as a new metric.
@@ -118,7 +141,8 @@ pub fn parse_with(text: &str, unknown_keys: UnknownKeys) -> Result<RuleFile, Con
     for (place, raw) in faults.items(&KeyPath::root().key("groups"), raw.groups, "rule group") {
         groups.push(group(raw, &place, &mut names, &mut faults));
     }
-    faults.into_result(RuleFile { groups, warnings: document.warning().into_iter().collect() })
+    let warnings = document.warning().into_iter().chain(faults.take_warnings()).collect();
+    faults.into_result(RuleFile { groups, warnings })
 }
 
 fn group(
@@ -139,13 +163,25 @@ fn group(
         }
     }
     let interval_ms = faults.duration(&place.key("interval"), raw.interval.as_ref()).filter(|ms| *ms > 0);
-    let query_offset_ms = faults.duration(&place.key("query_offset"), raw.query_offset.as_ref());
+    // Mimir's and vmalert's names for the same setting.
+    let offsets = [
+        ("query_offset", &raw.query_offset),
+        ("evaluation_delay", &raw.evaluation_delay),
+        ("eval_delay", &raw.eval_delay),
+    ];
+    let query_offset_ms =
+        offsets.into_iter().find_map(|(key, text)| faults.duration(&place.key(key), text.as_ref()));
+    faults.convert_given(&place.key("type"), raw.r#type.as_ref(), |text| match text {
+        "prometheus" => Ok(()),
+        _ => Err(format!("Norn evaluates only PromQL: remove the groups of type {text:?}")),
+    });
+    let reads = RuleReads::read(raw.scope, raw.partial_response_strategy, place, faults);
     let labels = rule_labels(raw.labels, &place.key("labels"), faults);
     let mut rules = Vec::new();
     for (index, raw) in raw.rules.into_iter().flatten().enumerate() {
         rules.extend(rule(raw, &place.key("rules").index(index), faults));
     }
-    RuleGroup { name, interval_ms, query_offset_ms, limit: raw.limit.unwrap_or(0), labels, rules }
+    RuleGroup { name, interval_ms, query_offset_ms, limit: raw.limit.unwrap_or(0), labels, reads, rules }
 }
 
 fn given(text: &Option<SpannedText>) -> bool {

@@ -38,6 +38,8 @@ pub struct Engine {
     /// The cost limits of each query; may change while the engine runs.
     pub(crate) cost: Arc<RwLock<CostLimits>>,
     pub(crate) results: Arc<ResultCache>,
+    /// Whether queries may use the memory that is reserved for rules.
+    pub(crate) is_for_rules: bool,
 }
 
 impl Engine {
@@ -45,7 +47,12 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let memory = MemoryPool::new(config.memory_bytes_total_max);
         let results = Arc::new(ResultCache::new(config.result_cache_bytes_max));
-        Self { memory, config: Arc::new(config), cost: Arc::default(), results }
+        Self { memory, config: Arc::new(config), cost: Arc::default(), results, is_for_rules: false }
+    }
+
+    /// Returns this engine for the queries of rules, or for all others.
+    pub fn for_rules(&self, is_for_rules: bool) -> Self {
+        Self { is_for_rules, ..self.clone() }
     }
 
     /// Returns the size of the result cache in bytes.
@@ -70,7 +77,12 @@ impl Engine {
 
     /// Returns a memory budget for a read that is not evaluated.
     pub fn query_memory(&self) -> QueryMemory {
-        self.memory.query(self.config.memory_bytes_max)
+        self.memory_up_to(self.config.memory_bytes_max)
+    }
+
+    /// Returns a memory budget with a limit of the caller's.
+    pub fn memory_up_to(&self, bytes_max: u64) -> QueryMemory {
+        if self.is_for_rules { self.memory.rule_query(bytes_max) } else { self.memory.query(bytes_max) }
     }
 
     /// Returns the memory of all queries of the engine.
@@ -82,7 +94,7 @@ impl Engine {
     pub fn control(&self, timeout: Option<Duration>) -> QueryControl {
         let timeout_max = self.timeout();
         let timeout = timeout.unwrap_or(timeout_max).min(timeout_max);
-        let memory = self.memory.query(self.config.memory_bytes_max);
+        let memory = self.query_memory();
         QueryControl(Arc::new(QueryBudget::new(self.config.samples_max, timeout, memory)))
     }
 

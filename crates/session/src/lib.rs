@@ -9,11 +9,14 @@
 //!    before the cluster gives its rights to another one.
 //! 4. On shutdown it leaves the cluster; the membership of a killed process expires.
 //!
-//! [`ShardWriter`] sends samples to the leaders of their shards, and [`GroupLeaders`] finds leaders. [`ClusterSession::follow_alerts`] is for notifiers. Not here: the
+//! [`ShardWriter`] sends samples to the leaders of their shards, and [`GroupLeaders`] finds leaders. [`ClusterSession::follow_alerts`] is for notifiers and rulers.
+//! An [`AlarmCheck`] reports what is wrong in a process, and [`ClusterAlarms`] makes alerts of that. Not here: the
 //! work of the roles, and listening sockets.
 
+mod alarms;
 mod alert_states;
 mod append_stream;
+mod causes;
 mod control_client;
 mod error;
 mod follow;
@@ -31,7 +34,9 @@ mod refusals;
 mod successor;
 mod writer;
 
+pub use alarms::ClusterAlarms;
 pub use alert_states::AlertStates;
+pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;
 pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};

@@ -5,16 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use alertmanager::CommandResult;
-use alerts::{BookCommand, GroupBook};
+use alerts::{Alarm, BookCommand, GroupBook};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
 use model::{Epoch, ErrorKind, NodeId};
 use parking_lot::Mutex;
 use proto::connect::Connector;
-use proto::control::{HeartbeatRequest, JoinRequest};
+use proto::control::{AlarmCause, HeartbeatRequest, JoinRequest};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use crate::causes::{AlarmCheck, AlarmMetrics, OwnCauses};
 use crate::control_client::ControlClient;
 use crate::follow::follow;
 use crate::notifications;
@@ -95,6 +96,9 @@ pub struct ClusterSession {
     pins: Arc<VersionPins>,
     /// Oldest version read by any member, from the control leader's last response; 0 if unknown.
     oldest_of_all: AtomicU64,
+    own_causes: Arc<OwnCauses>,
+    /// The causes of alarms at all members, from the control leader's last response; `None` while nobody here asks for them.
+    all_causes: Mutex<Option<Vec<AlarmCause>>>,
 }
 
 impl ClusterSession {
@@ -112,6 +116,8 @@ impl ClusterSession {
             dismissed: watch::Sender::new(false),
             pins: Arc::default(),
             oldest_of_all: AtomicU64::new(0),
+            own_causes: Arc::default(),
+            all_causes: Mutex::default(),
         })
     }
 
@@ -195,6 +201,21 @@ impl ClusterSession {
                 _ => return Some(until.elapsed()),
             }
         }
+    }
+
+    /// Returns a check that raises an alarm once it has failed for `patience`.
+    pub fn alarm_check(&self, alarm: Alarm, patience: Duration) -> AlarmCheck {
+        self.own_causes.check(alarm, patience)
+    }
+
+    /// Counts the causes of this session's checks in a gauge. Only the first call has an effect.
+    pub fn count_alarms_in(&self, metrics: &AlarmMetrics) {
+        self.own_causes.metrics.get_or_init(|| metrics.clone());
+    }
+
+    /// Returns the causes of alarms at all members, as of the last heartbeat. Heartbeats ask for them from the first call on.
+    pub fn alarm_causes(&self) -> Vec<AlarmCause> {
+        self.all_causes.lock().get_or_insert_default().clone()
     }
 
     /// Returns the configuration with which this process joined.
@@ -309,10 +330,15 @@ impl ClusterSession {
                 oldest_version,
                 release: self.config.software.release.clone(),
                 level: self.config.software.level.0,
+                causes: self.own_causes.to_wire(&format!("{} {}", self.config.role, self.config.name)),
+                wants_causes: self.all_causes.lock().is_some(),
             };
             match self.client.heartbeat(&self.state(), request).await {
                 Ok(answer) => {
                     self.oldest_of_all.store(answer.oldest_version, Ordering::Relaxed);
+                    if let Some(causes) = self.all_causes.lock().as_mut() {
+                        *causes = answer.causes;
+                    }
                     *self.held.lock() = Some((membership, sent + lease.mul_f64(LEASE_USE)));
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {

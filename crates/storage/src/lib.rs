@@ -7,6 +7,7 @@
 //!
 //! Not here: encodings, wire types, and any knowledge of which process answers.
 
+pub mod admission;
 pub mod append;
 pub mod changes;
 pub mod error;

@@ -6,7 +6,7 @@
 //! counted: the fixed cost of a query, and the few buffers of the transport.
 //!
 //! The last part of the pool (`SMALL_QUERY_SHARE`) is for queries that hold little, so that a few big ones cannot make
-//! every small one fail.
+//! every small one fail. Rules may exceed the pool by `RULES_SHARE`, so that no other query can take their memory.
 
 use std::mem::size_of;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ use crate::StorageError;
 const SMALL_QUERY_BYTES: u64 = 16 << 20;
 /// The last part of the pool: one in this many bytes.
 const SMALL_QUERY_SHARE: u64 = 8;
+/// What only rules may use beyond the pool: one in this many of its bytes.
+const RULES_SHARE: u64 = 4;
 
 /// Why bytes are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,7 +87,17 @@ impl MemoryPool {
 
     /// Begins a query that may hold this many bytes.
     pub fn query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        let counts = QueryCounters { bytes_max, used: AtomicU64::new(0), peak: AtomicU64::new(0) };
+        self.begin(bytes_max, self.bytes_max)
+    }
+
+    /// Begins the query of a rule that may hold this many bytes.
+    pub fn rule_query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
+        self.begin(bytes_max, self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE))
+    }
+
+    fn begin(self: &Arc<Self>, bytes_max: u64, pool_bytes_max: u64) -> QueryMemory {
+        let counts =
+            QueryCounters { bytes_max, pool_bytes_max, used: AtomicU64::new(0), peak: AtomicU64::new(0) };
         QueryMemory(Arc::new((Arc::clone(self), counts)))
     }
 }
@@ -93,6 +105,8 @@ impl MemoryPool {
 #[derive(Debug)]
 struct QueryCounters {
     bytes_max: u64,
+    /// How far this query may fill the pool.
+    pool_bytes_max: u64,
     used: AtomicU64,
     peak: AtomicU64,
 }
@@ -136,7 +150,7 @@ impl QueryMemory {
         let used = take(&counts.used, bytes, counts.bytes_max);
         let used = used.ok_or(MemoryError::Query { bytes_max: counts.bytes_max })?;
         let kept_for_small = if used <= SMALL_QUERY_BYTES { 0 } else { pool.bytes_max / SMALL_QUERY_SHARE };
-        if take(&pool.used, bytes, pool.bytes_max - kept_for_small).is_none() {
+        if take(&pool.used, bytes, counts.pool_bytes_max - kept_for_small).is_none() {
             counts.used.fetch_sub(bytes, Ordering::Relaxed);
             return Err(MemoryError::Process { bytes_max: pool.bytes_max });
         }
@@ -253,6 +267,15 @@ impl Drop for MemoryReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_has_memory_when_other_queries_hold_the_whole_pool() {
+        let pool = MemoryPool::new(1000);
+        let _dashboard = pool.query(1000).reserve(1000).expect("the pool is empty");
+        assert!(pool.query(1000).reserve(1).is_err());
+        let _rule = pool.rule_query(1000).reserve(250).expect("a quarter more is for rules");
+        assert!(pool.rule_query(1000).reserve(1).is_err());
+    }
 
     #[test]
     fn guards_give_back_what_they_hold() {

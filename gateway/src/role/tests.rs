@@ -237,7 +237,7 @@ impl GatewayBench {
 
 fn scope(metas: &[&BlockMeta], version: u64) -> Option<Scope> {
     let ids = metas.iter().map(|meta| meta.id.to_string()).collect();
-    Some(Scope { catalogue_version: version, of: Some(Of::Blocks(BlockScope { ids })) })
+    Some(Scope { catalogue_version: version, for_rule: false, of: Some(Of::Blocks(BlockScope { ids })) })
 }
 
 fn select_all(metas: &[&BlockMeta]) -> SelectRequest {
@@ -358,15 +358,22 @@ async fn requests_that_cannot_be_answered_say_why() {
     let ahead = SelectRequest { scope: scope(&[&built.meta], 9), ..Default::default() };
     check(ahead, Code::Unavailable, "version 0, the query's 9").await;
     check(SelectRequest::default(), Code::InvalidArgument, "names no blocks").await;
-    let shard =
-        Scope { catalogue_version: 0, of: Some(Of::Shard(ShardScope { shard: 1, ..ShardScope::default() })) };
+    let shard = Scope {
+        catalogue_version: 0,
+        for_rule: false,
+        of: Some(Of::Shard(ShardScope { shard: 1, ..ShardScope::default() })),
+    };
     check(
         SelectRequest { scope: Some(shard), ..Default::default() },
         Code::InvalidArgument,
         "names no blocks",
     )
     .await;
-    let id = Scope { catalogue_version: 0, of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()] })) };
+    let id = Scope {
+        catalogue_version: 0,
+        for_rule: false,
+        of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()] })),
+    };
     check(SelectRequest { scope: Some(id), ..Default::default() }, Code::InvalidArgument, "\"x\"").await;
     let pattern = Matcher { op: 2, name: "pod".into(), value: "(".into() };
     let request = SelectRequest { matchers: vec![pattern], ..select_all(&[&built.meta]) };

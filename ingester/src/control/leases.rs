@@ -1,5 +1,5 @@
-//! Each member's last heartbeat, and the oldest version that it reported reading from. Kept only in the leader's memory; a new
-//! leader gives every member a fresh lease.
+//! Each member's last heartbeat, with the oldest version that it reads from and its causes of alarms. Kept only in the leader's
+//! memory; a new leader gives every member a fresh lease.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use cluster::{ClusterMember, ControlState, MemberRelease, MemberRole};
 use model::{Epoch, NodeId};
 use parking_lot::Mutex;
+use proto::control::AlarmCause;
+use session::bounded_causes;
 
 /// The leader's memory of heartbeats.
 #[derive(Default)]
@@ -27,6 +29,7 @@ struct LastSign {
     has_key: bool,
     /// Whether the membership is about to end: it was silent for too long, and its expiry is being proposed.
     is_over: bool,
+    causes: Vec<AlarmCause>,
 }
 
 /// The oldest version of the control state that a member may still read blocks from.
@@ -56,11 +59,27 @@ impl LeaseTable {
             return false;
         }
         let has_key = known.is_some_and(|known| known.has_key);
+        let software = Some(software);
         heard.insert(
             node,
-            LastSign { epoch, at: now, reads, software: Some(software), has_key, is_over: false },
+            LastSign { epoch, at: now, reads, software, has_key, is_over: false, causes: Vec::new() },
         );
         true
+    }
+
+    /// Notes the causes of alarms that came with a member's last heartbeat.
+    pub(crate) fn note_causes(&self, node: NodeId, causes: Vec<AlarmCause>) {
+        if let Some(heard) = self.heard.lock().get_mut(&node) {
+            heard.causes = bounded_causes(causes.into_iter());
+        }
+    }
+
+    /// Returns the causes of alarms at the live members.
+    pub(crate) fn causes(&self, state: &ControlState) -> Vec<AlarmCause> {
+        let heard = self.heard.lock();
+        let signs =
+            state.members.values().filter(|member| member.live).filter_map(|member| heard.get(&member.node));
+        bounded_causes(signs.flat_map(|sign| &sign.causes).cloned())
     }
 
     /// Notes that a member has sent the cluster key.
@@ -133,6 +152,7 @@ impl LeaseTable {
                 software: None,
                 has_key: false,
                 is_over: false,
+                causes: Vec::new(),
             };
             let entry = heard.entry(node).or_insert_with(fresh);
             if entry.epoch != epoch {

@@ -177,7 +177,8 @@ impl Control for ControlService {
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let caller = GrpcCaller::of(&request);
-        let HeartbeatRequest { node, epoch, oldest_version, release, level } = request.into_inner();
+        let HeartbeatRequest { node, epoch, oldest_version, release, level, causes, wants_causes } =
+            request.into_inner();
         let node = NodeId(node);
         let epoch = Epoch(epoch);
         // A leader that was deposed must not keep a membership alive that its successor ends.
@@ -200,7 +201,9 @@ impl Control for ControlService {
             self.leases.note_key(node, epoch);
         }
         let oldest_version = self.leases.oldest_version(&state).unwrap_or_default();
-        Ok(Response::new(HeartbeatResponse { oldest_version }))
+        self.leases.note_causes(node, causes);
+        let causes = if wants_causes { self.leases.causes(&state) } else { Vec::new() };
+        Ok(Response::new(HeartbeatResponse { oldest_version, causes }))
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;

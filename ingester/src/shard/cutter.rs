@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use alerts::Alarm;
 use block::{BlockSeries, BlockSpec, MergedBlock};
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use head::HeadSeries;
@@ -35,6 +36,9 @@ const ROUND_MIN: Duration = Duration::from_millis(200);
 /// The first pause after a failed step; it doubles up to the last.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long steps may fail before an alarm is raised; with short windows, as long as a window.
+const ALARM_PATIENCE_MAX: Duration = Duration::from_secs(300);
+const ALARM_PATIENCE_MIN: Duration = Duration::from_secs(30);
 
 /// The cutter of one shard.
 pub(crate) struct WindowCutter {
@@ -51,11 +55,11 @@ pub(crate) struct WindowCutter {
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
-    #[error("block not built or not uploaded: {0}")]
+    #[error("block not built or not uploaded")]
     Block(#[from] block::BlockError),
-    #[error("catalogue: {0}")]
+    #[error("catalogue")]
     Publish(#[from] session::SessionError),
-    #[error("shard log: {0}")]
+    #[error("shard log")]
     Log(#[from] consensus::ConsensusError),
 }
 
@@ -73,6 +77,10 @@ impl WindowCutter {
         let mut sealed = self.replica.sealed();
         let mut quiet = QuietPeriod { samples: 0, since: Instant::now() };
         let mut pause = RETRY_PAUSE_MIN;
+        let window = Duration::from_millis(self.settings.block_duration_ms as u64);
+        let mut check = self
+            .session
+            .alarm_check(Alarm::NoBlockPublished, window.clamp(ALARM_PATIENCE_MIN, ALARM_PATIENCE_MAX));
         loop {
             let wait = tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -80,6 +88,7 @@ impl WindowCutter {
                 changed = sealed.changed() => if changed.is_err() { return Ok(()) } else { Duration::ZERO },
             };
             if !self.replica.group.is_leader() {
+                check.report(None);
                 continue;
             }
             let frozen = *sealed.borrow_and_update();
@@ -87,6 +96,8 @@ impl WindowCutter {
                 Some(window) => self.finish(window, &shutdown).await,
                 None => self.maybe_cut(&mut quiet).await,
             };
+            let step = step.map_err(|error| service::chain(&error));
+            check.report(step.as_ref().err().map(|error| format!("shard {}: {error}", self.replica.shard)));
             match step {
                 Ok(()) => pause = RETRY_PAUSE_MIN,
                 Err(error) => {

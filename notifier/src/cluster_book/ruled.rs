@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use alertmanager::PostedAlert;
-use alerts::{AlertBookState, GroupBook, RuleBook};
+use alerts::{AlertBookState, GroupBook};
 use model::TimestampMs;
 
-/// How long an alert keeps firing when no ruler evaluates its rule: as long as a ruler resends the last state while queries get
-/// no answer.
+/// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the book has their lifetime.
 const FIRING_MS: i64 = 3_600_000;
 
 /// The alerts of the cluster's own rules.
 pub(super) struct RuledAlerts {
-    /// When this process began to follow: what happened to the rules before that is not known.
+    /// When this process began to follow, or last was cut off: what happened to the rules before that is not known.
     since: TimestampMs,
     /// Labels that all alerts of the cluster have, unless they say otherwise.
     external_labels: BTreeMap<String, String>,
     groups: BTreeMap<String, RuledGroup>,
-    /// The alerts of all groups.
-    all: Arc<[Arc<PostedAlert>]>,
+    alarms: Vec<Arc<PostedAlert>>,
+    /// The alerts of all groups and the alarms; `None` when that is outdated.
+    all: Option<Arc<[Arc<PostedAlert>]>>,
 }
 
 /// A rule group from the book, and the alerts derived from it.
@@ -31,7 +31,26 @@ struct RuledGroup {
 
 impl RuledAlerts {
     pub(super) fn new(since: TimestampMs) -> Self {
-        Self { since, external_labels: BTreeMap::new(), groups: BTreeMap::new(), all: Arc::default() }
+        Self {
+            since,
+            external_labels: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            alarms: Vec::new(),
+            all: None,
+        }
+    }
+
+    /// Counts the time for which alerts keep firing from `now` on.
+    pub(super) fn prolong(&mut self, now: TimestampMs) {
+        self.since = now;
+        self.groups.clear();
+        self.all = None;
+    }
+
+    /// Replaces the alarms that are returned with the alerts of rules.
+    pub(super) fn set_alarms(&mut self, alarms: Vec<Arc<PostedAlert>>) {
+        self.alarms = alarms;
+        self.all = None;
     }
 
     /// Returns all alerts that are firing or resolved: the same allocation as before when nothing has changed. Costs little
@@ -58,10 +77,11 @@ impl RuledAlerts {
             self.groups.insert(name.to_owned(), group);
         }
         if !is_same || !known.is_empty() {
-            let alerts = self.groups.values().flat_map(|group| &group.alerts);
-            self.all = alerts.filter_map(|(_, alert)| alert.clone()).collect();
+            self.all = None;
         }
-        Arc::clone(&self.all)
+        let of_rules =
+            self.groups.values().flat_map(|group| &group.alerts).filter_map(|(_, alert)| alert.as_ref());
+        Arc::clone(self.all.get_or_insert_with(|| of_rules.chain(&self.alarms).cloned().collect()))
     }
 
     /// Makes the alerts of a group. One evaluation may take many commands: then only the alerts of the last one are made.
@@ -73,11 +93,14 @@ impl RuledAlerts {
         let touched_at = book.touched_ms();
         let ends_at_ms = touched_at.max(self.since).saturating_add(FIRING_MS);
         let mut alerts = Vec::new();
-        for rule in book.rules().values() {
+        for (id, rule) in book.rules() {
+            // The end of a heartbeat follows from its rule's last evaluation.
+            let former = before.as_ref().and_then(|before| before.book.rules().get(id));
+            let is_same_slot = former.is_some_and(|former| former.evaluated_ms == rule.evaluated_ms);
             for (labels, stored) in &rule.alerts {
                 let address = stored.as_ptr().addr();
                 let make = || {
-                    let notice = RuleBook::notice(labels, stored, ends_at_ms)?;
+                    let notice = rule.notice(labels, stored, ends_at_ms)?;
                     Some(Arc::new(PostedAlert::of_rule(
                         notice,
                         &rule.source,
@@ -85,7 +108,8 @@ impl RuledAlerts {
                         touched_at,
                     )))
                 };
-                let alert = known.get(&address).map_or_else(make, |alert| (*alert).clone());
+                let alert =
+                    known.get(&address).filter(|_| is_same_slot).map_or_else(make, |alert| (*alert).clone());
                 alerts.push((address, alert));
             }
         }
@@ -103,18 +127,35 @@ mod tests {
 
     use super::*;
 
-    const TERMS: RuleTerms = RuleTerms { for_ms: 0, keep_firing_for_ms: 0, limit: 0, interval_ms: 1000 };
+    const TERMS: RuleTerms = RuleTerms {
+        for_ms: 0,
+        keep_firing_for_ms: 0,
+        limit: 0,
+        interval_ms: 1000,
+        ranges_ms: Vec::new(),
+        lifetime_ms: None,
+    };
     const TIMES: AlertTimes =
         AlertTimes { lookback_ms: 300_000, outage_tolerance_ms: 0, grace_ms: 0, resend_delay_ms: 1000 };
 
     /// Evaluates a rule that finds these jobs, and records the result in the book.
     fn evaluate(book: &mut AlertBookState, memory: &mut RuleMemory, jobs: &[&str], slot_ms: i64) {
+        evaluate_by(&TERMS, book, memory, jobs, slot_ms);
+    }
+
+    fn evaluate_by(
+        terms: &RuleTerms,
+        book: &mut AlertBookState,
+        memory: &mut RuleMemory,
+        jobs: &[&str],
+        slot_ms: i64,
+    ) {
         let found = jobs.iter().map(|job| FoundAlert {
             labels: LabelSet::from_pairs([("alertname", "Down"), ("job", job)]),
             annotations: AlertAnnotations::default(),
             value: 0.0,
         });
-        memory.evaluate(found.collect(), TimestampMs(slot_ms), &TERMS, &TIMES).expect("they differ");
+        memory.evaluate(found.collect(), TimestampMs(slot_ms), terms, &TIMES).expect("they differ");
         let id = RuleId::new("Down", [], 0);
         let change = memory.changes(id).expect("something changed");
         memory.note_committed(&change);
@@ -123,6 +164,25 @@ mod tests {
         book.apply(BookCommand::Take { right: right.clone(), at_ms: TimestampMs(slot_ms) })
             .expect("there is room");
         book.apply(BookCommand::Change { right, rules }).expect("there is room");
+    }
+
+    #[test]
+    fn an_outage_of_any_length_prolongs_alerts_but_no_heartbeat() {
+        let day = TimestampMs(86_400_000);
+        for (lifetime_ms, ends_at) in [(None, day + FIRING_MS), (Some(4000), TimestampMs(5000))] {
+            let mut book = AlertBookState::default();
+            evaluate_by(
+                &RuleTerms { lifetime_ms, ..TERMS },
+                &mut book,
+                &mut RuleMemory::default(),
+                &["a"],
+                1000,
+            );
+            let mut ruled = RuledAlerts::new(TimestampMs(500));
+            assert!(ruled.take_up(&book, BTreeMap::new())[0].is_resolved(day));
+            ruled.prolong(day);
+            assert_eq!(ruled.take_up(&book, BTreeMap::new())[0].ends_at, ends_at);
+        }
     }
 
     #[test]

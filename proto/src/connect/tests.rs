@@ -48,7 +48,7 @@ async fn is_answered(address: &str) {
 #[tokio::test]
 async fn messages_past_their_limit_are_refused_by_their_length() {
     let address = start().await;
-    let long = InstantRequest { query: "x".repeat(5 << 20), time_ms: 0 };
+    let long = InstantRequest { query: "x".repeat(5 << 20), ..InstantRequest::default() };
     let refusal = QueryClient::new(channel(&address)).instant(long).await.expect_err("it is too long");
     assert_eq!(refusal.code(), Code::OutOfRange, "{refusal}");
     for (head, code) in [(&b"\0\xff\xff\xff\xff"[..], Code::OutOfRange), (b"\x01\0\0\0\x01x", Code::Internal)]

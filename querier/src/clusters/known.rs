@@ -46,7 +46,12 @@ impl KnownCluster {
         TimeRange::new(self.since_ms.unwrap_or(TimestampMs::MIN), end_ms)
     }
 
-    fn may_match(&self, matcher: &Matcher) -> bool {
+    /// Returns the names by which a query may choose the cluster.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        [&self.name, &self.uuid].into_iter().chain(self.external.get("cluster")).map(String::as_str)
+    }
+
+    pub(super) fn may_match(&self, matcher: &Matcher) -> bool {
         let Some(external) = self.external.get(&*matcher.name) else { return true };
         matcher.matches(external)
             || match self.own_values.get(&*matcher.name) {

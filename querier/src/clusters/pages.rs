@@ -79,6 +79,9 @@ impl RulesSource for AllRules {
         let view = self.clusters.chosen(Completeness::Strict, clusters);
         let (mut groups, mut warnings) =
             if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
+        if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
+            warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
+        }
         let (others, missing) = view.rules(alerts).await?;
         groups.extend(others);
         warnings.extend(missing);

@@ -130,6 +130,11 @@ impl RemoteQuerier {
         &self.entry.config.name
     }
 
+    /// Returns whether the entry has ever said which clusters it has.
+    pub(super) fn has_announced(&self) -> bool {
+        self.status.clusters.is_some()
+    }
+
     /// Returns the entry's status, for display.
     pub(super) fn shown(&self) -> OtherCluster {
         OtherCluster {
@@ -250,6 +255,7 @@ impl RemoteQuerier {
         if let EntryHealth::Away { reason } = &self.status.health {
             return Err(self.unreachable(reason));
         }
+        storage::admission::before_remote_read()?;
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.

@@ -65,7 +65,8 @@ impl FragmentEvaluator for OwnQuerier {
         _needed: TimeRange,
         _memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let frames = self.engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
+        let engine = self.engine.for_rules(storage::admission::is_for_rule());
+        let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
         let frames = frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
         Ok(frames.map(|frames| FragmentResult { frames, memory: None, origin: String::new() }))
     }

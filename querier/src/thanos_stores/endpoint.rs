@@ -58,6 +58,11 @@ impl StoreEndpoint {
         }
     }
 
+    /// Returns the external labels of its series; none while it has not answered.
+    pub(super) fn announced_labels(&self) -> &[LabelSet] {
+        if self.heard.is_some() { &self.label_sets } else { &[] }
+    }
+
     fn unresolved() -> Self {
         Self { fault: Some("nothing is known yet".into()), ..Self::new(NO_ADDRESS.to_owned()) }
     }

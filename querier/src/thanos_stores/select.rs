@@ -90,10 +90,13 @@ impl FollowedSource {
                 }
             }
         };
-        let asked = endpoints.iter().filter(|endpoint| may_have(endpoint));
+        let asked: Vec<&StoreEndpoint> = endpoints.iter().filter(|endpoint| may_have(endpoint)).collect();
+        if !asked.is_empty() {
+            storage::admission::before_remote_read()?;
+        }
         let mut found = Vec::new();
         let mut warnings = Vec::new();
-        for answer in join_all(asked.map(one)).await {
+        for answer in join_all(asked.into_iter().map(one)).await {
             match answer {
                 Ok(answer) => found.push(answer),
                 Err(error) => warnings.push(allow(completeness, error)?),

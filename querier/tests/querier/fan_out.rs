@@ -297,7 +297,8 @@ async fn peers_stop_when_the_caller_goes_away() {
         let mut client = client.clone();
         let query = tokio::spawn(async move {
             if of_a_rule {
-                let request = InstantRequest { query: query.to_owned(), time_ms: 110_000 };
+                let request =
+                    InstantRequest { query: query.to_owned(), time_ms: 110_000, ..InstantRequest::default() };
                 drop(client.instant(request).await);
             } else {
                 asking.fetch(&format!("query?query={query}&time=110")).await;
@@ -361,7 +362,8 @@ async fn other_roles_query_over_grpc() {
     cluster.connector.serve_in_process("querier-0", cluster.querier.grpc_routes().unwrap());
     let mut client = QueryClient::new(cluster.connector.channel("querier-0").unwrap());
     let mut ask = async |query: &str| {
-        let request = InstantRequest { query: query.to_owned(), time_ms: 110_000 };
+        let request =
+            InstantRequest { query: query.to_owned(), time_ms: 110_000, ..InstantRequest::default() };
         client.instant(request).await.map(|answer| answer.into_inner().samples)
     };
     let samples = ask("up").await.unwrap();

@@ -95,7 +95,9 @@ async fn without_a_leader_recent_data_comes_with_a_warning() {
     assert_eq!(cluster.fetch("status/tsdb").await.0, 503);
     cluster.connector.serve_in_process("querier-0", cluster.querier.grpc_routes().expect("a service"));
     let mut client = QueryClient::new(cluster.connector.channel("querier-0").expect("it is served"));
-    let rule = client.instant(InstantRequest { query: "up".to_owned(), time_ms: 1000 }).await;
+    let rule = client
+        .instant(InstantRequest { query: "up".to_owned(), time_ms: 1000, ..InstantRequest::default() })
+        .await;
     let text = rule.expect_err("a rule does not record what may lack something").message().to_owned();
     assert!(text.contains("has no leader that answers"), "{text}");
 }

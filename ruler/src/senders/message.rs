@@ -11,17 +11,27 @@ use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 use session::{ClusterSession, LiveMembership};
 
-/// The right to send a group's alerts: this process was the one that evaluated the group.
+/// Why this process may send an alert. A queued alert is dropped when that no longer holds.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct SendRight {
-    pub(crate) membership: LiveMembership,
-    pub(crate) lease: LeaseFence,
+pub(crate) enum SendRight {
+    /// It evaluates the alert's group.
+    Holder { membership: LiveMembership, lease: LeaseFence },
+    /// It has lost the control group, so no ruler may be evaluating the group.
+    CutOff,
+    /// No right is needed: for alarms, and for the last alerts of a holder.
+    Anyone,
 }
 
 impl SendRight {
     /// Returns whether this process still has that right.
     fn stands(&self, session: &ClusterSession) -> bool {
-        session.membership() == Some(self.membership) && session.state().check(&self.lease).is_ok()
+        match self {
+            Self::Holder { membership, lease } => {
+                session.membership() == Some(*membership) && session.state().check(lease).is_ok()
+            }
+            Self::CutOff => session.membership().is_none(),
+            Self::Anyone => true,
+        }
     }
 }
 
@@ -34,8 +44,7 @@ pub(super) struct AlertMessage {
     pub(super) ends_at_ms: TimestampMs,
     /// The link to the rule's expression.
     pub(super) generator_url: Arc<str>,
-    /// `None` for the last alerts of a process that has lost the cluster.
-    pub(super) right: Option<Arc<SendRight>>,
+    pub(super) right: Arc<SendRight>,
     /// Whether the alert is resolved, so that its end is in the past.
     pub(super) is_over: bool,
 }
@@ -44,21 +53,19 @@ impl AlertMessage {
     pub(super) fn new(
         notice: AlertNotice,
         url: &Arc<str>,
-        right: Option<&Arc<SendRight>>,
+        right: &Arc<SendRight>,
         now_ms: TimestampMs,
     ) -> Self {
         let AlertNotice { labels, annotations, starts_at_ms, ends_at_ms } = notice;
         let is_over = ends_at_ms <= now_ms;
         let generator_url = Arc::clone(url);
-        let right = right.cloned();
+        let right = Arc::clone(right);
         Self { labels, annotations, starts_at_ms, ends_at_ms, generator_url, right, is_over }
     }
 
-    /// Returns whether the alert may still be sent: only by the ruler that evaluates the group, and before it would read as
-    /// resolved.
+    /// Returns whether the alert may still be sent: while the right to it stands, and before it would read as resolved.
     pub(super) fn is_due(&self, session: &ClusterSession, now_ms: TimestampMs) -> bool {
-        (self.is_over || self.ends_at_ms > now_ms)
-            && self.right.as_ref().is_none_or(|right| right.stands(session))
+        (self.is_over || self.ends_at_ms > now_ms) && self.right.stands(session)
     }
 
     #[cfg(test)]
@@ -69,7 +76,7 @@ impl AlertMessage {
             starts_at_ms: TimestampMs::ZERO,
             ends_at_ms: TimestampMs::ZERO,
             generator_url: Arc::from("http://norn/graph"),
-            right: None,
+            right: Arc::new(SendRight::Anyone),
             is_over: false,
         }
     }

@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use alerts::Alarm;
 use config::HttpUrl;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
 use http::{Method, StatusCode};
@@ -28,6 +29,8 @@ const BATCH_MAX: usize = 256;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause: a resend delay, after which the alerts are sent again in any case.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long an Alertmanager may take no alerts before the others are told of that.
+const ALARM_PATIENCE: Duration = Duration::from_secs(60);
 /// The longest answer that is read, so that its connection can be kept.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
@@ -89,6 +92,7 @@ impl AlertSender {
             let mut connection = HttpSession::new(client);
             let mut pause = PAUSE_MIN;
             let mut is_failing = false;
+            let mut check = session.alarm_check(Alarm::NotificationsFailing, ALARM_PATIENCE);
             loop {
                 let batch = self.next_batch(&session);
                 if batch.messages.is_empty() {
@@ -96,7 +100,14 @@ impl AlertSender {
                     continue;
                 }
                 let count = batch.messages.len() as u64;
-                match self.send(&mut connection, &batch, timeout).await {
+                let verdict = self.send(&mut connection, &batch, timeout).await;
+                check.report(match &verdict {
+                    SendVerdict::Taken => None,
+                    SendVerdict::Refused(reason) | SendVerdict::Later(reason) => {
+                        Some(format!("Alertmanager {}: {reason}", self.url))
+                    }
+                });
+                match verdict {
                     SendVerdict::Taken => {
                         self.metrics.sent.inc_by(count);
                         self.done(&batch);

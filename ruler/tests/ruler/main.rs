@@ -46,7 +46,7 @@ struct TestQuerier {
 
 impl Query for TestQuerier {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
-        let InstantRequest { query, time_ms } = request.into_inner();
+        let InstantRequest { query, time_ms, .. } = request.into_inner();
         drop(self.events.send(RulerEvent::Asked(self.name, query.clone(), time_ms)));
         let sample = |(labels, value): (LabelSet, f64)| Sample {
             labels: labels.as_bytes().to_vec().into(),

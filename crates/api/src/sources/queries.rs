@@ -58,9 +58,9 @@ pub trait ViewSource: Send + Sync {
 /// Limits on the queries of one process.
 #[derive(Clone, Debug)]
 pub struct QueryLimits {
-    /// How many queries run at once, and as many label queries beside them; more wait, up to their timeout.
+    /// How many queries run at once in each lane of a gate; more wait, up to their timeout.
     pub concurrency_max: usize,
-    /// How many queries of either kind may wait for their turn.
+    /// How many queries may wait for a place in each lane.
     pub queued_max: usize,
     /// Maximum number of steps of a range query.
     pub points_max: i64,

@@ -18,11 +18,12 @@ pub(crate) enum RouteRule {
 use RouteRule::{Admin, Probe, Read, Write};
 
 /// All routes, with the paths that their routers use.
-pub(crate) const ROUTES: [(&str, RouteRule); 88] = [
+pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),
     ("/-/reload", Admin),
     ("/metrics", Read),
+    ("/runbooks/{file}", Read),
     // The page.
     ("/", Read),
     ("/LICENSES.txt", Read),

@@ -35,11 +35,15 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         ProcessMode::Standalone => builder.lent_session(),
         ProcessMode::Role(_) => builder.session(builder.session_config(MemberRole::Alertmanager)),
     };
-    let book = ClusterBook::new(session);
     let config = NotifierConfig {
         external_url: external_url(&settings.external_url, &builder.place.http_address),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
+    let book = ClusterBook::new(
+        session,
+        settings.config.global.external_labels.clone(),
+        config.external_url.clone(),
+    );
     let notifier = Arc::new(NotifierRole::new(config, builder.context, book.clone(), setup));
     builder.reloaded().notifier = Some(Arc::clone(&notifier));
     let http = match settings.mode {

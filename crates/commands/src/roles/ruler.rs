@@ -46,10 +46,11 @@ pub(crate) fn by_flags(settings: &ProcessSettings) -> RulerConfig {
         resend_delay_ms: ms(flags.resend_delay),
     };
     let external_url = settings.external_url.clone();
+    let external_labels = settings.config.global.external_labels.clone();
     RulerConfig {
         syntax: RuleSyntax { parser: settings.features.parser(), ..RuleSyntax::default() },
         query_timeout: settings.query.timeout,
-        alerts: AlertSettings { times, queue_capacity: flags.queue_capacity, external_url },
+        alerts: AlertSettings { times, queue_capacity: flags.queue_capacity, external_url, external_labels },
         ..RulerConfig::default()
     }
 }
@@ -61,6 +62,7 @@ pub(crate) fn with_file(by_flags: &RulerConfig, config: &Config) -> RulerConfig 
         evaluation_interval: Duration::from_millis(config.global.evaluation_interval_ms),
         query_offset: Duration::from_millis(config.global.rule_query_offset_ms),
         alerting: config.alerting.clone(),
+        reads: config.norn.rules,
         ..by_flags.clone()
     }
 }

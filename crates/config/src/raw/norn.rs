@@ -22,7 +22,13 @@ section! {
         alertmanager: NornAlertmanager,
         global: GlobalQueries,
         limits: SeriesLimits,
+        rules: NornRules,
     }
+}
+
+section! {
+    /// Keys of `norn.rules`.
+    NornRules { scope: SpannedText, partial_response_strategy: SpannedText, }
 }
 
 section! {

@@ -1,7 +1,7 @@
 //! Reads real-world rule files, and checks what is refused and with which message.
 
 use config::ConfigError;
-use config::rules::{RuleConfig, parse};
+use config::rules::{PartialResponse, RuleConfig, RuleFile, RuleReads, RuleScope, parse};
 
 #[test]
 fn recording_and_alerting_rules_are_typed() {
@@ -84,4 +84,21 @@ fn an_unknown_key_names_its_place() {
         "groups[0].rules[0].expression: unknown key, expected one of record, alert, expr, for, keep_firing_for, labels, annotations (line 6, column 5)"
     );
     assert!(parse("").expect("empty is valid").groups.is_empty());
+}
+
+#[test]
+fn files_of_thanos_mimir_and_vmalert_are_read() {
+    let text = "namespace: team\ngroups:\n- name: thanos\n  partial_response_strategy: WARN\n  scope: all\n  rules: []\n\
+                - name: mimir\n  evaluation_delay: 1m\n  source_tenants: [a]\n  rules: []\n\
+                - name: vmalert\n  type: prometheus\n  concurrency: 2\n  rules: [{record: r, expr: up, debug: true}]\n";
+    let RuleFile { groups, warnings } = parse(text).expect("all keys are known");
+    let reads = RuleReads { scope: Some(RuleScope::All), partial_response: Some(PartialResponse::Warn) };
+    assert_eq!((groups[0].reads, groups[1].query_offset_ms), (reads, Some(60_000)));
+    for key in ["namespace", "source_tenants", "concurrency", "debug"] {
+        assert!(warnings.iter().any(|text| text.contains(&format!("{key}: has no effect"))), "{warnings:?}");
+    }
+    for (key, fault) in [("scope: global", "expected own or all"), ("type: graphite", "only PromQL")] {
+        let error = parse(&format!("groups: [{{name: g, {key}}}]")).expect_err("it is refused");
+        assert!(error.to_string().contains(fault), "{error}");
+    }
 }

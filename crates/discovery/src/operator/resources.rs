@@ -20,8 +20,13 @@ pub(super) struct ResourceFacts {
     pub(super) name: String,
     pub(super) uid: String,
     pub(super) labels: BTreeMap<String, String>,
+    /// The value of [`RULE_SCOPE_ANNOTATION`].
+    pub(super) rule_scope: Option<String>,
     pub(super) spec: Value,
 }
+
+/// Sets `scope` for all groups of a `PrometheusRule`: the API server removes keys of a group that the operator does not know.
+const RULE_SCOPE_ANNOTATION: &str = "norn/rule-scope";
 
 /// A kind of resources, by its user-facing name.
 pub(super) trait OperatorResource: ObjectKind<Facts = ResourceFacts> {
@@ -53,8 +58,9 @@ macro_rules! resource {
             }
 
             fn into_facts(self) -> ResourceFacts {
-                let Metadata { namespace, name, uid, labels, .. } = self.metadata;
-                ResourceFacts { namespace, name, uid, labels, spec: self.spec }
+                let Metadata { namespace, name, uid, labels, mut annotations, .. } = self.metadata;
+                let rule_scope = annotations.remove(RULE_SCOPE_ANNOTATION);
+                ResourceFacts { namespace, name, uid, labels, rule_scope, spec: self.spec }
             }
         }
     };

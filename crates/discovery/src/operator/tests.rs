@@ -335,9 +335,11 @@ async fn what_is_enforced_holds_behind_the_users_own_rules() {
         name: text("n"),
         uid: text("u"),
         labels: BTreeMap::new(),
+        rule_scope: Some(text("all")),
         spec,
     };
     let file: Value = serde_json::from_str(&translate::rule_file(&facts, &enforced)).expect("JSON");
+    assert_eq!(file["groups"][0]["scope"], "all");
     let rules = &file["groups"][0]["rules"];
     assert_eq!(rules[0]["labels"], json!({"namespace": "own", "a": "b"}));
     assert_eq!(rules[1]["labels"], json!({"namespace": "own"}));

@@ -56,11 +56,13 @@ const BARE_JOB_SIZE: usize = 20;
 /// This many bytes of text count as much as one setting.
 const TEXT_BYTES_PER_SETTING: usize = 64;
 
-/// Returns the rule file of a `PrometheusRule`, without what Thanos alone understands, as the operator writes it.
+/// Returns the rule file of a `PrometheusRule`.
 pub(super) fn rule_file(resource: &ResourceFacts, enforced: &EnforcedLimits) -> String {
     let mut groups = resource.spec["groups"].clone();
     for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
-        group.remove("partial_response_strategy");
+        if let Some(scope) = &resource.rule_scope {
+            group.insert("scope".to_owned(), json!(scope));
+        }
         let rules = group.get_mut("rules").and_then(Value::as_array_mut).into_iter().flatten();
         for rule in rules.filter(|rule| rule.is_object() && !enforced.namespace_label.is_empty()) {
             if !rule["labels"].is_object() {

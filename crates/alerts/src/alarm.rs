@@ -1,0 +1,101 @@
+//! The alarms: alerts that Norn raises about itself, without a rule, a query or the bucket.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::{LabelSet, TimestampMs};
+
+use crate::AlertNotice;
+
+/// A built-in alert. Each has a page in `docs/runbooks`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the summaries are the documentation")]
+pub enum Alarm {
+    ControlGroupUnavailable,
+    RulesNotEvaluated,
+    RulesFailing,
+    NotificationsFailing,
+    TargetsNotScraped,
+    SamplesDropped,
+    ClusterUnreachable,
+    NoBlockPublished,
+    DiskAlmostFull,
+}
+
+impl Alarm {
+    /// All alarms.
+    pub const ALL: [Self; 9] = [
+        Self::ControlGroupUnavailable,
+        Self::RulesNotEvaluated,
+        Self::RulesFailing,
+        Self::NotificationsFailing,
+        Self::TargetsNotScraped,
+        Self::SamplesDropped,
+        Self::ClusterUnreachable,
+        Self::NoBlockPublished,
+        Self::DiskAlmostFull,
+    ];
+    /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
+    pub const OUTAGE_PATIENCE_MS: i64 = 120_000;
+
+    /// Returns the value of `alertname`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ControlGroupUnavailable => "NornControlGroupUnavailable",
+            Self::RulesNotEvaluated => "NornRulesNotEvaluated",
+            Self::RulesFailing => "NornRulesFailing",
+            Self::NotificationsFailing => "NornNotificationsFailing",
+            Self::TargetsNotScraped => "NornTargetsNotScraped",
+            Self::SamplesDropped => "NornSamplesDropped",
+            Self::ClusterUnreachable => "NornClusterUnreachable",
+            Self::NoBlockPublished => "NornNoBlockPublished",
+            Self::DiskAlmostFull => "NornDiskAlmostFull",
+        }
+    }
+
+    /// Returns the alarm of a name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|alarm| alarm.name() == name)
+    }
+
+    fn severity(self) -> &'static str {
+        if matches!(self, Self::SamplesDropped | Self::ClusterUnreachable) { "warning" } else { "critical" }
+    }
+
+    fn summary(self) -> &'static str {
+        match self {
+            Self::ControlGroupUnavailable => {
+                "The control group has no majority: no rule is evaluated, and silences cannot be changed."
+            }
+            Self::RulesNotEvaluated => "Rules are not evaluated, so no new alert can fire.",
+            Self::RulesFailing => "Rules fail, so their alerts cannot fire or resolve.",
+            Self::NotificationsFailing => "Notifications are not delivered.",
+            Self::TargetsNotScraped => "No scraper is running, so rules see no new samples of any target.",
+            Self::SamplesDropped => "Samples are refused or dropped.",
+            Self::ClusterUnreachable => "Another cluster does not answer queries.",
+            Self::NoBlockPublished => "Blocks do not reach the bucket, and the disks of the ingesters fill.",
+            Self::DiskAlmostFull => "The disk of an ingester is almost full.",
+        }
+    }
+
+    /// Returns the alert, without external labels. `base_url` is that of a process of the cluster, which serves the runbook.
+    pub fn notice(
+        self,
+        description: &str,
+        base_url: &str,
+        starts_at_ms: TimestampMs,
+        ends_at_ms: TimestampMs,
+    ) -> AlertNotice {
+        let annotations = BTreeMap::from([
+            ("summary".to_owned(), self.summary().to_owned()),
+            ("description".to_owned(), description.to_owned()),
+            ("runbook_url".to_owned(), format!("{base_url}/runbooks/{}.md", self.name())),
+        ]);
+        AlertNotice {
+            labels: LabelSet::from_pairs([("alertname", self.name()), ("severity", self.severity())]),
+            annotations: Arc::new(annotations),
+            starts_at_ms,
+            ends_at_ms,
+        }
+    }
+}

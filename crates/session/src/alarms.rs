@@ -1,0 +1,116 @@
+//! Turns the causes that members report into alerts that begin and end. Pure.
+
+use std::collections::BTreeMap;
+
+use alerts::{Alarm, AlertNotice};
+use model::TimestampMs;
+use proto::control::AlarmCause;
+
+/// How long an alarm outlasts its last cause: a new leader, or the next ruler of a group, needs time to find the cause again.
+const HOLD_MS: i64 = 120_000;
+/// How often the notices are renewed while nothing changes.
+const RENEW_EACH_MS: i64 = 30_000;
+/// How long a notice of a firing alarm is valid.
+const VALID_MS: i64 = 240_000;
+/// How long a resolved alarm is still returned, so that every receiver learns of the end.
+const RESOLVED_KEPT_MS: i64 = 300_000;
+
+/// The alarms as one ruler or notifier knows them.
+#[derive(Debug, Default)]
+pub struct ClusterAlarms {
+    alarms: BTreeMap<Alarm, AlarmState>,
+    renewed_ms: TimestampMs,
+}
+
+#[derive(Debug)]
+struct AlarmState {
+    description: String,
+    starts_at_ms: TimestampMs,
+    seen_ms: TimestampMs,
+    ended_ms: Option<TimestampMs>,
+}
+
+impl ClusterAlarms {
+    /// Takes in the present causes. Returns all alarms if one has begun or ended, or if the last notices are getting old.
+    /// `base_url` is for links to runbooks.
+    pub fn update(
+        &mut self,
+        causes: &[AlarmCause],
+        base_url: &str,
+        now_ms: TimestampMs,
+    ) -> Option<Vec<AlertNotice>> {
+        let mut is_due = !self.alarms.is_empty() && (now_ms - self.renewed_ms).abs() >= RENEW_EACH_MS;
+        for alarm in Alarm::ALL {
+            let texts =
+                causes.iter().filter(|cause| cause.alarm == alarm.name()).map(|cause| cause.text.as_str());
+            is_due |= self.advance(alarm, texts.collect::<Vec<_>>().join("\n"), now_ms);
+        }
+        if !is_due {
+            return None;
+        }
+        self.renewed_ms = now_ms;
+        self.alarms
+            .retain(|_, state| state.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < RESOLVED_KEPT_MS));
+        let notice = |(alarm, state): (&Alarm, &AlarmState)| {
+            alarm.notice(
+                &state.description,
+                base_url,
+                state.starts_at_ms,
+                state.ended_ms.unwrap_or(now_ms + VALID_MS),
+            )
+        };
+        Some(self.alarms.iter().map(notice).collect())
+    }
+
+    /// Returns whether the alarm begins or ends.
+    fn advance(&mut self, alarm: Alarm, description: String, now_ms: TimestampMs) -> bool {
+        // Each process sees an outage for itself, so there is no other to wait for.
+        let hold_ms = if alarm == Alarm::ControlGroupUnavailable { 0 } else { HOLD_MS };
+        match self.alarms.get_mut(&alarm).filter(|state| state.ended_ms.is_none()) {
+            None if description.is_empty() => false,
+            None => {
+                self.alarms.insert(
+                    alarm,
+                    AlarmState { description, starts_at_ms: now_ms, seen_ms: now_ms, ended_ms: None },
+                );
+                true
+            }
+            Some(state) if description.is_empty() => {
+                state.ended_ms = (now_ms - state.seen_ms >= hold_ms).then_some(now_ms);
+                state.ended_ms.is_some()
+            }
+            Some(state) => {
+                (state.description, state.seen_ms) = (description, now_ms);
+                false
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_fires_at_once_and_outlasts_a_change_of_leader() {
+        let mut alarms = ClusterAlarms::default();
+        let cause = |text: &str| AlarmCause { alarm: "NornRulesFailing".to_owned(), text: text.to_owned() };
+        let mut ends = |causes: &[AlarmCause], second: i64| {
+            let notices = alarms.update(causes, "http://norn", TimestampMs(second * 1000))?;
+            Some(
+                notices
+                    .iter()
+                    .map(|notice| (notice.starts_at_ms.0 / 1000, notice.ends_at_ms.0 / 1000))
+                    .collect::<Vec<_>>(),
+            )
+        };
+        assert_eq!(ends(&[], 100), None);
+        assert_eq!(ends(&[cause("a")], 101), Some(vec![(101, 341)]));
+        assert_eq!(ends(&[], 102), None, "a new leader knows no cause yet");
+        assert_eq!(ends(&[cause("a"), cause("b")], 131), Some(vec![(101, 371)]));
+        assert_eq!(ends(&[], 250), Some(vec![(101, 490)]));
+        assert_eq!(ends(&[], 251), Some(vec![(101, 251)]));
+        assert_eq!(ends(&[], 551), Some(vec![]));
+        assert_eq!(ends(&[], 1000), None);
+    }
+}

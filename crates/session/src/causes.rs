@@ -1,0 +1,159 @@
+//! What is wrong in this process. The causes travel with its heartbeats to the control leader, which passes those of all members
+//! on to the processes that send alarms.
+//!
+//! That path needs no query, no write and no bucket, so it works when those fail.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use alerts::Alarm;
+use parking_lot::Mutex;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use proto::control::AlarmCause;
+use tracing::{info, warn};
+
+/// How many causes of one alarm are passed on.
+const CAUSES_PER_ALARM_MAX: usize = 5;
+/// The longest text of a cause.
+const TEXT_BYTES_MAX: usize = 512;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct AlarmLabel {
+    alarm: &'static str,
+}
+
+/// Counts the causes of each alarm, over all sessions of a process.
+#[derive(Clone, Debug, Default)]
+pub struct AlarmMetrics(Family<AlarmLabel, Gauge>);
+
+impl AlarmMetrics {
+    /// Registers the gauge.
+    pub fn register(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register(
+            "norn_alarm_causes",
+            "Reasons for a built-in alarm in this process",
+            metrics.0.clone(),
+        );
+        Alarm::ALL.into_iter().for_each(|alarm| metrics.add(alarm, 0));
+        metrics
+    }
+
+    fn add(&self, alarm: Alarm, causes: i64) {
+        self.0.get_or_create(&AlarmLabel { alarm: alarm.name() }).inc_by(causes);
+    }
+}
+
+/// The causes that the checks of one session have raised.
+#[derive(Default)]
+pub(crate) struct OwnCauses {
+    raised: Mutex<RaisedCauses>,
+    pub(crate) metrics: OnceLock<AlarmMetrics>,
+}
+
+#[derive(Default)]
+struct RaisedCauses {
+    last_id: u64,
+    by_id: BTreeMap<u64, (Alarm, String)>,
+}
+
+impl OwnCauses {
+    pub(crate) fn check(self: &Arc<Self>, alarm: Alarm, patience: Duration) -> AlarmCheck {
+        let mut raised = self.raised.lock();
+        raised.last_id += 1;
+        AlarmCheck { causes: Arc::clone(self), id: raised.last_id, alarm, patience, failing_since: None }
+    }
+
+    /// Returns the causes for a heartbeat; `member` says where they are.
+    pub(crate) fn to_wire(&self, member: &str) -> Vec<AlarmCause> {
+        let cause = |(alarm, text): &(Alarm, String)| AlarmCause {
+            alarm: alarm.name().to_owned(),
+            text: format!("{member}: {text}"),
+        };
+        bounded_causes(self.raised.lock().by_id.values().map(cause))
+    }
+
+    fn count(&self, alarm: Alarm, causes: i64) {
+        if let Some(metrics) = self.metrics.get() {
+            metrics.add(alarm, causes);
+        }
+    }
+}
+
+/// Keeps the first few causes of each alarm, and shortens long texts.
+pub fn bounded_causes(causes: impl Iterator<Item = AlarmCause>) -> Vec<AlarmCause> {
+    let mut kept: Vec<AlarmCause> = Vec::new();
+    for mut cause in causes {
+        if kept.iter().filter(|other| other.alarm == cause.alarm).count() < CAUSES_PER_ALARM_MAX {
+            cause.text.truncate(cause.text.floor_char_boundary(TEXT_BYTES_MAX));
+            kept.push(cause);
+        }
+    }
+    kept
+}
+
+/// One condition that raises an alarm when it has failed for a while. Dropping the check withdraws its cause.
+pub struct AlarmCheck {
+    causes: Arc<OwnCauses>,
+    id: u64,
+    alarm: Alarm,
+    patience: Duration,
+    failing_since: Option<Instant>,
+}
+
+impl AlarmCheck {
+    /// Records the present result: what is wrong, or `None`. Must be called regularly while something is wrong.
+    pub fn report(&mut self, problem: Option<String>) {
+        let alarm = self.alarm.name();
+        let Some(cause) = problem else {
+            self.failing_since = None;
+            if self.causes.raised.lock().by_id.remove(&self.id).is_some() {
+                info!(alarm, "the cause of an alarm is gone");
+                self.causes.count(self.alarm, -1);
+            }
+            return;
+        };
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience
+            && self.causes.raised.lock().by_id.insert(self.id, (self.alarm, cause.clone())).is_none()
+        {
+            warn!(alarm, cause, "raising an alarm");
+            self.causes.count(self.alarm, 1);
+        }
+    }
+}
+
+impl Drop for AlarmCheck {
+    fn drop(&mut self) {
+        self.report(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_raised_after_its_patience_and_ends_with_its_check() {
+        let causes = Arc::<OwnCauses>::default();
+        let mut patient = causes.check(Alarm::RulesFailing, Duration::from_secs(3600));
+        patient.report(Some("not for long yet".to_owned()));
+        let mut checks: Vec<_> =
+            (0..7).map(|_| causes.check(Alarm::DiskAlmostFull, Duration::ZERO)).collect();
+        checks.iter_mut().for_each(|check| check.report(Some("ü".repeat(1000))));
+        let sent = causes.to_wire("ingester a");
+        assert_eq!(sent.len(), CAUSES_PER_ALARM_MAX);
+        assert!(
+            sent.iter()
+                .all(|cause| cause.alarm == "NornDiskAlmostFull" && cause.text.len() <= TEXT_BYTES_MAX)
+        );
+        assert!(sent[0].text.starts_with("ingester a: ü"));
+        checks.truncate(1);
+        assert_eq!(causes.to_wire("ingester a").len(), 1);
+        checks[0].report(None);
+        assert_eq!(causes.to_wire("ingester a"), []);
+    }
+}

@@ -1,0 +1,76 @@
+//! Keeps the view of the book current: the alerts of rules, Norn's alarms, and the notifiers' own state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use alertmanager::PostedAlert;
+use alerts::Alarm;
+use cluster::MemberRole;
+use model::TimestampMs;
+use service::ReadyGate;
+use session::{ClusterAlarms, KnownAlerts};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::ClusterBook;
+use super::ruled::RuledAlerts;
+use crate::book::{BookView, NotifierBook as _};
+
+/// How often alarms and the membership are checked while the book does not change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long all rulers may be gone before an alarm is raised.
+const RULERS_PATIENCE: Duration = Duration::from_secs(90);
+/// How often the alerts of rules are prolonged during an outage.
+const PROLONG_EACH_MS: i64 = 60_000;
+
+impl ClusterBook {
+    /// Publishes the known state to the followers of this book.
+    pub(super) async fn show(&self, mut known: watch::Receiver<KnownAlerts>, gate: &ReadyGate) {
+        // The cluster's external labels are part of its alerts' identity.
+        self.session.wait_joined().await;
+        if known.changed().await.is_err() {
+            return;
+        }
+        let mut rulers = self.session.alarm_check(Alarm::RulesNotEvaluated, RULERS_PATIENCE);
+        let mut alarms = ClusterAlarms::default();
+        let mut connected_at = TimestampMs::now();
+        let mut alerts = RuledAlerts::new(connected_at);
+        let mut is_changed = true;
+        loop {
+            let now = TimestampMs::now();
+            let KnownAlerts { index, states } = known.borrow_and_update().clone();
+            is_changed |= index != *self.shown.borrow();
+            let has_rulers = self.session.state().live(MemberRole::Ruler).next().is_some();
+            rulers.report((!has_rulers && !states.book.is_empty()).then(|| "no ruler is running".to_owned()));
+            // No ruler can renew its alerts while the cluster is away or this process is suspended, however long that is.
+            if now - connected_at >= PROLONG_EACH_MS {
+                alerts.prolong(now);
+                (connected_at, is_changed) = (now, true);
+            } else if self.unavailable_since().is_none() {
+                connected_at = now;
+            }
+            let labels = self.external_labels();
+            if let Some(notices) = alarms.update(&self.session.alarm_causes(), &self.external_url, now) {
+                let alert = |notice| Arc::new(PostedAlert::of_rule(notice, &self.external_url, &labels, now));
+                alerts.set_alarms(notices.into_iter().map(alert).collect());
+                is_changed = true;
+            }
+            if is_changed {
+                let work = service::blocking(move || {
+                    let ruled = alerts.take_up(&states.book, labels);
+                    (alerts, BookView { state: states.alertmanager, ruled, is_known: true })
+                });
+                let Ok((taken_up, view)) = work.await else { return };
+                alerts = taken_up;
+                self.view.send_replace(view);
+                self.shown.send_replace(index);
+                gate.open();
+            }
+            is_changed = match timeout(CHECK_INTERVAL, known.changed()).await {
+                Ok(Ok(())) => true,
+                Ok(Err(_)) => return,
+                Err(_) => false,
+            };
+        }
+    }
+}

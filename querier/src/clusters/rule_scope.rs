@@ -1,0 +1,150 @@
+//! Chooses the clusters that a rule reads.
+//!
+//! A rule reads its own cluster, so that another cluster's outage stops no alert here and its series fire none. Without a
+//! setting there are two exceptions: a rule also reads the clusters that its matchers name, and the rules of a cluster that was
+//! founded when all rules were global stay so.
+
+use std::sync::Arc;
+
+use api::{Completeness, Reach};
+use cluster::ClusterLevel;
+use model::{LabelSet, MatchOp, Matcher};
+use proto::query::RuleScope;
+use storage::Queryable;
+
+use super::{ClusterSet, KnownCluster};
+
+/// What a rule asks for.
+pub(crate) struct RuleReach<'a> {
+    pub(crate) scope: RuleScope,
+    /// Whether another cluster may be missing. The own one never may: its alerts would resolve.
+    pub(crate) is_partial: bool,
+    pub(crate) query: &'a str,
+}
+
+impl ClusterSet {
+    /// The warning for rules that are global only because they always were.
+    pub(crate) const INHERITED_SCOPE: &'static str = "rules without a scope read all clusters, as they did before 0.3.0, so they fail \
+        while another cluster is away: set norn.rules.scope to own, or to all to keep this";
+
+    /// Returns whether rules without a scope read all clusters.
+    pub(crate) fn inherits_global_rules(&self) -> bool {
+        let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else { return false };
+        let state = own.views.fleet.session.state();
+        state.settings.as_ref().is_some_and(|settings| settings.founder_level < ClusterLevel::OWN_RULE_SCOPE)
+    }
+
+    fn reads_others(&self) -> bool {
+        !self.entries.read().is_empty() || !self.thanos.is_empty()
+    }
+
+    /// Returns the view for a rule's query.
+    pub(crate) fn view_for_rule(&self, rule: &RuleReach<'_>) -> Arc<dyn Queryable> {
+        let completeness = if rule.is_partial { Completeness::Partial } else { Completeness::Exact };
+        let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else {
+            let reach = Completeness::Exact.into();
+            return self.with_other_systems(self.all(&reach), &reach);
+        };
+        let clusters = match rule.scope {
+            RuleScope::All => Vec::new(),
+            RuleScope::Unset if self.inherits_global_rules() => Vec::new(),
+            RuleScope::Own => self.own_and_named(&[]),
+            RuleScope::Unset => {
+                // The evaluation reports a query that does not parse.
+                let expr = promql::parse_with(rule.query, self.engine.config().parser).ok();
+                let matchers: Vec<&Matcher> =
+                    expr.iter().flat_map(|expr| expr.selectors().flatten()).collect();
+                self.own_and_named(&matchers)
+            }
+        };
+        let mut view = self.chosen(completeness, &clusters);
+        if let Some((view, _)) = &mut view.own {
+            *view = own.views.pinned(Completeness::Exact);
+        }
+        self.with_other_systems(Arc::new(view), &Reach { completeness, clusters, is_own: false })
+    }
+
+    /// Returns the names of the own cluster, of those that hold its past, and of those that the matchers name.
+    fn own_and_named(&self, matchers: &[&Matcher]) -> Vec<String> {
+        let (own, remotes) = self.parties(Completeness::Exact);
+        let own = own.unwrap_or_default();
+        let is_named = |entry: &str, labels: Option<&LabelSet>| {
+            matchers.iter().any(|matcher| match labels {
+                Some(labels) => names_cluster(matcher, &own, labels),
+                None => may_name_silent_entry(matcher, &own, entry),
+            })
+        };
+        let mut names = vec![own.uuid.clone()];
+        for remote in &remotes {
+            for known in &remote.clusters {
+                let is_own_past = known.external == own.external && known.until_ms.is_some();
+                let labels = remote.has_announced().then(|| LabelSet::from_pairs(&known.external));
+                if is_own_past || is_named(remote.name(), labels.as_ref()) {
+                    names.push(known.uuid.clone());
+                }
+            }
+        }
+        let stores =
+            self.thanos.labels().into_iter().filter(|(source, labels)| is_named(source, labels.as_ref()));
+        names.extend(stores.map(|(source, _)| source.to_owned()));
+        names
+    }
+}
+
+/// Returns whether a matcher asks for the cluster with these external labels: it takes that cluster's value and not the own
+/// one, or it lists both. `cluster!=""` and `cluster=~".+"`, which mixins write, name nothing.
+fn names_cluster(matcher: &Matcher, own: &KnownCluster, labels: &LabelSet) -> bool {
+    let theirs = labels.get(&matcher.name);
+    let ours = own.external.get(&*matcher.name).map_or("", String::as_str);
+    !theirs.is_empty()
+        && theirs != ours
+        && matcher.matches(theirs)
+        && (!matcher.matches(ours) || lists(matcher, theirs))
+}
+
+/// Returns whether a matcher may ask for a cluster of an entry that has never answered. Such a rule fails, which is better than
+/// an empty result that resolves its alerts.
+fn may_name_silent_entry(matcher: &Matcher, own: &KnownCluster, entry: &str) -> bool {
+    let is_about_clusters = &*matcher.name == "cluster" || own.external.contains_key(&*matcher.name);
+    is_about_clusters && (lists(matcher, entry) || !own.may_match(matcher))
+}
+
+/// Returns whether a matcher spells out a value.
+fn lists(matcher: &Matcher, value: &str) -> bool {
+    match matcher.op {
+        MatchOp::Equal => *matcher.value == *value,
+        MatchOp::Regex => matcher.value.replace('\\', "").split(['|', '(', ')']).any(|part| part == value),
+        MatchOp::NotEqual | MatchOp::NotRegex => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_matchers_that_single_out_a_cluster_name_it() {
+        let own = KnownCluster {
+            external: [("cluster".to_owned(), "eu".to_owned())].into(),
+            own_values: [("cluster".to_owned(), Some(["cache".to_owned()].into()))].into(),
+            ..KnownCluster::default()
+        };
+        let us = LabelSet::from_pairs([("cluster", "us")]);
+        for (selector, when_known, when_silent) in [
+            (r#"cluster="us""#, true, true),
+            (r#"cluster=~"(eu|us)""#, true, true),
+            (r#"cluster=~"u.""#, true, true),
+            (r#"cluster="asia""#, false, true),
+            (r#"cluster="eu""#, false, false),
+            (r#"cluster="cache""#, false, false),
+            (r#"cluster=~".+""#, false, false),
+            (r#"cluster!="""#, false, false),
+            (r#"job="us""#, false, false),
+        ] {
+            let expr = promql::parse(&format!("{{{selector}}}")).expect("a selector");
+            let matcher = expr.selectors().flatten().next().expect("one matcher");
+            let named = (names_cluster(matcher, &own, &us), may_name_silent_entry(matcher, &own, "us"));
+            assert_eq!(named, (when_known, when_silent), "{selector}");
+        }
+    }
+}

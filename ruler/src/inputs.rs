@@ -1,0 +1,138 @@
+//! What the rules of a group read, and so which of them may be evaluated at the same time. Pure.
+
+use std::ops::Range;
+
+use config::rules::RuleConfig;
+use model::Matcher;
+use model::labels::METRIC_NAME;
+use promql::ast::NodeKind;
+use promql::{Expr, ParserOptions};
+
+/// The inputs of all rules of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupInputs {
+    /// In the order of the rules.
+    pub(crate) rules: Vec<RuleInputs>,
+    /// The rules in their order, cut into runs in which none depends on another.
+    pub(crate) independent: Vec<Range<usize>>,
+}
+
+/// The inputs of one rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RuleInputs {
+    /// Whether it is an alerting rule that selects no series, such as `Watchdog`. Its alert says only that rules are evaluated,
+    /// so it must end when they are not.
+    pub(crate) is_heartbeat: bool,
+    /// The ranges of its selectors and subqueries.
+    pub(crate) ranges_ms: Vec<i64>,
+}
+
+/// A rule with its parsed expression; files are checked when they are read, so there is one.
+struct ParsedRule<'a> {
+    rule: &'a RuleConfig,
+    expr: Option<Expr>,
+}
+
+impl GroupInputs {
+    pub(crate) fn of(rules: &[RuleConfig], options: ParserOptions) -> Self {
+        let parse =
+            |rule| ParsedRule { rule, expr: promql::parse_with(RuleConfig::expr(rule), options).ok() };
+        let parsed: Vec<ParsedRule<'_>> = rules.iter().map(parse).collect();
+        let mut independent: Vec<Range<usize>> = Vec::new();
+        for (index, rule) in parsed.iter().enumerate() {
+            match independent.last_mut() {
+                Some(run) if !parsed[run.clone()].iter().any(|other| rule.conflicts_with(other)) => {
+                    run.end += 1
+                }
+                _ => independent.push(index..index + 1),
+            }
+        }
+        Self { rules: parsed.iter().map(ParsedRule::inputs).collect(), independent }
+    }
+}
+
+impl ParsedRule<'_> {
+    fn inputs(&self) -> RuleInputs {
+        let Some(expr) = &self.expr else { return RuleInputs::default() };
+        let ranges = expr.nodes().filter_map(|(_, node)| match &node.kind {
+            NodeKind::Range(_, range) => Some(range),
+            NodeKind::Subquery(subquery) => Some(&subquery.range),
+            _ => None,
+        });
+        RuleInputs {
+            is_heartbeat: matches!(self.rule, RuleConfig::Alerting(_)) && expr.selectors().next().is_none(),
+            ranges_ms: ranges.filter_map(|range| range.resolve(0, 0).ok()).collect(),
+        }
+    }
+
+    /// Returns whether the order of the two rules can change a result.
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.rule.name() == other.rule.name() || self.reads_output_of(other) || other.reads_output_of(self)
+    }
+
+    fn reads_output_of(&self, other: &Self) -> bool {
+        match other.rule {
+            RuleConfig::Recording(rule) => self.may_read(&rule.record),
+            RuleConfig::Alerting(_) => self.may_read("ALERTS") || self.may_read("ALERTS_FOR_STATE"),
+        }
+    }
+
+    fn may_read(&self, metric: &str) -> bool {
+        let selects = |matchers: &[Matcher]| {
+            matchers.iter().all(|matcher| &*matcher.name != METRIC_NAME || matcher.matches(metric))
+        };
+        let is_in_template = match self.rule {
+            RuleConfig::Alerting(rule) => {
+                rule.labels.values().chain(rule.annotations.values()).any(|text| text.contains("query"))
+            }
+            RuleConfig::Recording(_) => false,
+        };
+        let calls_info = |expr: &Expr| {
+            expr.nodes()
+                .any(|(_, node)| matches!(&node.kind, NodeKind::Call(function, _) if function.name == "info"))
+        };
+        is_in_template
+            || self.expr.as_ref().is_none_or(|expr| expr.selectors().any(selects) || calls_info(expr))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn inputs(rules: &str) -> GroupInputs {
+        let file =
+            config::rules::parse(&format!("groups: [{{name: g, rules: [{rules}]}}]")).expect("valid rules");
+        GroupInputs::of(&file.groups[0].rules, ParserOptions::default())
+    }
+
+    #[test]
+    fn rules_run_together_unless_one_can_see_or_overwrite_another() {
+        let runs = |rules: &str| inputs(rules).independent.iter().map(Range::len).collect::<Vec<_>>();
+        assert_eq!(
+            runs(
+                "{record: a, expr: up}, {record: b, expr: up}, {alert: A, expr: a > 1}, {alert: B, expr: b}"
+            ),
+            [2, 2]
+        );
+        assert_eq!(runs("{record: a, expr: b}, {record: b, expr: up}"), [1, 1], "a must see the former b");
+        assert_eq!(runs("{record: a, expr: x}, {record: a, expr: y}"), [1, 1]);
+        assert_eq!(runs("{record: a, expr: up}, {record: b, expr: 'count({job=\"x\"})'}"), [1, 1]);
+        assert_eq!(runs("{alert: A, expr: up}, {alert: B, expr: ALERTS}"), [1, 1]);
+        assert_eq!(
+            runs("{record: a, expr: up}, {alert: B, expr: up, annotations: {t: '{{ query \"a\" }}'}}"),
+            [1, 1]
+        );
+    }
+
+    #[test]
+    fn a_heartbeat_selects_no_series() {
+        let found =
+            inputs("{alert: Watchdog, expr: vector(1)}, {alert: A, expr: 'max_over_time(rate(x[1m])[1h:])'}");
+        let expected = [(true, vec![]), (false, vec![60_000, 3_600_000])];
+        assert_eq!(
+            found.rules,
+            expected.map(|(is_heartbeat, ranges_ms)| RuleInputs { is_heartbeat, ranges_ms })
+        );
+    }
+}

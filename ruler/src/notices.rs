@@ -1,0 +1,143 @@
+//! Sends the alerts of one group to the Alertmanagers, also while its rules are not evaluated: silence would resolve them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerts::{AlertNotice, BookCommand, GroupRight, RuleMemory, RuleTerms};
+use cluster::{ClusterLevel, LeaseFence};
+use config::rules::{AlertingRule, RuleConfig};
+use model::{Epoch, TimestampMs};
+use parking_lot::Mutex;
+use session::{ClusterSession, LiveMembership};
+use tracing::warn;
+
+use crate::AlertSettings;
+use crate::expand::generator_url;
+use crate::load::LoadedGroup;
+use crate::senders::{AlertSenders, SendRight};
+
+/// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
+const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
+/// How often a group with alerts shows in the book that it has a ruler. Notifiers end the alerts of a group without one.
+const TOUCH_INTERVAL: Duration = Duration::from_secs(600);
+/// The shortest time between two searches for overdue rules.
+const RESEND_CHECK_MS_MIN: i64 = 100;
+
+/// Shared with work on the CPU pool, which continues even if its caller is dropped.
+pub(crate) type SharedMemory = Arc<Mutex<RuleMemory>>;
+
+/// The way from one group to the Alertmanagers.
+#[derive(Clone)]
+pub(crate) struct GroupNotices {
+    pub(crate) group: Arc<LoadedGroup>,
+    pub(crate) session: Arc<ClusterSession>,
+    pub(crate) senders: Arc<AlertSenders>,
+    pub(crate) settings: AlertSettings,
+}
+
+impl GroupNotices {
+    /// Returns the settings of the rule at an index.
+    pub(crate) fn terms(&self, (index, rule): (usize, &AlertingRule)) -> RuleTerms {
+        let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+        let inputs = &self.group.inputs.rules[index];
+        let has_lifetime =
+            inputs.is_heartbeat && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
+        RuleTerms {
+            for_ms: ms(rule.for_ms),
+            keep_firing_for_ms: ms(rule.keep_firing_for_ms),
+            limit: self.group.limit,
+            interval_ms: self.group.interval_ms,
+            ranges_ms: inputs.ranges_ms.clone(),
+            lifetime_ms: has_lifetime.then(|| self.settings.times.validity_ms(self.group.interval_ms)),
+        }
+    }
+
+    /// Sends the alerts of a rule that are due.
+    pub(crate) async fn send_due(
+        &self,
+        place: (usize, &AlertingRule),
+        memory: &SharedMemory,
+        at_ms: TimestampMs,
+        (membership, epoch): (LiveMembership, Epoch),
+    ) {
+        let notices = memory.lock().notices(at_ms, &self.terms(place), &self.settings.times);
+        let lease = LeaseFence { lease: self.group.lease(), epoch };
+        self.send(place.1, notices, SendRight::Holder { membership, lease }).await;
+    }
+
+    /// Keeps the alerts of rules firing that fail, hang or wait for others. Runs beside the evaluations until it is dropped.
+    pub(crate) async fn keep_firing(
+        self,
+        memories: Vec<(usize, SharedMemory)>,
+        right: (LiveMembership, Epoch),
+    ) -> Infallible {
+        let resend = async {
+            // An eighth of the validity: a notice is replaced long before it ends.
+            let check_ms =
+                (self.settings.times.validity_ms(self.group.interval_ms) / 8).max(RESEND_CHECK_MS_MIN);
+            loop {
+                let now_ms = TimestampMs::now();
+                for (place, memory) in self.prolonged(&memories) {
+                    let evaluated_ms = memory.lock().evaluated_ms();
+                    if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > self.group.interval_ms + check_ms) {
+                        self.send_due(place, memory, now_ms, right).await;
+                    }
+                }
+                tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
+            }
+        };
+        tokio::select! {
+            never = resend => never,
+            never = self.touch_book(&memories, right.1) => never,
+        }
+    }
+
+    async fn touch_book(&self, memories: &[(usize, SharedMemory)], epoch: Epoch) -> Infallible {
+        loop {
+            tokio::time::sleep(TOUCH_INTERVAL).await;
+            let has_alerts = memories.iter().any(|(_, memory)| memory.lock().active().next().is_some());
+            if has_alerts && self.session.state().level >= ClusterLevel::ALERT_BOOK {
+                let take = BookCommand::Take {
+                    right: GroupRight { group: self.group.lease(), epoch },
+                    at_ms: TimestampMs::now(),
+                };
+                if let Err(error) = self.session.change_alerts(&take).await {
+                    warn!(group = self.group.name, %error, "cannot renew a rule group in the alert book");
+                }
+            }
+        }
+    }
+
+    /// Sends the firing alerts one last time, because this process has lost the cluster and there may be no successor.
+    pub(crate) async fn send_final(&self, memories: &[(usize, SharedMemory)]) {
+        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
+        for ((_, rule), memory) in self.prolonged(memories) {
+            let notices = memory.lock().last_notices(ends_at_ms);
+            self.send(rule, notices, SendRight::Anyone).await;
+        }
+    }
+
+    /// Returns the rules whose alerts outlast their evaluations: all but heartbeats.
+    fn prolonged<'a>(
+        &'a self,
+        memories: &'a [(usize, SharedMemory)],
+    ) -> Vec<((usize, &'a AlertingRule), &'a SharedMemory)> {
+        let prolonged = memories.iter().filter_map(|(index, memory)| match &self.group.rules[*index] {
+            RuleConfig::Alerting(rule) if !self.group.inputs.rules[*index].is_heartbeat => {
+                Some(((*index, rule), memory))
+            }
+            _ => None,
+        });
+        prolonged.collect()
+    }
+
+    async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, right: SendRight) {
+        if notices.is_empty() {
+            return;
+        }
+        let state = self.session.state();
+        let url = generator_url(&self.settings.url_in(&state), &rule.expr);
+        self.senders.send(notices, self.settings.labels_in(&state), url, right).await;
+    }
+}

@@ -1,0 +1,141 @@
+//! What every ruler sends to Alertmanagers besides the alerts of its groups: Norn's alarms, and during an outage of the control
+//! group the alerts of all groups.
+//!
+//! The ruler that held a group may have died in the outage, so each ruler follows the alert book. Alertmanagers merge what
+//! several rulers send.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use alerts::{Alarm, AlertBookState};
+use cluster::{ClusterMember, MemberRole};
+use futures::future::join_all;
+use model::TimestampMs;
+use proto::connect::MESSAGE_BYTES_MAX;
+use proto::control::AlarmCause;
+use proto::rules::GroupsRequest;
+use proto::rules::rules_client::RulesClient;
+use session::{ClusterAlarms, ClusterSession, KnownAlerts};
+use tokio::sync::watch;
+
+use crate::alerting::rule_ids;
+use crate::groups::GroupWorkers;
+use crate::senders::SendRight;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the control group must be away before alerts are sent from the book: a ruler that was only paused is back by then.
+const RESEND_AFTER: Duration = Duration::from_secs(5);
+/// How often they are sent again, and for how long they are valid.
+const RESEND_INTERVAL: Duration = Duration::from_secs(30);
+const VALID_MS: i64 = 300_000;
+/// How long another ruler may take to say whether it evaluates rules.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An outage of the control group, as this ruler sees it.
+struct ControlOutage {
+    since: Instant,
+    next_resend: Instant,
+    /// Whether another ruler still evaluates rules: then only this one is cut off, and what it knows is outdated.
+    is_only_here: bool,
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
+    groups.ports.senders.wait_configured().await;
+    let known = watch::Sender::default();
+    let follow = async {
+        loop {
+            groups.ports.session.follow_alerts(&known).await;
+        }
+    };
+    tokio::select! {
+        never = follow => never,
+        never = send(groups, &known) => never,
+    }
+}
+
+async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infallible {
+    let session = &groups.ports.session;
+    let mut alarms = ClusterAlarms::default();
+    let mut outage: Option<ControlOutage> = None;
+    loop {
+        let mut causes = session.alarm_causes();
+        if session.membership().is_some() {
+            outage = None;
+        } else {
+            let since = Instant::now();
+            let outage = outage.get_or_insert(ControlOutage {
+                since,
+                next_resend: since + RESEND_AFTER,
+                is_only_here: false,
+            });
+            if since >= outage.next_resend {
+                outage.next_resend = since + RESEND_INTERVAL;
+                outage.is_only_here = another_evaluates(session).await;
+                if !outage.is_only_here {
+                    let states = known.borrow().states.clone();
+                    resend(groups, &states.book).await;
+                }
+            }
+            if outage.is_only_here {
+                // The others send the alarms, and know when they end.
+                causes.clear();
+                alarms = ClusterAlarms::default();
+            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_PATIENCE_MS {
+                let text =
+                    format!("ruler {} cannot reach a majority of the ingesters", session.config().name);
+                causes.push(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
+            }
+        }
+        let (settings, state) = (groups.alert_settings(), session.state());
+        let url = settings.url_in(&state);
+        if let Some(notices) = alarms.update(&causes, &url, TimestampMs::now()) {
+            groups
+                .ports
+                .senders
+                .send(notices, settings.labels_in(&state), url.into(), SendRight::Anyone)
+                .await;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Sends the firing alerts of the configured rules as the book last had them, except heartbeats.
+async fn resend(groups: &GroupWorkers, book: &AlertBookState) {
+    let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
+    let ends_at_ms = TimestampMs::now() + VALID_MS;
+    for (group, _) in groups.with_rules() {
+        let Some(booked) = book.group(&group.lease()) else { continue };
+        for (index, id) in rule_ids(&group.rules) {
+            let Some(rule) = booked.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
+            else {
+                continue;
+            };
+            let notices =
+                rule.alerts.iter().filter_map(|(labels, stored)| rule.notice(labels, stored, ends_at_ms));
+            let firing = notices.filter(|notice| notice.ends_at_ms == ends_at_ms).collect();
+            groups
+                .ports
+                .senders
+                .send(firing, labels.clone(), Arc::clone(&rule.source), SendRight::CutOff)
+                .await;
+        }
+    }
+}
+
+/// Returns whether another ruler holds a group, which it can only while it reaches the control group.
+async fn another_evaluates(session: &ClusterSession) -> bool {
+    let state = session.state();
+    let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
+    let asked: Vec<_> = others.map(|ruler| holds_a_group(session, ruler)).collect();
+    join_all(asked).await.contains(&true)
+}
+
+async fn holds_a_group(session: &ClusterSession, ruler: &ClusterMember) -> bool {
+    let Ok(channel) = session.connector().channel(&ruler.grpc_address) else { return false };
+    let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let answer =
+        tokio::time::timeout(PEER_TIMEOUT, client.groups(GroupsRequest { without_alerts: true })).await;
+    matches!(answer, Ok(Ok(answer)) if answer.get_ref().groups.iter().any(|group| group.held))
+}
