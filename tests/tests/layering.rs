@@ -148,7 +148,7 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "serde-saphyr", crates: &["config", "block"], roles: false },
+    DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",

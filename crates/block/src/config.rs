@@ -271,6 +271,12 @@ mod tests {
             ("type: S3\nconfig: {bucket: b, endpoint: 'http://e'}\n".to_owned(), "endpoint"),
             ("type: FILESYSTEM\nconfig: {directory: /x}\nprefx: y\n".to_owned(), "prefx"),
             ("type: [\n".to_owned(), "line"),
+            ("type:\u{a0}S3\n".to_owned(), "no-break space"),
+            ("type: S3\nconfig:\n\u{a0} bucket: b\n".to_owned(), "no-break space"),
+            ("type: S3\nconfig:\n\tbucket: b\n".to_owned(), "use spaces"),
+            ("```yaml\ntype: S3\n```\n".to_owned(), "frames code"),
+            ("apiVersion: v1\nkind: Secret\ntype: Opaque\n".to_owned(), "Kubernetes resource"),
+            ("# nothing\n".to_owned(), "empty"),
         ] {
             let error = ObjectStoreConfig::from_thanos_yaml(&text).expect_err(&text);
             assert!(matches!(error, BlockError::Config { .. }), "{error:?}");

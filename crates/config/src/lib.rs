@@ -62,6 +62,7 @@ pub use shown::RedactedConfig;
 pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};
 pub use web::WebConfig;
+pub use yaml::read_yaml;
 
 use crate::check::{ConfigFaults, KeyPath};
 use crate::yaml::{FileKind, YamlDocument};

@@ -1,6 +1,7 @@
 //! Reads YAML text into raw structs, with errors that name the position and say what to write.
 
 mod document;
+mod quoted;
 
 use serde::de::DeserializeOwned;
 use serde_saphyr::Error;
@@ -33,6 +34,7 @@ pub(crate) fn misplaced(text: &str, wanted: FileKind) -> Option<ConfigError> {
             let other = other.filter(|_| line_of("scrape_configs").is_none());
             (other.map(|(line, _)| line), other.map_or("", |(_, message)| message))
         }
+        FileKind::Other => (None, ""),
         FileKind::Rules => (
             line_of("scrape_configs").or_else(|| line_of("global")),
             "this is a configuration file, not a rule file: check it with `norn check config`",
@@ -58,6 +60,7 @@ pub(crate) enum FileKind {
     Configuration,
     Rules,
     Alertmanager,
+    Other,
 }
 
 fn top_level_key((index, line): (usize, &str)) -> Option<(usize, &str)> {
@@ -70,6 +73,25 @@ const EVENTS_MAX: usize = 50_000_000;
 
 /// Reads a document. Empty text and a document of comments read as an empty mapping.
 pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, ConfigError> {
+    deserialize(text).or_else(|error| {
+        match quoted::is_indented_too_little(&error).then(|| quoted::indented(text)).flatten() {
+            Some(text) => deserialize(&text).map_err(|error| describe(&error, &text)),
+            None => Err(describe(&error, text)),
+        }
+    })
+}
+
+/// Reads a file whose keys another crate knows, with the leniency and the hints of all other files; `None` if it is empty.
+///
+/// # Errors
+/// [`ConfigError::Syntax`] when the text is not YAML, or does not fit the type.
+pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
+    let document = YamlDocument::first(text);
+    misplaced(&document.text, FileKind::Other).map_or(Ok(()), Err)?;
+    read(&document.text)
+}
+
+fn deserialize<T: DeserializeOwned + Default>(text: &str) -> Result<T, Error> {
     // Real files are large: hundreds of jobs with one anchor, a hundred thousand targets.
     let limits = serde_saphyr::budget! {
         max_events: EVENTS_MAX,
@@ -79,7 +101,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, Confi
     // Comments are counted where they are read, and pages of them would be too many.
     let options = serde_saphyr::options! { with_snippet: false, emit_comments: false, budget: limits };
     let read: Result<Option<T>, Error> = serde_saphyr::from_str_with_options(text, options);
-    read.map(Option::unwrap_or_default).map_err(|error| describe(&error, text))
+    read.map(Option::unwrap_or_default)
 }
 
 /// The prefix of errors whose position the library does not know.
@@ -108,6 +130,9 @@ fn describe(error: &Error, text: &str) -> ConfigError {
     };
     let message = match error {
         _ if let Some((_, expected)) = &misfit => of_key(expected),
+        _ if quoted::is_indented_too_little(error) => {
+            "a quoted text goes on here: close its quote above, or indent this line".to_owned()
+        }
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("key {key:?} is given twice"),
         Error::Unexpected { expected: "sequence start", .. } => of_key("a list, each item behind a dash"),
         Error::Unexpected { expected: "mapping start", .. } => of_key("a mapping of keys to values"),

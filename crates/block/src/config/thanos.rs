@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use serde::de::{Deserializer, IgnoredAny};
+use serde::de::{DeserializeOwned, Deserializer, IgnoredAny};
 
 use super::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Options, fault};
 use crate::error::BlockError;
@@ -101,9 +101,9 @@ sections! {
     } without_effect { }
 }
 
-fn read_yaml<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, BlockError> {
-    let options = serde_saphyr::options! { with_snippet: false, emit_comments: false };
-    serde_saphyr::from_str_with_options(text, options).map_err(|e| fault(e.to_string()))
+fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, BlockError> {
+    let read = config::read_yaml(text).map_err(|error| fault(error.to_string()))?;
+    read.ok_or_else(|| fault("the file is empty: write type and config"))
 }
 
 /// Replaces `$(NAME)` by the environment variable, as Thanos does.
