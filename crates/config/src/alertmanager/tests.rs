@@ -127,3 +127,19 @@ fn other_files_are_told_apart() {
     assert!(error.contains("this is a file for Prometheus"), "{error}");
     assert!(read("").expect_err("nothing").contains("route: missing"));
 }
+
+#[test]
+fn services_that_shut_down_are_warned_of() {
+    for (integration, expected) in [
+        ("msteams_configs: [{webhook_url: 'http://a'}]", Some("msteams_configs[0]: Microsoft is retiring")),
+        ("msteamsv2_configs: [{webhook_url: 'http://a'}]", None),
+        ("opsgenie_configs: [{api_key: k}]", Some("opsgenie_configs[0]: Opsgenie shuts down")),
+        ("opsgenie_configs: [{api_key: k, api_url: 'https://api.atlassian.com/jsm/ops/integration/'}]", None),
+    ] {
+        let text = format!("{{route: {{receiver: r}}, receivers: [{{name: r, {integration}}}]}}");
+        let sources = crate::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
+        let warnings = super::parse(&text, sources).expect("a valid file").warnings;
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
+        assert!(expected.is_none_or(|expected| warnings[0].contains(expected)), "{warnings:?}");
+    }
+}

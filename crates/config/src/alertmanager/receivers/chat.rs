@@ -281,6 +281,9 @@ impl IntegrationContext<'_, '_> {
         raw: raw::TeamsReceiver,
         place: &KeyPath,
     ) -> Option<IntegrationConfig> {
+        self.faults.warn(format!(
+            "{place}: Microsoft is retiring the connectors of Teams: create a workflow, and use msteamsv2_configs"
+        ));
         self.teams(raw, "msteams", place, IntegrationTarget::TeamsConnector)
     }
 

@@ -8,7 +8,7 @@ use model::labels::quote;
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, defaults, text, text_or};
 use crate::alertmanager::YamlTree;
 use crate::check::{KeyPath, SpannedText};
-use crate::{SecretSource, raw};
+use crate::{HttpUrl, SecretSource, raw};
 
 /// The details that are always sent to PagerDuty.
 const PAGERDUTY_DETAILS: [(&str, &str); 4] = [
@@ -196,6 +196,12 @@ impl IntegrationContext<'_, '_> {
             defaults::url(raw.api_url, "api_url", &self.defaults.opsgenie_url, place, self.faults);
         if !api_url.ends_with('/') {
             api_url.push('/');
+        }
+        // Its successor has the same API at another address.
+        if HttpUrl::parse(&api_url).is_ok_and(|url| url.address.contains(".opsgenie.com")) {
+            self.faults.warn(format!(
+                "{place}: Opsgenie shuts down on 2027-04-05: set api_url to that of Jira Service Management, or use another receiver"
+            ));
         }
         let responders = self.faults.items(&place.key("responders"), raw.responders, "responder");
         let default = |value: Option<SpannedText>, name: &str| {
