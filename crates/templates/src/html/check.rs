@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::escape::refuse;
-use super::place::{AttributeKind, HtmlContext, UrlPart};
+use super::place::HtmlContext;
 use crate::error::TemplateError;
 use crate::format::quote;
 use crate::run::Templates;
@@ -126,11 +126,8 @@ impl<'t> HtmlChecker<'t> {
         match (one, other) {
             (None, place) | (place, None) => Ok(place),
             (Some(one), Some(other)) if one == other => Ok(Some(one)),
-            (
-                Some(HtmlContext::Value(element, AttributeKind::Url(_), quote)),
-                Some(HtmlContext::Value(other_element, AttributeKind::Url(_), other_quote)),
-            ) if element == other_element && quote == other_quote => {
-                Ok(Some(HtmlContext::Value(element, AttributeKind::Url(UrlPart::Unclear), quote)))
+            (Some(one), Some(other)) if one.with_unclear_url_part() == other.with_unclear_url_part() => {
+                Ok(Some(one.with_unclear_url_part()))
             }
             _ => self.fault(at, "branches end at different places of the HTML text".to_owned()),
         }

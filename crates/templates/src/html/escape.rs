@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::css::{self, CssContext};
 use super::place::{AttributeKind, HtmlContext, HtmlElement, QuoteStyle, UrlPart};
 use crate::format;
 use crate::value::{SafeKind, TemplateValue};
@@ -26,8 +27,23 @@ pub(crate) fn escape(place: HtmlContext, value: &TemplateValue) -> Result<String
         HtmlContext::Value(_, AttributeKind::Url(part), _) => {
             escape_html(&escape_url(&text, part, safe), None)
         }
+        HtmlContext::Value(_, AttributeKind::Style(css), _) => {
+            escape_html(&escape_css(&text, css, safe), None)
+        }
+        HtmlContext::StyleSheet(css) => escape_css(&text, css, safe),
         _ => escape_html(&text, safe),
     })
+}
+
+fn escape_css(text: &str, context: CssContext, safe: Option<SafeKind>) -> String {
+    match context {
+        CssContext::Value => css::filter_value(text),
+        CssContext::String(_, part @ UrlPart::Query) | CssContext::Url(_, part) => {
+            escape_url(text, part, safe)
+        }
+        CssContext::String(_, part) => css::escape_string(filter_url(text, part, safe)),
+        CssContext::BlockComment | CssContext::LineComment => String::new(),
+    }
 }
 
 /// Refuses contexts where a value cannot be made safe.
@@ -36,10 +52,14 @@ pub(super) fn refuse(place: HtmlContext) -> Result<(), String> {
         HtmlContext::Text
         | HtmlContext::Comment
         | HtmlContext::Only(HtmlElement::Title | HtmlElement::Textarea) => return Ok(()),
-        HtmlContext::Only(_) => "in a script or style sheet",
-        HtmlContext::Value(_, AttributeKind::Code, _) => {
-            "in an attribute that holds a script, a style or a page"
+        HtmlContext::Only(_) => "in a script",
+        HtmlContext::StyleSheet(css) | HtmlContext::Value(_, AttributeKind::Style(css), _)
+            if css.url_part() == Some(UrlPart::Unclear) =>
+        {
+            "in a URL whose part depends on a condition"
         }
+        HtmlContext::StyleSheet(_) => return Ok(()),
+        HtmlContext::Value(_, AttributeKind::Code, _) => "in an attribute that holds a script or a page",
         HtmlContext::Value(_, AttributeKind::Url(UrlPart::Unclear), _) => {
             "in a URL whose part depends on a condition"
         }
@@ -70,11 +90,16 @@ fn escape_html(text: &str, safe: Option<SafeKind>) -> String {
     escaped
 }
 
-/// Escapes a part of a URL. One whose scheme could run a script is replaced, unless it is known to be safe.
+/// Replaces a URL whose scheme could run a script, unless it is known to be safe.
+fn filter_url(text: &str, part: UrlPart, safe: Option<SafeKind>) -> &str {
+    let is_unsafe = part == UrlPart::Start && safe != Some(SafeKind::Url) && !has_harmless_scheme(text);
+    if is_unsafe { UNSAFE_URL } else { text }
+}
+
+/// Filters and escapes a part of a URL.
 fn escape_url(text: &str, part: UrlPart, safe: Option<SafeKind>) -> String {
     let is_known = safe == Some(SafeKind::Url);
-    let text =
-        if part == UrlPart::Start && !is_known && !has_harmless_scheme(text) { UNSAFE_URL } else { text };
+    let text = filter_url(text, part, safe);
     let keeps_structure = is_known || part != UrlPart::Query;
     let mut escaped = String::with_capacity(text.len());
     for (at, byte) in text.bytes().enumerate() {

@@ -1,5 +1,7 @@
 //! Tracks the context in an HTML text.
 
+use super::css::CssContext;
+
 /// A context in an HTML text, which decides how values are escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum HtmlContext {
@@ -8,6 +10,8 @@ pub(crate) enum HtmlContext {
     Text,
     /// In an element that holds text alone.
     Only(HtmlElement),
+    /// In a `style` element.
+    StyleSheet(CssContext),
     Comment,
     /// In a tag, between its attributes.
     Tag(HtmlElement),
@@ -35,7 +39,8 @@ pub(crate) enum AttributeKind {
     Plain,
     /// A URL, of which this part is reached.
     Url(UrlPart),
-    /// A script, a style or anything else with a language of its own.
+    Style(CssContext),
+    /// A script or anything else with a language of its own.
     Code,
 }
 
@@ -59,7 +64,10 @@ pub(crate) enum QuoteStyle {
     None,
 }
 
-const SPACES: [char; 5] = [' ', '\t', '\n', '\u{c}', '\r'];
+pub(super) const SPACES: [char; 5] = [' ', '\t', '\n', '\u{c}', '\r'];
+/// How an attribute writes the quotes that begin and end strings of CSS.
+const QUOTE_ENTITIES: [(&str, &str); 6] =
+    [("&quot;", "\""), ("&#34;", "\""), ("&#x22;", "\""), ("&apos;", "'"), ("&#39;", "'"), ("&#x27;", "'")];
 const URL_ATTRIBUTES: [&str; 17] = [
     "action",
     "archive",
@@ -118,7 +126,9 @@ impl AttributeKind {
         // `data-href` and `xlink:href` are used as `href` is.
         let short = name.strip_prefix("data-").or(name.split_once(':').map(|(_, short)| short));
         let short = short.unwrap_or(&name);
-        if short.starts_with("on") || matches!(short, "style" | "srcset" | "srcdoc") {
+        if short == "style" {
+            Self::Style(CssContext::Value)
+        } else if short.starts_with("on") || matches!(short, "srcset" | "srcdoc") {
             Self::Code
         } else if URL_ATTRIBUTES.contains(&short)
             || ["src", "uri", "url"].iter().any(|part| short.contains(part))
@@ -132,14 +142,42 @@ impl AttributeKind {
     /// Returns the attribute after some text of its value.
     fn after(self, text: &str) -> Self {
         match self {
-            Self::Url(_) if text.contains(['#', '?']) => Self::Url(UrlPart::Query),
-            Self::Url(UrlPart::Start) if !text.trim_matches(SPACES).is_empty() => Self::Url(UrlPart::Path),
+            Self::Url(part) => Self::Url(part.after(text)),
+            Self::Style(css) => {
+                let decode = |text: String, (entity, quote): &(&str, &str)| text.replace(entity, quote);
+                Self::Style(css.after(&QUOTE_ENTITIES.iter().fold(text.to_owned(), decode)))
+            }
+            Self::Plain | Self::Code => self,
+        }
+    }
+}
+
+impl UrlPart {
+    /// Returns the part after some text of the URL.
+    pub(super) fn after(self, text: &str) -> Self {
+        match self {
+            _ if text.contains(['#', '?']) => Self::Query,
+            Self::Start if !text.trim_matches(SPACES).is_empty() => Self::Path,
             _ => self,
         }
     }
 }
 
 impl HtmlContext {
+    /// Returns the same context, but in an unknown part of its URL if it is in one.
+    pub(super) fn with_unclear_url_part(self) -> Self {
+        match self {
+            Self::Value(element, AttributeKind::Url(_), quote) => {
+                Self::Value(element, AttributeKind::Url(UrlPart::Unclear), quote)
+            }
+            Self::Value(element, AttributeKind::Style(css), quote) => {
+                Self::Value(element, AttributeKind::Style(css.with_url_part(UrlPart::Unclear)), quote)
+            }
+            Self::StyleSheet(css) => Self::StyleSheet(css.with_url_part(UrlPart::Unclear)),
+            _ => self,
+        }
+    }
+
     /// Returns the context after some text of a template, and writes its visible part.
     pub(crate) fn after(self, text: &str, write: &mut dyn FnMut(&str)) -> Result<Self, String> {
         let mut place = self;
@@ -164,6 +202,10 @@ impl HtmlContext {
         match self {
             Self::Text => Ok(text_step(text, write)),
             Self::Only(element) => Ok(only_step(element, text, write)),
+            Self::StyleSheet(css) => Ok(match only_step(HtmlElement::Style, text, write) {
+                (Self::Only(_), length) => (Self::StyleSheet(css.after(text)), length),
+                ended => ended,
+            }),
             Self::Comment => Ok(match text.find("-->") {
                 Some(end) => (Self::Text, end + 3),
                 None => (self, all),
@@ -218,6 +260,7 @@ impl HtmlContext {
 fn after_tag(element: HtmlElement) -> HtmlContext {
     match element {
         HtmlElement::Other | HtmlElement::Meta => HtmlContext::Text,
+        HtmlElement::Style => HtmlContext::StyleSheet(CssContext::Value),
         only => HtmlContext::Only(only),
     }
 }

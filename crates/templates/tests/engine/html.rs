@@ -15,15 +15,15 @@ fn check_refused(text: &str, cause: &str) {
 
 #[test]
 fn actions_at_unsafe_places_are_refused() {
-    let script = "in a script or style sheet";
-    let code = "in an attribute that holds a script, a style or a page";
+    let script = "in a script";
+    let code = "in an attribute that holds a script or a page";
     let bare = "in an attribute without quotes";
     let tag = "in a tag, outside of attributes' values";
     for (text, cause) in [
         ("<script>{{ 1 }}</script>", script),
-        ("<style>{{ 1 }}</style>", script),
+        ("<style>a { b: url({{ if 1 }}?{{ end }}{{ 1 }}) }</style>", "depends on a condition"),
         ("<a onclick=\"{{ 1 }}\">", code),
-        ("<a style='color: {{ 1 }}'>", code),
+        ("<a style=color:{{ 1 }}>", bare),
         ("<img srcset=\"{{ 1 }}\">", code),
         ("<meta content=\"{{ 1 }}\">", code),
         ("<a title={{ 1 }}>", bare),
