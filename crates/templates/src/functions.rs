@@ -60,6 +60,8 @@ pub(crate) enum ArgumentKind {
     Int,
     Time,
     Duration,
+    Location,
+    Bytes,
     /// A list of strings.
     Strings,
     /// A list that `list` made.
@@ -79,6 +81,8 @@ impl ArgumentKind {
             Self::Int => "int",
             Self::Time => "time.Time",
             Self::Duration => "time.Duration",
+            Self::Location => crate::time::LOCATION.name,
+            Self::Bytes => "[]uint8",
             Self::Strings => "[]string",
             Self::List => "[]interface {}",
             Self::Sample => alerts::SAMPLE.name,
@@ -88,7 +92,7 @@ impl ArgumentKind {
 
     /// Returns whether `nil` may stand for a value of this kind.
     pub(crate) fn takes_nil(self) -> bool {
-        matches!(self, Self::Any | Self::Strings | Self::List | Self::Sample | Self::Samples)
+        matches!(self, Self::Any | Self::Bytes | Self::Strings | Self::List | Self::Sample | Self::Samples)
     }
 
     pub(crate) fn takes(self, value: &TemplateValue) -> bool {
@@ -99,8 +103,10 @@ impl ArgumentKind {
             | (Self::Time, TemplateValue::Time(_))
             | (Self::Duration, TemplateValue::Duration(_)) => true,
             (Self::Strings, TemplateValue::List(list)) => list.kind().holds == ElementKind::Strings,
-            (Self::List, TemplateValue::List(list)) => list.kind().name == self.name(),
-            (Self::Sample, TemplateValue::Record(record)) => record.kind().name == self.name(),
+            (Self::List | Self::Bytes, TemplateValue::List(list)) => list.kind().name == self.name(),
+            (Self::Sample | Self::Location, TemplateValue::Record(record)) => {
+                record.kind().name == self.name()
+            }
             (Self::Samples, TemplateValue::List(list)) => list.kind().name == self.name(),
             (_, TemplateValue::Nil) => self.takes_nil(),
             _ => false,
@@ -145,7 +151,7 @@ impl TemplateFunction {
         Self { name, takes, rest, run: FunctionBody::Pure(run) }
     }
 
-    const fn within(
+    pub(crate) const fn within(
         name: &'static str,
         takes: &'static [ArgumentKind],
         run: fn(&FunctionContext<'_>, &FunctionArguments<'_>) -> CallResult,

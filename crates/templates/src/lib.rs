@@ -31,6 +31,6 @@ pub use error::TemplateError;
 pub use notification::{Labels, NotificationData, NotifiedAlert};
 pub use run::EscapeMode;
 pub use set::TemplateSet;
-pub use time::{GoDuration, ZonedTime};
+pub use time::{GoDuration, LocalZone, ZonedTime};
 pub use value::{SafeKind, TemplateValue, TypedContainer};
 pub use value_use::{ValueUse, value_use};

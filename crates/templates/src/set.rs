@@ -66,7 +66,7 @@ impl TemplateSet {
     }
 
     /// Checks a text before it is needed. As HTML, all templates that it calls must exist and have their actions where
-    /// values can be escaped: between tags, in quoted attributes and in URLs.
+    /// values can be escaped: between tags, in quoted attributes, in URLs and in CSS.
     ///
     /// # Errors
     /// The first error, with its position.
@@ -74,7 +74,8 @@ impl TemplateSet {
         self.parse(name, text, mode).map(drop)
     }
 
-    /// Expands a text, which may call all templates of the set. `now` is what the function `now` returns.
+    /// Expands a text, which may call all templates of the set. `now` is what the function `now` returns, and its zone is
+    /// the local one.
     ///
     /// # Errors
     /// The errors of [`TemplateSet::check`], and any error while the template runs.

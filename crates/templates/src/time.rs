@@ -1,6 +1,7 @@
 //! Points in time and lengths of time, as Go prints and names them.
 
 mod civil;
+mod encoding;
 mod layout;
 mod methods;
 mod read;
@@ -8,9 +9,10 @@ mod zone;
 
 use std::fmt;
 
-pub(crate) use self::methods::{DURATION_METHODS, NAMED_METHODS, TIME_METHODS};
+pub(crate) use self::methods::{DURATION_METHODS, LOCATION, NAMED_METHODS, TIME_METHODS};
 pub(crate) use self::read::read;
 use self::zone::DisplayZone;
+pub use self::zone::LocalZone;
 
 const NANOS_A_SECOND: i128 = 1_000_000_000;
 /// When Go's clock begins, on the first day of year 1: its zero time.
@@ -55,6 +57,16 @@ impl ZonedTime {
     /// Returns the same point in time, shown in a zone of the IANA database.
     pub(crate) fn in_zone(&self, name: &str) -> Result<Self, String> {
         Ok(Self { zone: DisplayZone::by_name(name)?, ..self.clone() })
+    }
+
+    /// Returns the same point in time, shown in the local zone.
+    pub fn in_local_zone(&self, zone: &LocalZone) -> Self {
+        Self { zone: zone.0.clone(), ..self.clone() }
+    }
+
+    /// Returns the same point in time, shown in the zone of another.
+    pub(crate) fn in_zone_of(&self, other: &Self) -> Self {
+        Self { zone: other.zone.clone(), ..self.clone() }
     }
 
     /// Returns the time since another, or the longest duration that there is.

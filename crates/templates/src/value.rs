@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use self::types::{ANY_LIST, ANY_MAP, STRING_LIST, STRING_MAP};
+use self::types::{ANY_LIST, ANY_MAP, BYTE_LIST, STRING_LIST, STRING_MAP};
 pub(crate) use self::types::{ContainerType, ElementKind};
 use crate::time::{GoDuration, ZonedTime};
 
@@ -107,6 +107,19 @@ impl TemplateValue {
     pub fn string_map<'s>(entries: impl IntoIterator<Item = (&'s str, &'s str)>) -> Self {
         let entries = entries.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
         Self::map_of(&STRING_MAP, entries.collect())
+    }
+
+    pub(crate) fn bytes(bytes: &[u8]) -> Self {
+        Self::list_of(&BYTE_LIST, bytes.iter().map(|byte| i64::from(*byte).into()).collect())
+    }
+
+    /// Returns the content of a list of bytes.
+    pub(crate) fn as_bytes(&self) -> Option<Vec<u8>> {
+        let byte = |item: &Self| if let Self::Int(byte) = item { u8::try_from(*byte).ok() } else { None };
+        match self {
+            Self::List(list) if list.kind.name == BYTE_LIST.name => list.iter().map(byte).collect(),
+            _ => None,
+        }
     }
 
     pub(crate) fn list_of(kind: &'static ContainerType, items: Vec<TemplateValue>) -> Self {

@@ -48,7 +48,8 @@ impl<'o> ValuePrinter<'o> {
             ('T' | 'v', TemplateValue::Nil) => self.pad("<nil>"),
             ('T', _) => self.string(value.type_name(), 's'),
             _ => {
-                if verb != 'p' && value.type_name().starts_with('*') && !self.in_error {
+                let is_pointer = value.type_name().starts_with('*') && value.own_text().is_none();
+                if verb != 'p' && is_pointer && !self.in_error {
                     self.out.push('&');
                 }
                 self.value(value, verb, 0);
@@ -80,6 +81,12 @@ impl<'o> ValuePrinter<'o> {
             TemplateValue::String(text) | TemplateValue::Safe(_, text) if "vsxXq".contains(verb) => {
                 self.string(text, verb)
             }
+            _ if let Some(bytes) = value.as_bytes().filter(|_| "sxXq".contains(verb)) => match verb {
+                'x' => self.pad(&bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+                'X' => self.pad(&bytes.iter().map(|byte| format!("{byte:02X}")).collect::<String>()),
+                _ => self.string(&String::from_utf8_lossy(&bytes), verb),
+            },
+            TemplateValue::Time(time) if self.flags.is_source => self.pad(&time.go_source()),
             TemplateValue::Time(time) if verb == 'v' => self.pad(&time.to_string()),
             TemplateValue::List(list) => {
                 self.open(value, "[");

@@ -23,6 +23,8 @@ fn push(out: &mut LimitedText, value: &TemplateValue) -> Result<(), String> {
         TemplateValue::Float(number) => out.push_str(&float(*number)?),
         TemplateValue::String(text) | TemplateValue::Safe(_, text) => push_string(out, text),
         TemplateValue::Time(time) => push_string(out, &time.format("2006-01-02T15:04:05.999999999Z07:00")),
+        _ if let Some(bytes) = value.as_bytes() => push_string(out, &model::base64::encode(&bytes)),
+        TemplateValue::Record(_) if value.type_name() == crate::time::LOCATION.name => out.push_str("{}"),
         TemplateValue::List(list) => {
             out.push('[');
             for (number, item) in list.iter().enumerate() {

@@ -55,8 +55,11 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("date", &[ArgumentKind::String, ArgumentKind::Time], None, |args| {
         Ok(args.time(1).format(args.text(0)).into())
     }),
-    TemplateFunction::pure("tz", &[ArgumentKind::String, ArgumentKind::Time], None, |args| {
-        Ok(TemplateValue::Time(args.time(1).in_zone(args.text(0))?))
+    TemplateFunction::within("tz", &[ArgumentKind::String, ArgumentKind::Time], |surroundings, args| {
+        Ok(TemplateValue::Time(match args.text(0) {
+            "Local" => args.time(1).in_zone_of(&surroundings.now),
+            name => args.time(1).in_zone(name)?,
+        }))
     }),
     TemplateFunction::within("now", &[], |surroundings, _| Ok(TemplateValue::Time(surroundings.now.clone()))),
     TemplateFunction::within("since", &[ArgumentKind::Time], |surroundings, args| {

@@ -1,9 +1,11 @@
 //! The methods of times and durations in templates, with Go's names.
+//!
+//! Go's templates cannot call `Clock`, `Date`, `ISOWeek`, `Zone` and `ZoneBounds`, which return several values.
 
 use super::civil::{MONTHS, WEEKDAYS, seconds_to};
 use super::{GoDuration, ZERO_SECONDS, ZonedTime};
 use crate::functions::{ArgumentKind, FunctionArguments, TemplateFunction};
-use crate::value::TemplateValue;
+use crate::value::{ContainerType, ElementKind, TemplateValue};
 
 type CallResult = Result<TemplateValue, crate::functions::FunctionFault>;
 
@@ -36,6 +38,24 @@ pub(crate) static TIME_METHODS: &[TemplateFunction] = &[
     ask("UnixNano", |args| Ok((args.time(0).unix_ns() as i64).into())),
     ask("String", |args| Ok(args.time(0).to_string().into())),
     ask("UTC", |args| Ok(TemplateValue::Time(args.time(0).in_zone("UTC")?))),
+    TemplateFunction::within("Local", &[], |context, args| {
+        Ok(TemplateValue::Time(args.time(0).in_zone_of(&context.now)))
+    }),
+    ask("Location", |args| Ok(TemplateValue::record_of(&LOCATION, vec![("", args.value(0).clone())]))),
+    with("In", &[ArgumentKind::Location], |args| {
+        Ok(TemplateValue::Time(args.time(0).in_zone_of(time_in(args.value(1)))))
+    }),
+    ask("IsDST", |args| Ok(args.time(0).zone.is_daylight_saving(args.time(0).seconds).into())),
+    ask("GoString", |args| Ok(args.time(0).go_source().into())),
+    ask("MarshalJSON", |args| Ok(appended(args, format!("\"{}\"", args.time(0).rfc3339()?).as_bytes()))),
+    ask("MarshalText", append_text),
+    ask("MarshalBinary", append_binary),
+    ask("GobEncode", append_binary),
+    with("AppendText", &[ArgumentKind::Bytes], append_text),
+    with("AppendBinary", &[ArgumentKind::Bytes], append_binary),
+    with("AppendFormat", &[ArgumentKind::Bytes, ArgumentKind::String], |args| {
+        Ok(appended(args, args.time(0).format(args.text(2)).as_bytes()))
+    }),
     ask("IsZero", |args| Ok((*args.time(0) == ZonedTime::default()).into())),
     with("Format", &[ArgumentKind::String], |args| Ok(args.time(0).format(args.text(1)).into())),
     with("After", &[ArgumentKind::Time], |args| Ok((args.time(0).unix_ns() > args.time(1).unix_ns()).into())),
@@ -88,7 +108,7 @@ pub(crate) static DURATION_METHODS: &[TemplateFunction] = &[
         if unit <= 0 {
             return Ok(TemplateValue::Duration(GoDuration(args.int(0))));
         }
-        let rounded = (size.abs() + unit / 2 + unit % 2) / unit * unit * size.signum();
+        let rounded = (size.abs() + unit / 2) / unit * unit * size.signum();
         let rounded = rounded.clamp(i128::from(i64::MIN), i128::from(i64::MAX));
         Ok(TemplateValue::Duration(GoDuration(rounded as i64)))
     }),
@@ -97,6 +117,39 @@ pub(crate) static DURATION_METHODS: &[TemplateFunction] = &[
 /// The methods of months and weekdays.
 pub(crate) static NAMED_METHODS: &[TemplateFunction] =
     &[ask("String", |args| Ok(args.value(0).own_text().unwrap_or_default().into()))];
+
+/// A time zone. Its only field, which templates cannot name, is a time in that zone.
+pub(crate) static LOCATION: ContainerType = ContainerType {
+    name: "*time.Location",
+    holds: ElementKind::Anything,
+    methods: &[ask("String", |args| Ok(location_name(args.value(0)).into()))],
+    text: Some(location_name),
+    json: &[],
+};
+
+fn time_in(location: &TemplateValue) -> &ZonedTime {
+    match location {
+        TemplateValue::Record(fields) if let [(_, TemplateValue::Time(time))] = fields.as_slice() => time,
+        _ => unreachable!("a location holds a time"),
+    }
+}
+
+fn location_name(location: &TemplateValue) -> String {
+    time_in(location).zone.name().to_owned()
+}
+
+fn append_text(args: &FunctionArguments<'_>) -> CallResult {
+    Ok(appended(args, args.time(0).rfc3339()?.as_bytes()))
+}
+
+fn append_binary(args: &FunctionArguments<'_>) -> CallResult {
+    Ok(appended(args, &args.time(0).binary()))
+}
+
+/// Returns the bytes of a method's first argument, if it has one, followed by more.
+fn appended(args: &FunctionArguments<'_>, more: &[u8]) -> TemplateValue {
+    TemplateValue::bytes(&[&args.value(1).as_bytes().unwrap_or_default(), more].concat())
+}
 
 /// Returns the nanoseconds since the last multiple of a unit, counted from year 1.
 fn past_multiple(time: &ZonedTime, unit: i64) -> i128 {

@@ -38,6 +38,7 @@ impl ContainerType {
 }
 
 pub(crate) static ANY_LIST: ContainerType = ContainerType::plain("[]interface {}", ElementKind::Anything);
+pub(crate) static BYTE_LIST: ContainerType = ContainerType::plain("[]uint8", ElementKind::Anything);
 pub(crate) static STRING_LIST: ContainerType = ContainerType::plain("[]string", ElementKind::Strings);
 pub(crate) static ANY_MAP: ContainerType =
     ContainerType::plain("map[string]interface {}", ElementKind::Anything);

@@ -8,13 +8,13 @@
 //!
 //! ```sh
 //! cases=$PWD/crates/templates/tests/engine/cases; cp crates/templates/tests/engine/go/main.go $(mktemp -d)/; cd $_
-//! go mod init answers; go get github.com/prometheus/prometheus@v0.316.0; go mod tidy; go run . $cases/*.txt
+//! go mod init answers; go get github.com/prometheus/prometheus@v0.316.0; go mod tidy; TZ=Asia/Tokyo go run . $cases/*.txt
 //! ```
 
 use std::fs;
 use std::path::Path;
 
-use templates::{EscapeMode, TemplateSet, TemplateValue, ZonedTime};
+use templates::{EscapeMode, LocalZone, TemplateSet, TemplateValue, ZonedTime};
 
 use crate::sample;
 
@@ -28,7 +28,7 @@ fn expand(heading: &str, text: &str) -> Result<String, String> {
         _ => panic!("no cases stand below @{heading}"),
     };
     let data = TemplateValue::from(&sample::notification(group));
-    let now = ZonedTime::from_unix_ms(0);
+    let now = ZonedTime::from_unix_ms(0).in_local_zone(&LocalZone::by_name("Asia/Tokyo").expect("a zone"));
     TemplateSet::with_defaults().expand("", text, mode, &data, &now).map_err(|error| error.to_string())
 }
 
@@ -93,6 +93,11 @@ fn functions_of_rules() {
 #[test]
 fn functions_of_notifications() {
     check("alertmanager.txt");
+}
+
+#[test]
+fn methods_of_times() {
+    check("time.txt");
 }
 
 #[test]
