@@ -1,22 +1,39 @@
 //! Renders the user's templates for one notification.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::LazyLock;
 
 use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::receivers::TemplateRenderer;
 use model::TimestampMs;
 use templates::{
-    EscapeMode, NotificationData, NotifiedAlert, TemplateError, TemplateSet, TemplateValue, ZonedTime,
+    EscapeMode, LocalZone, NotificationData, NotifiedAlert, TemplateError, TemplateSet, TemplateValue,
+    ZonedTime,
 };
+use tracing::warn;
 
 /// The name, in errors, of a template that is written inline in the configuration.
 const OWN_NAME: &str = "alertmanager.yml";
+/// How many errors of one notification are kept.
+const ERRORS_MAX: usize = 16;
+
+static BUILTIN_TEMPLATES: LazyLock<TemplateSet> = LazyLock::new(TemplateSet::with_defaults);
+static LOCAL_ZONE: LazyLock<LocalZone> = LazyLock::new(local_zone);
+
+/// The errors of a notification's templates, each once.
+pub(crate) type TemplateErrors = RefCell<Vec<TemplateError>>;
 
 /// Renders templates that see one message.
+#[derive(Clone)]
 pub(crate) struct MessageRenderer<'a> {
     templates: &'a TemplateSet,
+    notification: Rc<NotificationData>,
+    /// What templates see of the notification.
     data: TemplateValue,
     now: ZonedTime,
+    errors: Option<&'a TemplateErrors>,
 }
 
 impl<'a> MessageRenderer<'a> {
@@ -27,13 +44,26 @@ impl<'a> MessageRenderer<'a> {
         message: &NotificationMessage,
         now: TimestampMs,
     ) -> Self {
-        let data = TemplateValue::from(&notification(receiver, message));
-        Self { templates, data, now: ZonedTime::from_unix_ms(now.0) }
+        let notification = Rc::new(notification(receiver, message));
+        let data = TemplateValue::from(&*notification);
+        let now = ZonedTime::from_unix_ms(now.0).in_local_zone(&LOCAL_ZONE);
+        Self { templates, notification, data, now, errors: None }
+    }
+
+    pub(crate) fn reporting_to(self, errors: &'a TemplateErrors) -> Self {
+        Self { errors: Some(errors), ..self }
     }
 
     fn expand(&self, template: &str, mode: EscapeMode) -> Result<String, String> {
-        let expanded = self.templates.expand(OWN_NAME, template, mode, &self.data, &self.now);
-        expanded.map_err(|error: TemplateError| error.to_string())
+        self.templates.expand(OWN_NAME, template, mode, &self.data, &self.now).map_err(|error| {
+            if let Some(mut errors) = self.errors.map(RefCell::borrow_mut)
+                && errors.len() < ERRORS_MAX
+                && !errors.contains(&error)
+            {
+                errors.push(error.clone());
+            }
+            error.to_string()
+        })
     }
 }
 
@@ -45,6 +75,30 @@ impl TemplateRenderer for MessageRenderer<'_> {
     fn html(&self, template: &str) -> Result<String, String> {
         self.expand(template, EscapeMode::Html)
     }
+
+    fn trial(&self, alerts_max: usize) -> Box<dyn TemplateRenderer + '_> {
+        let mut trial = Self { errors: None, ..self.clone() };
+        if alerts_max < self.notification.alerts.len() {
+            trial.data = self.notification.with_alerts(alerts_max);
+        }
+        Box::new(trial)
+    }
+
+    fn builtin(&self) -> Box<dyn TemplateRenderer + '_> {
+        Box::new(Self { templates: &BUILTIN_TEMPLATES, ..self.clone() })
+    }
+}
+
+/// Finds the zone of `.Local` as Go does: `TZ` names a zone or a file, and without it `/etc/localtime` applies.
+fn local_zone() -> LocalZone {
+    let from_file = |path: &str| LocalZone::from_tzif(&std::fs::read(path).ok()?);
+    let Ok(variable) = std::env::var("TZ") else { return from_file("/etc/localtime").unwrap_or_default() };
+    let name = variable.trim_start_matches(':');
+    let zone = if name.starts_with('/') { from_file(name) } else { LocalZone::by_name(name) };
+    zone.unwrap_or_else(|| {
+        warn!(name, "TZ names no known time zone; local times in notifications are in UTC");
+        LocalZone::default()
+    })
 }
 
 /// Renders the labels of a route, which see the message without them. A label that fails is left out, with the reason.

@@ -1,10 +1,13 @@
 //! Builds requests and mails from a notification, and interprets the responses.
 //!
 //! Everything here is pure: templates are rendered by a [`TemplateRenderer`], and files with secrets were read before ([`sources`]).
+//! A template that fails is replaced by its default, unless it names the destination. `size` fits texts into limits.
 
+mod addresses;
 mod chat;
 mod email;
 mod incidents;
+mod size;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -24,7 +27,13 @@ pub use self::email::EmailMessage;
 pub use self::verdict::{DeliveryVerdict, judge};
 use crate::message::{NotificationMessage, to_json};
 
-/// Renders templates for one message.
+/// Defaults for templates that fail.
+const DEFAULT_TITLE: &str = r#"{{ template "__subject" . }}"#;
+const DEFAULT_LINK: &str = r#"{{ template "__alertmanagerURL" . }}"#;
+const DEFAULT_SENDER: &str = r#"{{ template "__alertmanager" . }}"#;
+const DEFAULT_BODY: &str = r#"{{ template "__dense_alerts" . }}"#;
+
+/// Renders templates for one message, and reports those that fail to the operator.
 pub trait TemplateRenderer {
     /// Renders a template as plain text.
     ///
@@ -37,6 +46,12 @@ pub trait TemplateRenderer {
     /// # Errors
     /// A message that names the position in the template.
     fn html(&self, template: &str) -> Result<String, String>;
+
+    /// Returns a renderer that lists at most this many alerts, firing ones by preference, and reports no failure.
+    fn trial(&self, alerts_max: usize) -> Box<dyn TemplateRenderer + '_>;
+
+    /// Returns a renderer that knows only the default templates, which a user's files may have replaced.
+    fn builtin(&self) -> Box<dyn TemplateRenderer + '_>;
 }
 
 /// The inputs of a request or mail.
@@ -99,7 +114,7 @@ pub fn sources(integration: &IntegrationConfig) -> Vec<&SecretSource> {
 /// Builds the requests or the mail to send.
 ///
 /// # Errors
-/// A message when a template fails, or leaves something empty that must not be: sending it again would not help.
+/// A message when the destination or a key cannot be rendered, or is not valid: sending it again would not help.
 pub fn build(integration: &IntegrationConfig, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, String> {
     Ok(OutgoingMessage::Http(match &integration.target {
         IntegrationTarget::Webhook(webhook) => vec![webhook::build(webhook, letter)?],
@@ -119,6 +134,16 @@ pub fn build(integration: &IntegrationConfig, letter: &ReceiverInput<'_>) -> Res
 impl ReceiverInput<'_> {
     fn text(&self, template: &str) -> Result<String, String> {
         if template.is_empty() { Ok(String::new()) } else { self.renderer.text(template) }
+    }
+
+    /// Renders a template, or the default if it fails.
+    fn text_or(&self, template: &str, default: &str) -> String {
+        self.text(template).or_else(|_| self.renderer.builtin().text(default)).unwrap_or_default()
+    }
+
+    /// Renders a template that a message can do without; empty if it fails.
+    fn optional(&self, template: &str) -> String {
+        self.text(template).unwrap_or_default()
     }
 
     fn secret<'s>(&'s self, source: &'s SecretSource) -> Result<&'s str, String> {

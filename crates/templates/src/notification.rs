@@ -121,18 +121,33 @@ static DATA: ContainerType = ContainerType {
 
 impl From<&NotificationData> for TemplateValue {
     fn from(notification: &NotificationData) -> Self {
-        let alerts = &notification.alerts;
-        let is_firing = alerts.iter().any(|alert| alert.is_firing);
+        notification.with_alerts(usize::MAX)
+    }
+}
+
+impl NotificationData {
+    /// Returns the data with at most this many alerts, firing ones by preference. The status and the common labels and
+    /// annotations stay those of the whole group.
+    pub fn with_alerts(&self, alerts_max: usize) -> TemplateValue {
+        let alerts = &self.alerts;
+        let firing = alerts.iter().filter(|alert| alert.is_firing).count();
+        let is_firing = firing > 0;
+        let mut firing_left = alerts_max;
+        let mut resolved_left = alerts_max.saturating_sub(firing);
+        let listed = alerts.iter().filter(|alert| {
+            let left = if alert.is_firing { &mut firing_left } else { &mut resolved_left };
+            left.checked_sub(1).map(|fewer| *left = fewer).is_some()
+        });
         let fields = vec![
-            ("Receiver", quote_meta(&notification.receiver).into()),
+            ("Receiver", quote_meta(&self.receiver).into()),
             ("Status", status(is_firing).into()),
-            ("Alerts", TemplateValue::list_of(&ALERTS, alerts.iter().map(TemplateValue::from).collect())),
-            ("NotificationReason", notification.reason.as_str().into()),
-            ("GroupLabels", labels(&notification.group_labels)),
+            ("Alerts", TemplateValue::list_of(&ALERTS, listed.map(TemplateValue::from).collect())),
+            ("NotificationReason", self.reason.as_str().into()),
+            ("GroupLabels", labels(&self.group_labels)),
             ("CommonLabels", labels(&common(alerts.iter().map(|alert| &alert.labels)))),
             ("CommonAnnotations", labels(&common(alerts.iter().map(|alert| &alert.annotations)))),
-            ("RouteLabels", labels(&notification.route_labels)),
-            ("ExternalURL", notification.external_url.as_str().into()),
+            ("RouteLabels", labels(&self.route_labels)),
+            ("ExternalURL", self.external_url.as_str().into()),
         ];
         TemplateValue::record_of(&DATA, fields)
     }

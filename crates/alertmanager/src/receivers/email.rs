@@ -3,10 +3,13 @@
 use config::alertmanager::receivers::{EmailConfig, EmailThread};
 use jiff::Timestamp;
 use jiff::fmt::strtime;
-use model::labels::quote;
 
-use super::ReceiverInput;
+use super::size::{SizeLimit, TextMarkup};
+use super::{DEFAULT_BODY, DEFAULT_TITLE, ReceiverInput, addresses};
 
+/// A little below the most that a template may write.
+const PART_SIZE: SizeLimit = SizeLimit::Bytes(900_000);
+const DEFAULT_HTML: &str = r#"{{ template "email.default.html" . }}"#;
 /// The longest line of an encoded body, and of an encoded word.
 const LINE_BYTES_MAX: usize = 75;
 /// How much of the group's hash names a thread.
@@ -24,16 +27,27 @@ pub struct EmailMessage {
 }
 
 pub(super) fn build(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<EmailMessage, String> {
-    let from = addresses(&letter.text(&email.from)?)?;
+    // Readers show the last part that they understand.
+    let parts = [
+        ("plain", letter.body(&email.text, DEFAULT_BODY, PART_SIZE)),
+        ("html", letter.fitted(&email.html, DEFAULT_HTML, PART_SIZE, TextMarkup::Html).text),
+    ];
+    let mut headers = Vec::new();
+    for (name, template) in &email.headers {
+        let value = match name.as_str() {
+            "Subject" => Ok(letter.text_or(template, DEFAULT_TITLE)),
+            "From" => letter.text(template).or_else(|_| letter.text(&email.from)),
+            "To" => letter.text(template).or_else(|_| letter.text(&email.to)),
+            _ => letter.text(template),
+        };
+        headers.extend(value.ok().map(|value| (name.as_str(), header_value(&value))));
+    }
+    let from = addresses::parse(&letter.text(&email.from)?)?;
     let [from] = from.as_slice() else {
         return Err(format!("must be exactly one 'from' address (got: {})", from.len()));
     };
-    let to = addresses(&letter.text(&email.to)?)?;
-    let mut headers = Vec::new();
-    for (name, template) in &email.headers {
-        headers.push((name.as_str(), header_value(&letter.text(template)?)));
-    }
-    if !email.headers.contains_key("Message-Id") {
+    let to = addresses::parse(&letter.text(&email.to)?)?;
+    if headers.iter().all(|(name, _)| *name != "Message-Id") {
         let (_, domain) = from.rsplit_once('@').expect("an address has a domain");
         // Lets a server recognize a mail that it gets twice.
         headers.push(("Message-Id", format!("<{}@{domain}>", letter.idempotency_key)));
@@ -57,8 +71,6 @@ pub(super) fn build(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<E
     headers.push(("MIME-Version", "1.0".to_owned()));
     let mut message: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     message.push_str("\r\n");
-    // Readers show the last part that they understand.
-    let parts = [("plain", letter.text(&email.text)?), ("html", html(email, letter)?)];
     for (kind, body) in parts.iter().filter(|(_, body)| !body.is_empty()) {
         message.push_str(&format!(
             "--{boundary}\r\nContent-Transfer-Encoding: quoted-printable\r\nContent-Type: text/{kind}; charset=UTF-8\r\n\r\n"
@@ -68,38 +80,6 @@ pub(super) fn build(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<E
     }
     message.push_str(&format!("--{boundary}--\r\n"));
     Ok(EmailMessage { from: from.clone(), to, message: message.into_bytes() })
-}
-
-fn html(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<String, String> {
-    if email.html.is_empty() { Ok(String::new()) } else { letter.renderer.html(&email.html) }
-}
-
-/// Reads a list of addresses, some with names: `A Person <a@example.org>, b@example.org`.
-fn addresses(list: &str) -> Result<Vec<String>, String> {
-    let mut is_quoted = false;
-    let mut parts = vec![String::new()];
-    for c in list.chars() {
-        match c {
-            '"' => is_quoted = !is_quoted,
-            ',' if !is_quoted => parts.push(String::new()),
-            // A name in quotes may hold anything; it is not needed.
-            _ if is_quoted => {}
-            c => parts.last_mut().expect("there is always one").push(c),
-        }
-    }
-    let address = |part: &String| {
-        let inner = part.split_once('<').and_then(|(_, rest)| Some(rest.split_once('>')?.0));
-        let address = inner.unwrap_or(part).trim();
-        let is_address =
-            address.rsplit_once('@').is_some_and(|(user, domain)| !user.is_empty() && !domain.is_empty())
-                && address.chars().all(|c| !c.is_whitespace() && !c.is_control());
-        if is_address {
-            Ok(address.to_owned())
-        } else {
-            Err(format!("{} is not a mail address", quote(part.trim())))
-        }
-    };
-    parts.iter().map(address).collect()
 }
 
 /// Encodes the value of a header where it is more than ASCII text, so that no text can begin a header of its own.
@@ -159,16 +139,6 @@ fn quoted_printable(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn lists_of_addresses() {
-        let read = |list| addresses(list).map(|found| found.join(" "));
-        assert_eq!(read("a@b").as_deref(), Ok("a@b"));
-        assert_eq!(read(r#""Last, First" <a@b>, c@d"#).as_deref(), Ok("a@b c@d"));
-        for list in ["", "a", "a@b,", "a b@c", "<>"] {
-            assert!(read(list).is_err(), "{list}");
-        }
-    }
 
     #[test]
     fn texts_are_encoded() {

@@ -32,6 +32,14 @@ impl TemplateRenderer for PlainRenderer {
     fn html(&self, template: &str) -> Result<String, String> {
         Ok(template.to_owned())
     }
+
+    fn trial(&self, _: usize) -> Box<dyn TemplateRenderer + '_> {
+        Box::new(Self)
+    }
+
+    fn builtin(&self) -> Box<dyn TemplateRenderer + '_> {
+        Box::new(Self)
+    }
 }
 
 fn config() -> AlertmanagerConfig {
