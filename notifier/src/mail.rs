@@ -1,64 +1,87 @@
 //! Hands a mail to a server.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use alertmanager::receivers::{DeliveryVerdict, EmailMessage};
 use config::SecretSource;
 use config::alertmanager::receivers::EmailConfig;
 use config::http_client::{TlsClient, TlsVersion};
+use lettre::Address;
 use lettre::address::Envelope;
+use lettre::transport::smtp::Error as SmtpError;
 use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{
-    Certificate, CertificateStore, Identity, Tls, TlsParameters, TlsVersion as LettreTlsVersion,
+    AsyncSmtpConnection, Certificate, CertificateStore, Identity, TlsParameters,
+    TlsVersion as LettreTlsVersion,
 };
 use lettre::transport::smtp::extension::ClientId;
-use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 
-/// Sends a mail over a connection of its own.
+const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
+/// How long to wait for the server's goodbye.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends a mail over a connection of its own. The caller limits the time.
 pub(crate) async fn send(
     email: &EmailConfig,
     mail: &EmailMessage,
     secrets: &HashMap<SecretSource, String>,
 ) -> DeliveryVerdict {
-    let (transport, envelope) = match (transport(email, secrets).await, envelope(mail)) {
-        (Ok(transport), Ok(envelope)) => (transport, envelope),
-        (Err(fault), _) | (_, Err(fault)) => return DeliveryVerdict::Refused(fault),
-    };
-    match transport.send_raw(&envelope, &mail.message).await {
-        Ok(_) => DeliveryVerdict::Taken,
-        Err(error) if error.is_permanent() => DeliveryVerdict::Refused(service::chain(&error)),
-        Err(error) => DeliveryVerdict::Busy(service::chain(&error)),
+    hand_over(email, mail, secrets).await.err().unwrap_or(DeliveryVerdict::Taken)
+}
+
+async fn hand_over(
+    email: &EmailConfig,
+    mail: &EmailMessage,
+    secrets: &HashMap<SecretSource, String>,
+) -> Result<(), DeliveryVerdict> {
+    let envelope = envelope(mail).map_err(DeliveryVerdict::Refused)?;
+    let mut connection = connect(email).await?;
+    // As in Alertmanager, a relay that offers no authentication gets the mail without it.
+    if let Some(username) = &email.username
+        && connection.server_info().get_auth_mechanism(&MECHANISMS).is_some()
+    {
+        let password = email.password.as_ref().and_then(|source| secrets.get(source));
+        let missing = || DeliveryVerdict::Refused("a user without a password: set auth_password".to_owned());
+        let credentials = Credentials::new(username.clone(), password.ok_or_else(missing)?.clone());
+        connection.auth(&MECHANISMS, &credentials).await.map_err(failed)?;
     }
+    connection.send(&envelope, &mail.message).await.map_err(failed)?;
+    // The server has the mail, whatever it answers now.
+    drop(tokio::time::timeout(QUIT_TIMEOUT, connection.quit()).await);
+    Ok(())
+}
+
+fn failed(error: SmtpError) -> DeliveryVerdict {
+    let reason = service::chain(&error);
+    if error.is_permanent() { DeliveryVerdict::Refused(reason) } else { DeliveryVerdict::Busy(reason) }
 }
 
 fn envelope(mail: &EmailMessage) -> Result<Envelope, String> {
-    let address = |text: &String| text.parse::<Address>().map_err(|error| format!("{text}: {error}"));
-    let to = mail.to.iter().map(address).collect::<Result<_, _>>()?;
-    Envelope::new(Some(address(&mail.from)?), to).map_err(|error| error.to_string())
+    // They were checked when the mail was built; the library's check refuses some that Alertmanager takes.
+    let address = |text: &String| {
+        let (user, domain) = text.rsplit_once('@').expect("an address has a domain");
+        Address::new_dangerous(user, domain)
+    };
+    Envelope::new(Some(address(&mail.from)), mail.to.iter().map(address).collect())
+        .map_err(|error| error.to_string())
 }
 
-async fn transport(
-    email: &EmailConfig,
-    secrets: &HashMap<SecretSource, String>,
-) -> Result<AsyncSmtpTransport<Tokio1Executor>, String> {
+async fn connect(email: &EmailConfig) -> Result<AsyncSmtpConnection, DeliveryVerdict> {
     let host = email.smarthost.host.as_str();
-    let tls = match (email.has_implicit_tls, email.requires_tls) {
-        (true, _) => Tls::Wrapper(tls(host, &email.tls).await?),
-        (false, true) => Tls::Required(tls(host, &email.tls).await?),
-        (false, false) => Tls::None,
-    };
-    let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host)
-        .port(email.smarthost.port)
-        .hello_name(ClientId::Domain(email.hello.clone()))
-        .tls(tls);
-    if let Some(username) = &email.username {
-        let password = email.password.as_ref().and_then(|source| secrets.get(source));
-        let password = password.ok_or("a user without a password: set auth_password")?;
-        builder = builder
-            .credentials(Credentials::new(username.clone(), password.clone()))
-            .authentication(vec![Mechanism::Plain, Mechanism::Login]);
+    let hello = ClientId::Domain(email.hello.clone());
+    let mut parameters = None;
+    if email.has_implicit_tls || email.requires_tls {
+        parameters = Some(tls(host, &email.tls).await.map_err(DeliveryVerdict::Refused)?);
     }
-    Ok(builder.build())
+    let implicit = parameters.take_if(|_| email.has_implicit_tls);
+    let connected =
+        AsyncSmtpConnection::connect_tokio1((host, email.smarthost.port), None, &hello, implicit, None);
+    let mut connection = connected.await.map_err(failed)?;
+    if let Some(parameters) = parameters {
+        connection.starttls(parameters, &hello).await.map_err(failed)?;
+    }
+    Ok(connection)
 }
 
 async fn tls(host: &str, config: &TlsClient) -> Result<TlsParameters, String> {
