@@ -6,14 +6,15 @@
 //!
 //! 1. [`NotifierSetup`] is an `alertmanager.yml` with its templates, read and checked (`setup`). A new one can replace it at
 //!    any time.
-//! 2. The worker (`worker`) makes a plan whenever the book or the setup changes and when the last plan says so, hands
-//!    notifications to `delivery`, and records accepted ones in the book. Only the process that holds the right to notify does
-//!    that.
+//! 2. The worker (`worker`) makes a plan whenever the book or the setup changes and when the last plan says so, puts
+//!    notifications into `queues`, hands them to `delivery`, and records accepted ones in the book. Only the process that holds
+//!    the right to notify does that.
 //! 3. The API (`api`) answers from the book, on every replica.
 //!
 //! Invariants: nothing is sent before the book gives this process the right to notify; an accepted notification is committed
-//! before it is repeated; a receiver that fails holds up only itself.
+//! before it is repeated; an integration that fails holds up only itself.
 
+mod answer;
 mod api;
 mod attempts;
 mod book;
@@ -24,6 +25,7 @@ mod log_writer;
 mod mail;
 mod metrics;
 mod outage;
+mod queues;
 mod rendering;
 mod role;
 mod setup;

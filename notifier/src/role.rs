@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::api::{self, AlertmanagerApi};
-use crate::attempts::DeliveryAttempts;
 use crate::book::NotifierBook;
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
 use crate::metrics::NotifierMetrics;
 use crate::outage::OutageAlarm;
+use crate::queues::DeliveryQueues;
 use crate::setup::NotifierSetup;
 use crate::worker::{FailureReasons, NotifierWorker};
 
@@ -93,7 +93,7 @@ impl NotifierRole {
             metrics: self.metrics.clone(),
             log_writer: LogWriter::new(Arc::clone(&self.book)),
             sends: JoinSet::new(),
-            attempts: DeliveryAttempts::default(),
+            queues: DeliveryQueues::default(),
             failures: self.failures.clone(),
             unlogged: Default::default(),
             silences: SilenceIndex::default(),

@@ -7,11 +7,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use alertmanager::message::NotificationMessage;
 use alertmanager::receivers::DeliveryVerdict;
 use alertmanager::{
-    AlertmanagerCommand, DueNotification, LastSteps, LogEntry, LogKey, NotificationPlan, PlannerInput,
-    PostedAlert, SilenceIndex, SilenceState, plan,
+    AlertmanagerCommand, LastSteps, LogEntry, LogKey, PostedAlert, SilenceIndex, SilenceState, plan,
 };
 use model::{LabelSet, TimestampMs};
 use tokio::sync::watch;
@@ -19,26 +17,23 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::attempts::{DeliveryAttempts, DeliveryFailure};
 use crate::book::{BookView, NotifierBook};
-use crate::delivery::{DeliveryJob, DeliveryOutcome, DeliveryResult, deliver};
+use crate::delivery::{DeliveryOutcome, DeliveryResult, deliver};
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
 use crate::metrics::{NotifierMetrics, StateLabel};
 use crate::outage::OutageAlarm;
-use crate::rendering::render_route_labels;
+use crate::queues::{DeliveryQueues, DeliveryReport, PlannedRound};
 use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
 
-/// How many notifications are sent at the same time.
-const SENDS_MAX: usize = 64;
 /// The shortest time from one plan to the next, so that a storm of changes costs one plan.
 const PLAN_PAUSE: Duration = Duration::from_millis(500);
 /// How often to check whether this process may notify, and which entries of the book have expired.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reasons for undelivered notifications, per integration and group.
-pub(crate) type FailureReasons = Arc<BTreeMap<LogKey, DeliveryFailure>>;
+pub(crate) type FailureReasons = Arc<DeliveryReport>;
 
 pub(crate) struct NotifierWorker {
     pub(crate) book: Arc<dyn NotifierBook>,
@@ -48,7 +43,7 @@ pub(crate) struct NotifierWorker {
     pub(crate) log_writer: Arc<LogWriter>,
     /// Notifications in flight.
     pub(crate) sends: JoinSet<DeliveryResult>,
-    pub(crate) attempts: DeliveryAttempts,
+    pub(crate) queues: DeliveryQueues,
     /// The reasons for undelivered notifications, for the API.
     pub(crate) failures: watch::Sender<FailureReasons>,
     /// Sent notifications that are not in the book yet.
@@ -59,16 +54,6 @@ pub(crate) struct NotifierWorker {
     /// Raises an alert when the book cannot be written.
     pub(crate) outage: OutageAlarm,
     pub(crate) ends: RuledEnds,
-}
-
-/// A plan with the notifications that are to be sent at once.
-struct PlannedDeliveries {
-    plan: NotificationPlan,
-    jobs: Vec<DeliveryJob>,
-    /// Alerts that need no further notification.
-    finished: Vec<Arc<PostedAlert>>,
-    silences: SilenceIndex,
-    steps: LastSteps,
 }
 
 impl NotifierWorker {
@@ -93,6 +78,7 @@ impl NotifierWorker {
             let next = match outage {
                 _ if !may_notify => {
                     self.ends = RuledEnds::default();
+                    self.queues.clear(Instant::now());
                     None
                 }
                 // The other firing alerts are no longer known, and another process may be sending them.
@@ -105,35 +91,45 @@ impl NotifierWorker {
                     self.step(current, setup).await
                 }
             };
-            let failures = if may_notify {
-                self.attempts.failures(Instant::now(), TimestampMs::now())
-            } else {
-                BTreeMap::new()
-            };
-            self.failures.send_replace(Arc::new(failures));
+            self.report();
             let latest = planned_at + LOOK_INTERVAL;
-            let next = [next, self.attempts.next()].into_iter().flatten().min();
+            let next = [next, self.queues.next()].into_iter().flatten().min();
             let next = next.map_or(latest, |next| next.min(latest)).max(planned_at + PLAN_PAUSE);
             self.wait(&mut view, planned_at + PLAN_PAUSE, next).await;
         }
     }
 
-    /// Waits until there is a reason for another plan: the time, a change, or the end of an attempt.
-    async fn wait(&mut self, view: &mut watch::Receiver<BookView>, earliest: Instant, next: Instant) {
+    /// Publishes the state of the queues for the API and the metrics.
+    fn report(&mut self) {
+        let report = Arc::new(self.queues.report(Instant::now(), TimestampMs::now()));
+        self.metrics.show_queues(&self.failures.borrow(), &report);
+        self.failures.send_replace(report);
+    }
+
+    /// Waits until there is a reason for another plan: the time, a change, or the end of an attempt. Meanwhile the queues
+    /// refill the places that become free.
+    async fn wait(&mut self, view: &mut watch::Receiver<BookView>, earliest: Instant, mut next: Instant) {
         loop {
             tokio::select! {
+                biased;
                 () = tokio::time::sleep_until(next) => return,
                 // A dropped sender reports no more changes: then only the timer remains.
-                Ok(()) = view.changed() => break,
-                Ok(()) = self.setup.changed() => break,
+                Ok(()) = view.changed() => {}
+                Ok(()) = self.setup.changed() => {}
                 Some(delivered) = self.sends.join_next() => {
-                    if self.note_all(vec![delivered]).await {
-                        break;
-                    }
+                    self.note_all(vec![delivered]).await;
+                    self.start_deliveries();
                 }
             }
+            next = earliest;
         }
-        tokio::time::sleep_until(earliest).await;
+    }
+
+    fn start_deliveries(&mut self) {
+        for (round, index) in self.queues.start(Instant::now()) {
+            let log = Arc::clone(&self.log_writer);
+            self.sends.spawn(deliver(round, index, self.external_url.clone(), Arc::clone(&self.book), log));
+        }
     }
 
     /// Returns the alert of an ongoing outage. Once the outage is over, the alert is put into the book, and the active notifier
@@ -169,17 +165,14 @@ impl NotifierWorker {
         if view.state.has_expired(now) {
             self.commit(AlertmanagerCommand::Prune { at: now }).await;
         }
-        let planned = self.plan(view, setup, now).await?;
-        self.silences = planned.silences;
-        self.steps = planned.steps;
-        self.attempts.keep(&planned.plan.notifications);
-        for job in planned.jobs {
-            self.sends.spawn(deliver(job, Arc::clone(&self.book), Arc::clone(&self.log_writer)));
-        }
+        let planned_at = Instant::now();
+        let round = self.plan(view, setup, now).await?;
+        self.start_deliveries();
         // An alert's resolution is logged before the alert is removed: in the opposite order it would count as not sent.
-        if self.log(planned.plan.log).await {
-            planned.finished.iter().for_each(|alert| self.ends.note_told(alert));
-            let posted = planned.finished.iter().filter(|alert| state.alert(&alert.labels).is_some());
+        if self.log(round.plan.log.clone()).await {
+            let finished = || round.plan.finished.iter().map(|index| &round.snapshot.alerts[*index]);
+            finished().for_each(|alert| self.ends.note_told(alert));
+            let posted = finished().filter(|alert| state.alert(&alert.labels).is_some());
             let labels: Vec<LabelSet> = posted.map(|alert| alert.labels.clone()).collect();
             for command in AlertmanagerCommand::forget_alerts(labels, now) {
                 if !self.commit(command).await {
@@ -187,19 +180,21 @@ impl NotifierWorker {
                 }
             }
         }
-        let next = planned.plan.next_look?;
-        Some(Instant::now() + Duration::from_millis(u64::try_from(next - now).unwrap_or(0)))
+        let next = round.plan.next_look?;
+        Some(planned_at + Duration::from_millis(u64::try_from(next - now).unwrap_or(0)))
     }
 
-    /// Plans on a thread of its own: with many alerts that is slow.
+    /// Plans and fills the queues on a thread of its own: with many alerts that is slow.
     async fn plan(
         &mut self,
         mut view: BookView,
         setup: Arc<NotifierSetup>,
         now: TimestampMs,
-    ) -> Option<PlannedDeliveries> {
+    ) -> Option<Arc<PlannedRound>> {
         let mut silences = std::mem::take(&mut self.silences);
         let mut steps = std::mem::take(&mut self.steps);
+        let mut queues = std::mem::take(&mut self.queues);
+        let filled_at = Instant::now();
         let unlogged: Vec<(LogKey, LogEntry)> = self.unlogged.clone().into_iter().collect();
         let planned = service::blocking(move || {
             if !unlogged.is_empty() {
@@ -210,76 +205,61 @@ impl NotifierWorker {
             let snapshot = NotifierSnapshot::new(view, setup, now);
             let plan = snapshot.look(&silences, &steps, plan);
             steps.note(&plan);
-            (snapshot, plan, silences, steps)
+            let round = Arc::new(PlannedRound { snapshot, plan });
+            queues.fill(Arc::clone(&round), filled_at);
+            (round, silences, steps, queues)
         });
-        let (snapshot, plan, silences, steps) = planned.await.ok()?;
-        let begun = Instant::now();
-        let room = SENDS_MAX.saturating_sub(self.sends.len());
-        let may_start = |due: &&DueNotification| self.attempts.may_start(due, begun);
-        let due: Vec<DueNotification> =
-            plan.notifications.iter().filter(may_start).take(room).cloned().collect();
-        let external_url = self.external_url.clone();
-        let prepared = service::blocking(move || {
-            let jobs = snapshot.look(&silences, &steps, |look| {
-                due.iter().map(|due| job(&snapshot, look, &plan, due, &external_url)).collect()
-            });
-            let finished = plan.finished.iter().map(|place| Arc::clone(&snapshot.alerts[*place])).collect();
-            PlannedDeliveries { plan, jobs, finished, silences, steps }
-        });
-        let prepared: PlannedDeliveries = prepared.await.ok()?;
-        prepared.jobs.iter().for_each(|job| self.attempts.started(&job.key, &job.entry));
-        Some(prepared)
+        let (round, silences, steps, queues) = planned.await.ok()?;
+        self.silences = silences;
+        self.steps = steps;
+        self.queues = queues;
+        Some(round)
     }
 
-    /// Records the results of attempts. Returns whether another plan is needed.
-    async fn note_all(&mut self, back: Vec<Result<DeliveryResult, JoinError>>) -> bool {
+    /// Records the results of attempts.
+    async fn note_all(&mut self, back: Vec<Result<DeliveryResult, JoinError>>) {
         let mut taken = Vec::new();
-        let mut is_news = false;
         for delivered in back {
             match delivered {
-                Ok(delivered) => is_news |= self.note(delivered, &mut taken),
+                Ok(delivered) => taken.extend(self.note(delivered)),
                 Err(error) => warn!(%error, "a notification failed without a result"),
             }
         }
         self.log(taken).await;
-        is_news
     }
 
-    /// Records the result of an attempt; `taken` collects the entries that the book does not have yet.
-    fn note(&mut self, delivered: DeliveryResult, taken: &mut Vec<(LogKey, LogEntry)>) -> bool {
-        let DeliveryResult { key, entry, outcome, is_logged, took } = delivered;
-        let verdict = match outcome {
-            DeliveryOutcome::Answered(verdict) => verdict,
-            DeliveryOutcome::Deposed => {
-                self.attempts.taken(&key);
-                return false;
-            }
-        };
-        self.metrics.attempted(&key.integration, took, verdict == DeliveryVerdict::Taken);
+    /// Records the result of an attempt. Returns its entry for the log, if the book does not have that yet.
+    fn note(&mut self, delivered: DeliveryResult) -> Option<(LogKey, LogEntry)> {
+        self.queues.ended(&delivered, Instant::now());
+        self.metrics.attempted(&delivered);
+        let DeliveryResult { key, entry, outcome, is_logged, template_errors, .. } = delivered;
+        let DeliveryOutcome::Answered(answer) = outcome else { return None };
         let place = format!("{}/{}[{}]", key.receiver, key.integration, key.index);
-        match verdict {
+        for error in template_errors {
+            warn!(
+                receiver = place,
+                group = key.group,
+                error,
+                "a template failed; its default is used if it has one"
+            );
+        }
+        match answer.verdict {
             DeliveryVerdict::Taken => {
                 info!(receiver = place, group = key.group, "notified");
-                self.attempts.taken(&key);
-                if !is_logged {
-                    taken.push((key, entry));
-                }
+                return (!is_logged).then_some((key, entry));
             }
-            DeliveryVerdict::Busy(reason) => {
-                warn!(
-                    receiver = place,
-                    group = key.group,
-                    reason,
-                    "a notification failed and is tried again"
-                );
-                self.attempts.failed(&key, reason, Instant::now());
-            }
+            DeliveryVerdict::Busy(reason) => warn!(
+                receiver = place,
+                group = key.group,
+                reason,
+                retry_after_seconds = answer.retry_after.map(|pause| pause.as_secs_f64()),
+                "a notification failed and is tried again"
+            ),
             DeliveryVerdict::Refused(reason) => {
                 warn!(receiver = place, group = key.group, reason, "a notification was refused");
-                self.attempts.refused(&key, reason);
             }
         }
-        true
+        None
     }
 
     /// Records sent notifications in the book, with those that could not be recorded before. Returns whether all are recorded.
@@ -319,30 +299,5 @@ impl NotifierWorker {
             let count = view.state.silences().filter(|silence| silence.draft.state(now) == state).count();
             self.metrics.silences.get_or_create(&StateLabel { state: state.as_str() }).set(count as i64);
         }
-    }
-}
-
-fn job(
-    snapshot: &NotifierSnapshot,
-    look: &PlannerInput<'_>,
-    plan: &NotificationPlan,
-    due: &DueNotification,
-    external_url: &str,
-) -> DeliveryJob {
-    let mut message = NotificationMessage::new(look, plan, due, external_url);
-    let setup = &snapshot.setup;
-    let receiver = &setup.config.receivers[due.receiver].name;
-    for fault in render_route_labels(&setup.templates, receiver, &mut message, snapshot.now) {
-        warn!(receiver, fault, "a label of a route cannot be rendered");
-    }
-    DeliveryJob {
-        setup: Arc::clone(setup),
-        receiver: due.receiver,
-        integration: due.integration,
-        message,
-        idempotency_key: due.idempotency_key.clone(),
-        key: due.key.clone(),
-        entry: due.entry.clone(),
-        now: snapshot.now,
     }
 }

@@ -4,12 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use config::alertmanager::AlertmanagerConfig;
 use jiff::Timestamp;
 use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 
 use crate::alert::{AlertFingerprint, PostedAlert};
-use crate::planner::{AlertGroup, DueNotification, NotificationPlan, PlannerInput};
+use crate::planner::{AlertGroup, DueNotification, NotificationPlan, NotificationReason, PlannerInput};
+use crate::routing::RoutingTree;
 
 /// Go's text for an unset time.
 const NO_TIME: &str = "0001-01-01T00:00:00Z";
@@ -90,31 +92,81 @@ impl NotificationMessage {
         notification: &DueNotification,
         external_url: &str,
     ) -> Self {
-        let alerts = notification.alerts.iter().map(|place| look.alerts[*place]);
-        let group = &plan.groups[notification.group];
+        Self::of_alerts(
+            look.config,
+            look.routes,
+            |index| look.alerts[index],
+            plan,
+            notification,
+            external_url,
+        )
+    }
+
+    /// As [`Self::new`], for a caller that has only kept the plan's alerts, which `alert` returns by their index.
+    pub fn of_alerts<'a>(
+        config: &AlertmanagerConfig,
+        routes: &RoutingTree,
+        alert: impl Fn(usize) -> &'a PostedAlert,
+        plan: &NotificationPlan,
+        notification: &DueNotification,
+        external_url: &str,
+    ) -> Self {
         let at = notification.entry.flushed_at;
-        Self::build(look, group, alerts, at, notification.reason.as_str(), external_url)
+        let alerts = notification.alerts.iter().map(|index| MessageAlert::new(alert(*index), at)).collect();
+        let group = &plan.groups[notification.group];
+        Self::build(config, routes, group, alerts, notification.reason.as_str(), external_url)
     }
 
     /// Returns the data of a group as it is, without a notification reason.
     pub fn of_group(look: &PlannerInput<'_>, group: &AlertGroup, external_url: &str) -> Self {
-        let alerts = group.alerts.iter().map(|grouped| look.alerts[grouped.alert]);
-        Self::build(look, group, alerts, look.now, "unknown", external_url)
+        let alerts =
+            group.alerts.iter().map(|grouped| MessageAlert::new(look.alerts[grouped.alert], look.now));
+        Self::build(look.config, look.routes, group, alerts.collect(), "unknown", external_url)
     }
 
-    fn build<'a>(
-        look: &PlannerInput<'_>,
+    /// Returns a made-up notification of one alert, to try templates on. The alert is resolved if it has an end.
+    pub fn sample(receiver: &str, starts_at: TimestampMs, ends_at: Option<TimestampMs>) -> Self {
+        let map = |names: &[&str]| {
+            names.iter().map(|name| ((*name).to_owned(), format!("sample-{name}"))).collect()
+        };
+        let mut alert = MessageAlert {
+            status: if ends_at.is_some() { RESOLVED } else { FIRING },
+            labels: map(&["alertname", "cluster", "instance", "job", "namespace", "pod"]),
+            annotations: map(&["description", "message", "runbook_url", "summary"]),
+            starts_at: Some(starts_at),
+            ends_at,
+            generator_url: "http://sample.invalid/graph".to_owned(),
+            fingerprint: AlertFingerprint::of(&LabelSet::default()).to_string(),
+        };
+        alert.labels.insert("severity".to_owned(), "critical".to_owned());
+        let reason =
+            if ends_at.is_some() { NotificationReason::AllResolved } else { NotificationReason::First };
+        Self {
+            receiver: escape_pattern(receiver),
+            status: alert.status,
+            notification_reason: reason.as_str(),
+            group_labels: map(&["alertname"]),
+            common_labels: alert.labels.clone(),
+            common_annotations: alert.annotations.clone(),
+            route_labels: TextMap::new(),
+            external_url: "http://sample.invalid".to_owned(),
+            alerts: vec![alert],
+        }
+    }
+
+    fn build(
+        config: &AlertmanagerConfig,
+        routes: &RoutingTree,
         group: &AlertGroup,
-        alerts: impl Iterator<Item = &'a PostedAlert>,
-        at: TimestampMs,
+        alerts: Vec<MessageAlert>,
         reason: &'static str,
         external_url: &str,
     ) -> Self {
-        let route = look.routes.route(group.route);
+        let route = routes.route(group.route);
         let mut message = Self {
-            receiver: escape_pattern(&look.config.receivers[route.receiver].name),
+            receiver: escape_pattern(&config.receivers[route.receiver].name),
             status: "",
-            alerts: alerts.map(|alert| MessageAlert::new(alert, at)).collect(),
+            alerts,
             notification_reason: reason,
             group_labels: texts(&group.labels),
             common_labels: TextMap::new(),

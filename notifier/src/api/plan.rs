@@ -1,19 +1,20 @@
 //! `/api/v2/alerts/plan`, which Alertmanager does not have: reports for each alert whether its receiver was notified, why not,
 //! and when the next notification is due.
 //!
-//! Only the replica that notifies knows which receivers did not accept a message.
+//! Only the replica that notifies knows which receivers did not accept a message, and which templates failed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alertmanager::{AlertFingerprint, AlertStatus, LastSteps, PlannerInput, plan};
+use alertmanager::{AlertFingerprint, AlertStatus, LastSteps, LogKey, PlannerInput, plan};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::fault::ApiFault;
 use super::{AlertmanagerApi, answer, time};
-use crate::worker::FailureReasons;
+use crate::attempts::DeliveryFailure;
+use crate::queues::{DeliveryReport, IntegrationKey};
 
 pub(super) async fn show(State(api): State<Arc<AlertmanagerApi>>) -> Result<Response, ApiFault> {
     let failures = Arc::clone(&api.failures.borrow());
@@ -24,15 +25,33 @@ pub(super) async fn show(State(api): State<Arc<AlertmanagerApi>>) -> Result<Resp
     .await
 }
 
-fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {
+fn shown(look: &PlannerInput<'_>, report: &DeliveryReport) -> Value {
     let plan = plan(look);
     let mut by_group: HashMap<(&str, &str), Vec<Value>> = HashMap::new();
-    for (key, failure) in &**failures {
-        by_group.entry((&key.group, &key.receiver)).or_default().push(json!({
-            "integration": format!("{}[{}]", key.integration, key.index),
-            "reason": failure.reason,
-            "nextAttemptAt": failure.again_at.map(time),
-        }));
+    let mut add = |key, reason: &str, failure: &DeliveryFailure| {
+        let again_at = failure.again_at.map(time);
+        let shown = json!({ "integration": name(key), "reason": reason, "nextAttemptAt": again_at });
+        by_group.entry(group_of(key)).or_default().push(shown);
+    };
+    for (key, failure) in &report.failures {
+        add(key, &failure.reason, failure);
+    }
+    for due in plan.notifications.iter().filter(|due| !report.failures.contains_key(&due.key)) {
+        if let Some(status) = report.integrations.get(&IntegrationKey::from(&due.key))
+            && let Some(failure) = &status.failure
+        {
+            let count = status.undelivered;
+            add(
+                &due.key,
+                &format!("waiting for a failing integration ({count} undelivered): {}", failure.reason),
+                failure,
+            );
+        }
+    }
+    let mut template_errors: HashMap<(&str, &str), Vec<Value>> = HashMap::new();
+    for (key, errors) in &report.template_errors {
+        let shown = errors.iter().map(|error| json!({ "integration": name(key), "error": error }));
+        template_errors.entry(group_of(key)).or_default().extend(shown);
     }
     let groups = plan.groups.iter().map(|group| {
         let receiver = look.config.receivers[look.routes.route(group.route).receiver].name.as_str();
@@ -47,6 +66,7 @@ fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {
             "key": group.key,
             "receiver": receiver,
             "failures": by_group.get(&(group.key.as_str(), receiver)).cloned().unwrap_or_default(),
+            "templateErrors": template_errors.get(&(group.key.as_str(), receiver)).cloned().unwrap_or_default(),
             "mutedBy": group.muted_by,
             "lastLookAt": group.flushed_at.map(time),
             "nextLookAt": time(group.next_flush),
@@ -54,6 +74,14 @@ fn shown(look: &PlannerInput<'_>, failures: &FailureReasons) -> Value {
         })
     });
     json!({ "groups": groups.collect::<Vec<_>>() })
+}
+
+fn group_of(key: &LogKey) -> (&str, &str) {
+    (&key.group, &key.receiver)
+}
+
+fn name(key: &LogKey) -> String {
+    format!("{}[{}]", key.integration, key.index)
 }
 
 fn fate(fate: &AlertStatus) -> Value {

@@ -154,5 +154,7 @@ fn idempotency_key(
         hash.update(alert.0.to_le_bytes());
         hash.update([u8::from(is_resolved)]);
     }
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    // Not `format!` for each byte: every plan does this for everything that is due.
+    let digits = hash.finalize().into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
