@@ -3,6 +3,7 @@
 //! Exit codes: 0 for no findings, 1 for invalid input, 2 for a wrong command line, 3 for valid input with problems of style.
 
 mod files;
+mod samples;
 
 use std::io::{Read, Write};
 

@@ -139,6 +139,22 @@ impl AlertTemplate {
             Err(RunStop::Failed(error)) => Err(error),
         }
     }
+
+    /// Expands the template for a made-up alert, and returns an error that real alerts would meet as well.
+    pub fn error_on_sample(&self) -> Option<TemplateError> {
+        let data = AlertData { labels: &[], external_labels: &[], external_url: "", value: 1.0, now_ms: 0 };
+        let mut answers = QueryAnswers::new();
+        // The limit on a template's queries ends this loop.
+        loop {
+            match self.expand(&data, &answers) {
+                Ok(ExpandOutcome::Text(_)) => return None,
+                Ok(ExpandOutcome::Asks(query)) => {
+                    answers.insert(query, Ok(vec![QuerySample { labels: Vec::new(), value: 1.0 }]));
+                }
+                Err(error) => return Some(error).filter(|error| !error.depends_on_data()),
+            }
+        }
+    }
 }
 
 /// Parses a template with the variables that alerts have.

@@ -11,7 +11,7 @@ use notifier::NotifierSetup;
 use ruler::RuleSyntax;
 use service::files::{FollowedFiles, expand};
 
-use super::{INPUT_BYTES_MAX, PROBLEMS};
+use super::{INPUT_BYTES_MAX, PROBLEMS, samples};
 use crate::cli::{
     CheckAlertmanagerConfigFlags, CheckConfigFlags, CheckRulesFlags, CheckWebConfigFlags, LintScope,
 };
@@ -118,15 +118,19 @@ pub(super) fn web_config(flags: &CheckWebConfigFlags) -> Result<(), FatalError> 
     if has_errors { Err(FatalError::told(ERRORS)) } else { Ok(()) }
 }
 
-/// Checks files for `--alertmanager.config-file`, with the templates that they name.
+/// Checks files for `--alertmanager.config-file`, with the templates that they name, which are rendered for sample alerts.
 pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Result<(), FatalError> {
     let mut outcome = CheckOutcome::default();
     for file in &flags.files {
         println!("Checking {}", file.display());
         match NotifierSetup::read(file, &|name| std::env::var(name).ok()) {
             Ok(setup) => {
-                println!("  SUCCESS");
-                setup.warnings().iter().for_each(|warning| println!("  {warning}"));
+                let samples = setup.render_samples();
+                if samples.errors.is_empty() {
+                    println!("  SUCCESS");
+                }
+                samples.errors.iter().for_each(|error| outcome.error(error));
+                setup.warnings().iter().chain(&samples.warnings).for_each(|warning| println!("  {warning}"));
             }
             Err(error) => outcome.error(error),
         }
@@ -238,7 +242,14 @@ fn judge(read: Result<RuleFile, Vec<String>>, checks: &RuleChecks<'_>, outcome: 
     file.warnings.iter().for_each(|warning| println!("  {warning}"));
     let lints = |lint: LintScope| lint.is_among(checks.lint);
     let duplicates = if lints(LintScope::DuplicateRules) { duplicates(&file) } else { Vec::new() };
-    let doubts = if lints(LintScope::Alerts) { ruler::doubts(&file, checks.interval_ms) } else { Vec::new() };
+    let failing = samples::failing_templates(&file);
+    // Such a rule loads and fires, so a check that passed before an upgrade must not fail unless it asks for this.
+    let doubts = if lints(LintScope::Alerts) {
+        [ruler::doubts(&file, checks.interval_ms), failing].concat()
+    } else {
+        failing.iter().for_each(|failing| println!("  WARNING: {failing}"));
+        Vec::new()
+    };
     if duplicates.is_empty() && doubts.is_empty() {
         let rules: usize = file.groups.iter().map(|group| group.rules.len()).sum();
         println!("  SUCCESS: {rules} rules found");

@@ -1,0 +1,79 @@
+//! Renders the templates of every receiver for made-up alerts, to find errors before a real notification does.
+
+use std::collections::HashMap;
+
+use alertmanager::message::NotificationMessage;
+use alertmanager::receivers::{self, ReceiverInput};
+use config::alertmanager::{IntegrationConfig, IntegrationTarget};
+use model::TimestampMs;
+use templates::TemplateError;
+
+use crate::rendering::{MessageRenderer, TemplateErrors};
+use crate::setup::NotifierSetup;
+
+/// Stands for the content of a secret's file, which need not exist where a configuration is checked.
+const SAMPLE_SECRET: &str = "http://sample.invalid/";
+
+/// What went wrong with the samples; each line names its integration.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct SampleFindings {
+    /// Real alerts would meet these too.
+    pub errors: Vec<String>,
+    /// These may come from the labels that the samples lack.
+    pub warnings: Vec<String>,
+}
+
+impl NotifierSetup {
+    /// Builds a firing notification for each integration, and a resolved one if it sends those. Nothing is sent.
+    pub fn render_samples(&self) -> SampleFindings {
+        let mut findings = SampleFindings::default();
+        for receiver in &self.config.receivers {
+            for integration in &receiver.integrations {
+                let kind = integration.target.name();
+                let place = format!("{}.{kind}_configs[{}]", receiver.name, integration.index);
+                let (errors, refusal) = self.render_sample(&receiver.name, integration);
+                findings.errors.extend(refusal.map(|refusal| format!("{place}: {refusal}")));
+                for error in errors {
+                    if error.depends_on_data() {
+                        findings.warnings.push(format!("{place} fails for a sample alert: {error}"));
+                    } else {
+                        findings.errors.push(format!("{place}: {error}"));
+                    }
+                }
+            }
+        }
+        findings
+    }
+
+    /// Returns the errors of templates, and why no notification can ever be built, if that is so.
+    fn render_sample(
+        &self,
+        receiver: &str,
+        integration: &IntegrationConfig,
+    ) -> (Vec<TemplateError>, Option<String>) {
+        let now = TimestampMs::now();
+        let sources = receivers::sources(integration).into_iter();
+        let secrets: HashMap<_, _> =
+            sources.map(|source| (source.clone(), SAMPLE_SECRET.to_owned())).collect();
+        let errors = TemplateErrors::default();
+        let mut refusal = None;
+        for ends_at in std::iter::once(None).chain(integration.sends_resolved.then_some(Some(now))) {
+            let message = NotificationMessage::sample(receiver, now, ends_at);
+            let letter = ReceiverInput {
+                message: &message,
+                group_key: "{}:{}",
+                idempotency_key: "sample",
+                sent_at: now,
+                renderer: &MessageRenderer::new(&self.templates, receiver, &message, now)
+                    .reporting_to(&errors),
+                secrets: &secrets,
+            };
+            refusal = refusal.or(receivers::build(integration, &letter).err());
+        }
+        let has_fixed_addresses = matches!(
+            &integration.target,
+            IntegrationTarget::Email(email) if !email.to.contains("{{") && !email.from.contains("{{")
+        );
+        (errors.into_inner(), refusal.filter(|_| has_fixed_addresses))
+    }
+}
