@@ -53,7 +53,8 @@ async fn hand_over(
 }
 
 fn failed(error: SmtpError) -> DeliveryVerdict {
-    let reason = service::chain(&error);
+    // The library's text already includes the causes.
+    let reason = error.to_string();
     if error.is_permanent() { DeliveryVerdict::Refused(reason) } else { DeliveryVerdict::Busy(reason) }
 }
 

@@ -264,7 +264,7 @@ async fn an_alert_that_is_too_large_by_itself_is_cut() {
     assert!(text.ends_with("…\n\n1 of 2 alerts left out to fit the size limit"), "{text}");
 }
 
-/// Accepts one mail, and returns the commands that came before its content.
+/// Accepts one mail, and returns the commands that came before its content or before the client left.
 async fn relay(listener: TcpListener, greeting: &str) -> Vec<String> {
     let (stream, _) = listener.accept().await.expect("a connection");
     let (reader, mut writer) = stream.into_split();
@@ -273,7 +273,7 @@ async fn relay(listener: TcpListener, greeting: &str) -> Vec<String> {
     let mut answer = "220 relay";
     loop {
         writer.write_all(format!("{answer}\r\n").as_bytes()).await.expect("the client listens");
-        let line = lines.next_line().await.expect("a line").expect("the client goes on");
+        let Some(line) = lines.next_line().await.expect("a line") else { return commands };
         answer = match &line[..4] {
             "EHLO" => greeting,
             "AUTH" => "235 welcome",
@@ -307,6 +307,19 @@ async fn mail_authenticates_only_where_the_relay_offers_it() {
         let envelope = ["MAIL FROM:<n@x>", "RCPT TO:<a@x>", "RCPT TO:<b@x>", "DATA"];
         assert_eq!(commands[1..], login.into_iter().chain(envelope).collect::<Vec<_>>());
     }
+}
+
+#[tokio::test]
+async fn a_relay_without_tls_gets_neither_password_nor_mail() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+    let integrations = format!(
+        "email_configs: [{{smarthost: '{}', auth_username: u, auth_password: p, from: n@x, to: a@x}}]",
+        listener.local_addr().expect("it is bound"),
+    );
+    let tested = TestedNotifier::start(&integrations, "").await;
+    tested.post([alert("Down")]).await;
+    let talk = relay(listener, "250-relay\r\n250 AUTH PLAIN");
+    assert_eq!(tokio::time::timeout(PATIENCE, talk).await.expect("an attempt in time"), ["EHLO localhost"]);
 }
 
 #[test]
