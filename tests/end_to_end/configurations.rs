@@ -87,6 +87,8 @@ fn rules_are_checked_with_the_configuration_and_alone() {
     write("absent.yml", "rule_files: [none.yml]\n");
     write("alertmanager.yml", "{route: {receiver: a}, receivers: [{name: a}]}\n");
     write("stranger.yml", "{route: {receiver: b}, receivers: [{name: a}]}\n");
+    let slack = "slack_configs: [{api_url: 'http://127.0.0.1', text: '{{ .Labels.job }}'}]";
+    write("field.yml", &format!("{{route: {{receiver: a}}, receivers: [{{name: a, {slack}}}]}}\n"));
     let (code, told, _) = norn(dir.path(), &["check", "config", "prometheus.yml"]);
     assert_eq!(code, Some(0), "{told}");
     for line in ["  SUCCESS: 1 rule files found", "Checking good.yml", "  SUCCESS: 1 rules found"] {
@@ -107,6 +109,7 @@ fn rules_are_checked_with_the_configuration_and_alone() {
         (&["check", "config"], 2, "CONFIG-FILE"),
         (&["check", "alertmanager-config", "alertmanager.yml"], 0, ""),
         (&["check", "alertmanager-config", "stranger.yml"], 1, "stranger.yml: "),
+        (&["check", "alertmanager-config", "field.yml"], 1, "can't evaluate field Labels"),
     ] {
         let (found, _, told) = norn(dir.path(), arguments);
         assert_eq!(found, Some(code), "{arguments:?}: {told}");
