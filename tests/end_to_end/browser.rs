@@ -55,7 +55,9 @@ async fn a_browser_silences_an_alert() {
         if alerts.contains("DiskFull") { Ok(()) } else { Err(alerts) }
     })
     .await;
-    run("tests/silence.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+    let url = [("NORN_URL", format!("http://{}", norn.address))];
+    run("tests/silence.mjs", &url);
+    run("tests/planned.mjs", &url);
 }
 
 #[tokio::test(flavor = "multi_thread")]

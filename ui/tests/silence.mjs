@@ -17,10 +17,11 @@ page.on('pageerror', (error) => assert.fail(error));
 await page.goto(new URL('alerts', norn).href);
 await page.getByRole('link', { name: 'Silence', exact: true }).first().click();
 await page.getByText('Matches 1 firing alert').waitFor();
-// The rest by keyboard: duration, author, comment.
+// The rest by keyboard: start, duration, end, author, comment.
 await page.getByLabel('Matchers').focus();
-for (const text of ['30m', 'Ada', COMMENT]) {
+for (const text of [null, '30m', null, 'Ada', COMMENT]) {
   await page.keyboard.press('Tab');
+  if (text === null) continue;
   await page.keyboard.press('Control+A');
   await page.keyboard.type(text);
 }

@@ -22,6 +22,7 @@ export interface Silence {
   endsAt: string;
   createdBy: string;
   comment: string;
+  annotations?: Labels;
 }
 
 export type SilenceDraft = Omit<Silence, 'id' | 'status'> & { id?: string };

@@ -5,9 +5,10 @@ import { useDebouncedValue } from '@mantine/hooks';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { type FormEvent, useState } from 'react';
 
-import { duration, parseDuration, plural, time } from '../format';
+import { duration, plural, time } from '../format';
 import { Card, Fault, LabelList } from '../parts';
-import { alertsPath, askV2, type KnownAlert, matcherText, readMatchers, type Silence, type SilenceDraft, useV2 } from './api';
+import { alertsPath, askV2, type KnownAlert, matcherText, type Silence, type SilenceDraft, useV2 } from './api';
+import { readForm, type Reading, type Typed } from './draft';
 
 const AUTHOR = 'norn.author';
 /** How long a silence lasts when nobody says. */
@@ -31,41 +32,28 @@ function writeAuthor(author: string): void {
   }
 }
 
-/** What is left of a silence, in whole minutes. */
-function leftOf(silence: Silence): string {
-  return duration(Math.max(1, Math.round((Date.parse(silence.endsAt) - Date.now()) / 60_000)) * 60_000);
-}
+const faultOf = (read: unknown) => (typeof read === 'string' ? read : undefined);
 
 export function SilenceForm({ filter, edited, onDone }: { filter: string; edited?: Silence | undefined; onDone: () => void }) {
-  const [text, setText] = useState(edited ? edited.matchers.map(matcherText).join(', ') : filter);
-  const [lasts, setLasts] = useState(edited ? leftOf(edited) : LASTS);
-  const [author, setAuthor] = useState(edited?.createdBy ?? readAuthor());
-  const [comment, setComment] = useState(edited?.comment ?? '');
+  const [typed, setTyped] = useState<Typed>(edited ? {} : { matchers: filter, end: { as: 'duration', text: LASTS }, author: readAuthor(), comment: '' });
+  const type = (change: Typed) => setTyped((old) => ({ ...old, ...change }));
   const client = useQueryClient();
   const save = useMutation({
     mutationFn: (draft: SilenceDraft) => askV2<{ silenceID: string }>('silences', { method: 'POST', body: draft }),
     onSuccess: async () => {
-      writeAuthor(author);
+      if (typed.author !== undefined) writeAuthor(typed.author);
       await client.invalidateQueries({ queryKey: ['v2'] });
       onDone();
     },
   });
-  const matchers = readMatchers(text);
-  const lastsMs = parseDuration(lasts);
-  const isReady = typeof matchers !== 'string' && matchers.length > 0 && lastsMs !== null && author.trim() !== '' && comment.trim() !== '';
+  const reading = readForm(typed, edited, Date.now());
+  const { matchers, draft } = reading;
   const submit = (event: FormEvent) => {
     event.preventDefault();
-    if (!isReady) return;
-    const nowMs = Date.now();
-    const startsAt = edited && Date.parse(edited.startsAt) < nowMs ? edited.startsAt : new Date(nowMs).toISOString();
-    save.mutate({
-      ...(edited ? { id: edited.id } : {}),
-      matchers,
-      startsAt,
-      endsAt: new Date(nowMs + lastsMs).toISOString(),
-      createdBy: author.trim(),
-      comment: comment.trim(),
-    });
+    // "Now" has moved on since the form was drawn.
+    const current = readForm(typed, edited, Date.now()).draft;
+    if (current) save.mutate(current);
+    else type({});
   };
   return (
     <Card title={edited ? 'Change the silence' : 'New silence'}>
@@ -73,36 +61,63 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
         <TextInput
           label="Matchers"
           description={'All of them must match: instance="db1", severity=~"page|ticket"'}
-          value={text}
-          onChange={(e) => setText(e.currentTarget.value)}
-          error={typeof matchers === 'string' ? matchers : undefined}
+          value={typed.matchers ?? edited?.matchers.map(matcherText).join(', ')}
+          onChange={(e) => type({ matchers: e.currentTarget.value })}
+          error={faultOf(matchers)}
           classNames={{ input: 'mono' }}
-            autoFocus
+          autoFocus
         />
+        <Times typed={typed} reading={reading} edited={edited} onType={type} />
         <div className="toolbar">
-          <TextInput
-            label="Duration"
-            value={lasts}
-            onChange={(e) => setLasts(e.currentTarget.value)}
-            error={lastsMs === null ? 'as 30m, 2h or 1d' : undefined}
-            w={110}
-          />
-          <TextInput label="Your name" value={author} onChange={(e) => setAuthor(e.currentTarget.value)} w={180} />
-          <TextInput label="Comment" value={comment} onChange={(e) => setComment(e.currentTarget.value)} className="grow" />
+          <TextInput label="Your name" value={typed.author ?? edited?.createdBy} onChange={(e) => type({ author: e.currentTarget.value })} w={260} />
+          <TextInput label="Comment" value={typed.comment ?? edited?.comment.replace(/\n/g, ' ')} onChange={(e) => type({ comment: e.currentTarget.value })} className="grow" />
         </div>
         {typeof matchers !== 'string' && matchers.length > 0 && <Preview path={alertsPath(matchers)} />}
         {save.error && <Fault error={save.error} title="The silence was not saved" />}
         <div style={{ display: 'flex', gap: '0.6rem', alignItems: 'center' }}>
-          <Button type="submit" disabled={!isReady} loading={save.isPending}>
+          <Button type="submit" disabled={!draft} loading={save.isPending}>
             {edited ? 'Change' : 'Silence'}
           </Button>
           <Button variant="default" onClick={onDone}>
             Cancel
           </Button>
-          {lastsMs !== null && <span style={{ fontSize: '0.85rem' }}>until {time(Date.now() + lastsMs)}</span>}
         </div>
       </form>
     </Card>
+  );
+}
+
+/** Start, duration and end. Of the last two, the one that was not typed follows the other. */
+function Times({ typed, reading, edited, onType }: { typed: Typed; reading: Reading; edited: Silence | undefined; onType: (change: Typed) => void }) {
+  const { startMs, endMs, durationMs } = reading;
+  const durationText = typed.end?.as === 'duration' ? typed.end.text : undefined;
+  const endText = typed.end?.as === 'time' ? typed.end.text : undefined;
+  const hasBegun = typeof startMs === 'number' && startMs <= Date.now() && (edited !== undefined || Boolean(typed.start));
+  return (
+    <div className="toolbar" style={{ alignItems: 'flex-start' }}>
+      <TextInput
+        label="Start"
+        placeholder={`now, or ${time(Date.now()).replace(/:\d\d .*/, '')}`}
+        value={typed.start ?? (edited ? time(Date.parse(edited.startsAt)) : '')}
+        onChange={(e) => onType({ start: e.currentTarget.value })}
+        error={faultOf(startMs)}
+        w={260}
+      />
+      <TextInput
+        label={hasBegun ? 'Duration from now' : 'Duration'}
+        value={durationText ?? (typeof durationMs === 'string' ? '' : duration(Math.ceil(durationMs / 60_000) * 60_000))}
+        onChange={(e) => onType({ end: { as: 'duration', text: e.currentTarget.value } })}
+        error={durationText === undefined ? undefined : faultOf(durationMs)}
+        w={140}
+      />
+      <TextInput
+        label="End"
+        value={endText ?? (typeof endMs === 'string' ? '' : time(endMs))}
+        onChange={(e) => onType({ end: { as: 'time', text: e.currentTarget.value } })}
+        error={durationText === undefined ? faultOf(durationMs) : undefined}
+        w={260}
+      />
+    </div>
   );
 }
 

@@ -6,6 +6,7 @@ import { useState } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
 import { isMissing, type KnownAlert, type Plan, type Silence, silenceLink, useV2 } from '../alertmanager/api';
+import { readFilter } from '../alertmanager/filter';
 import { findKnown, type Knowledge, Notified } from '../alertmanager/notified';
 import { type Alert, type Rule, type RuleGroup, useApi } from '../api';
 import { ago, duration, plural } from '../format';
@@ -35,17 +36,16 @@ export default function AlertsPage() {
   const receiver = params.get('receiver');
   const isReceived = (alert: Alert) =>
     !receiver || !knowledge || findKnown(knowledge, alert.labels)?.receivers.some(({ name }) => name === receiver);
-  const isMeant = (alert: Alert) =>
-    (state === 'all' || alert.state === state) &&
-    isReceived(alert) &&
-    Object.entries(alert.labels).some(([name, value]) => `${name}=${value}`.toLowerCase().includes(text.toLowerCase()));
+  const filter = readFilter(text);
+  const isMeant = (alert: Alert) => (state === 'all' || alert.state === state) && isReceived(alert) && filter.matches(alert.labels);
   return (
     <Page title="Alerts">
       <Answered of={answer}>
         {({ groups }) => {
           const rules = groups.flatMap((group) => group.rules.map((rule) => ({ group, rule, alerts: rule.alerts ?? [] })));
-          const others = othersOf(knowledge, rules).filter(isMeant);
-          if (rules.length === 0 && others.length === 0) {
+          const posted = othersOf(knowledge, rules);
+          const others = posted.filter(isMeant);
+          if (rules.length === 0 && posted.length === 0) {
             return (
               <Empty title="There is no alerting rule">
                 Name files with rules under rule_files, and Alertmanagers that are told under alerting.
@@ -58,12 +58,12 @@ export default function AlertsPage() {
             <>
               <Blind rules={rules} />
               {error ? <Fault error={error} title="Who was notified is not known" /> : null}
-              {raised.length === 0 && others.length === 0 ? (
+              {raised.length === 0 && posted.length === 0 ? (
                 <Quiet rules={rules} />
               ) : (
                 <>
                   <div className="toolbar">
-                    <TextInput label="Filter" placeholder="part of a label" value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
+                    <TextInput label="Filter" placeholder='severity="page", or part of a label' value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
                     <SegmentedControl aria-label="State" data={STATES} value={state} onChange={(value) => setState(value as State)} />
                     {receiver && (
                       <Button variant="default" onClick={() => setParams({})}>
@@ -71,7 +71,7 @@ export default function AlertsPage() {
                       </Button>
                     )}
                   </div>
-                  {shown.length + others.length === 0 && <Empty title="No alert matches" />}
+                  {shown.length + others.length === 0 && <Empty title="No alert matches">{filter.fault}</Empty>}
                   {shown.sort(byUrgency).map((one) => (
                     <RaisedAlerts key={`${one.group.file} ${one.group.name} ${one.rule.name} ${one.rule.query}`} {...one} knowledge={knowledge} />
                   ))}

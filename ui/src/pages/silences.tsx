@@ -46,7 +46,7 @@ export default function SilencesPage() {
       {error ? <Fault error={error} /> : null}
       {end.error ? <Fault error={end.error} title="The silence was not ended" /> : null}
       {!data && !error && <Loading />}
-      {data && current.length === 0 && <Empty title="No silence">Every firing alert is notified.</Empty>}
+      {data && current.length === 0 && <Empty title="No silence">No silence is active or planned.</Empty>}
       {current.length > 0 && (
         <Card title="Active and pending">
           <DataTable label="Active and pending silences" rows={current} columns={columns} id={(silence) => silence.id} />
@@ -77,16 +77,26 @@ const COLUMNS: Column<Silence>[] = [
   },
   { title: 'Comment', cell: (silence) => silence.comment, sort: (silence) => silence.comment },
   { title: 'Author', cell: (silence) => silence.createdBy, sort: (silence) => silence.createdBy },
-  {
-    title: 'Ends',
-    isNumber: true,
-    cell: ({ endsAt }) => {
-      const left = Date.parse(endsAt) - Date.now();
-      return <span title={time(Date.parse(endsAt))}>{left > 0 ? `in ${duration(Math.ceil(left / 1000) * 1000)}` : time(Date.parse(endsAt))}</span>;
-    },
-    sort: (silence) => Date.parse(silence.endsAt),
-  },
+  timeColumn('Start', (silence) => silence.startsAt),
+  timeColumn('End', (silence) => silence.endsAt),
 ];
+
+function timeColumn(title: string, of: (silence: Silence) => string): Column<Silence> {
+  return {
+    title,
+    cell: (silence) => {
+      const ms = Date.parse(of(silence));
+      const leftMs = ms - Date.now();
+      return (
+        <>
+          <span style={{ whiteSpace: 'nowrap' }}>{time(ms)}</span>
+          {leftMs > 0 && <div>in {duration(Math.ceil(leftMs / 60_000) * 60_000)}</div>}
+        </>
+      );
+    },
+    sort: (silence) => Date.parse(of(silence)),
+  };
+}
 
 function actions(onEdit: (id: string) => void, onEnd: (id: string) => void): Column<Silence> {
   return {
