@@ -1,14 +1,16 @@
 //! Samples pushed to an ingester, by any protocol: any ingester accepts them, and the writer routes them to their shards.
 //!
-//! - `metrics` counts them; `otlp_service` is OpenTelemetry's gRPC.
-//! - `ha_pairs` elects one replica among Prometheus servers that send the same series.
+//! - `metrics` counts them, and `refusal_log` logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
+//! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices a third one.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 
 mod groups;
 mod ha_pairs;
 mod metrics;
 mod otlp_service;
+mod refusal_log;
 mod sampler;
+mod standbys;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +27,7 @@ use tokio::time::Instant;
 
 use self::groups::PushedGroupsPort;
 use self::ha_pairs::HaPairsPort;
-use self::metrics::PushMetrics;
+use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
 use crate::control::feed::ControlFeed;
@@ -80,7 +82,7 @@ impl PushReceivers {
         let metrics = PushMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone()));
-        let intake = Intake::new(writer.clone(), pairs, Arc::new(metrics));
+        let intake = Intake::new(writer.clone(), pairs, Arc::new(PushReporter::new(metrics)));
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
         let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
         Self {

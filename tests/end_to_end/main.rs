@@ -46,6 +46,7 @@ mod pushdown;
 mod pushes;
 mod reads;
 mod real_programs;
+mod refused_pushes;
 mod request_memory;
 mod reused_results;
 mod rules;

@@ -4,11 +4,13 @@
 //! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
 //! again later.
 
+pub(crate) mod pairs;
+mod refusals;
+
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use model::{ErrorKind, MetricMetadata};
@@ -16,14 +18,14 @@ use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::write::labels::replica_of;
+use self::pairs::{DroppedSeries, keep_elected};
+pub use self::pairs::{HaPair, HaPairs};
+pub use self::refusals::{PushRefusal, RefusalReason};
 
 /// How many requests are decoded and stored at once; more wait.
 const REQUESTS_MAX: usize = 128;
 /// When a sender may try again.
 const RETRY_AFTER_SECONDS: &str = "1";
-/// Maximum number of limits reported to one sender, besides that of the first refused sample.
-const LIMITS_REPORTED_MAX: usize = 5;
 /// Maximum number of families remembered as stored; beyond it, all are forgotten and stored again.
 const FAMILIES_MAX: usize = 100_000;
 
@@ -41,6 +43,9 @@ pub enum Protocol {
 }
 
 impl Protocol {
+    /// All protocols.
+    pub const ALL: [Self; 4] = [Self::RemoteWrite1, Self::RemoteWrite2, Self::Otlp, Self::Pushgateway];
+
     /// Returns the name that metrics use.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -52,20 +57,10 @@ impl Protocol {
     }
 }
 
-/// Counts pushes, for metrics.
+/// Counts pushes, and logs what they lose.
 pub trait PushObserver: Send + Sync {
     /// A push was answered.
     fn pushed(&self, protocol: Protocol, pushed: &Pushed);
-}
-
-/// Elects the replica whose samples are accepted in each HA pair: Prometheus servers that send the same series.
-#[async_trait]
-pub trait HaPairs: Send + Sync {
-    /// Records that a replica of a pair sent samples, and returns the pair's elected replica.
-    ///
-    /// # Errors
-    /// Kind `Invalid` when there are too many pairs; `Unavailable` when it cannot be known now.
-    async fn hear(&self, pair: &str, replica: &str) -> Result<String, StorageError>;
 }
 
 /// Accepts pushes. One per process, shared by all protocols.
@@ -93,20 +88,15 @@ impl Intake {
         self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Appends the decoded samples; `invalid` describes what the decoder left out.
-    pub async fn push(&self, protocol: Protocol, request: WriteRequest, invalid: Option<String>) -> Pushed {
-        let pushed = match self.passed_over(&request).await {
-            Ok(None) => self.append(protocol, request).await,
-            Ok(Some(pushed)) => Ok(pushed),
-            Err(error) => Err(error),
-        };
-        let mut pushed = pushed.unwrap_or_else(|error| Pushed::failed(&error));
-        if let (PushVerdict::Stored | PushVerdict::Refused(_), Some(invalid)) = (&pushed.fate, invalid) {
-            pushed.fate = match std::mem::take(&mut pushed.fate) {
-                PushVerdict::Refused(reason) => PushVerdict::Refused(format!("{reason}; {invalid}")),
-                _ => PushVerdict::Refused(invalid),
-            };
-        }
+    /// Appends the decoded samples; `left_out` is what the decoder refused.
+    pub async fn push(
+        &self,
+        protocol: Protocol,
+        request: WriteRequest,
+        left_out: Vec<PushRefusal>,
+    ) -> Pushed {
+        let pushed = self.store(protocol, request, left_out).await;
+        let pushed = pushed.unwrap_or_else(|error| Pushed::failed(&error));
         self.observer.pushed(protocol, &pushed);
         pushed
     }
@@ -118,32 +108,43 @@ impl Intake {
         pushed
     }
 
-    /// Returns the outcome for a request from a replica that is not elected; `None` for the elected one. The
-    /// first series identifies the replica.
-    async fn passed_over(&self, request: &WriteRequest) -> Result<Option<Pushed>, StorageError> {
-        let first = request.series.first().and_then(|series| replica_of(&series.labels));
-        let Some((pair, replica)) = first else { return Ok(None) };
-        let elected = self.pairs.hear(&pair, &replica).await?;
-        if elected == replica {
-            return Ok(None);
+    /// Counts a request that its handler refuses as a whole.
+    pub(crate) fn count_bad_request(&self, protocol: Protocol, message: &str) {
+        self.observer.pushed(protocol, &Pushed::bad_request(message.to_owned()));
+    }
+
+    async fn store(
+        &self,
+        protocol: Protocol,
+        mut request: WriteRequest,
+        left_out: Vec<PushRefusal>,
+    ) -> Result<Pushed, StorageError> {
+        let dropped = match protocol {
+            // Groups are sampled by one ingester, whatever labels they have.
+            Protocol::Pushgateway => DroppedSeries::default(),
+            Protocol::RemoteWrite1 | Protocol::RemoteWrite2 | Protocol::Otlp => {
+                keep_elected(&*self.pairs, &mut request.series).await?
+            }
+        };
+        let mut pushed = match dropped.refusals.first().filter(|_| request.series.is_empty()) {
+            Some(refusal) => Pushed::of(PushVerdict::PassedOver(refusal.example.clone())),
+            None => self.append(protocol, request).await?,
+        };
+        // The elected replica has sent the same samples. A sender treats a count of zero as a failure.
+        pushed.samples += dropped.standby.samples;
+        pushed.histograms += dropped.standby.histograms;
+        pushed.exemplars += dropped.standby.exemplars;
+        pushed.refusals.extend(dropped.refusals.into_iter().chain(left_out));
+        if let Some(message) = refusals::message(&pushed.refusals) {
+            pushed.fate = PushVerdict::Refused(message);
         }
-        let count =
-            |of: fn(&SeriesWrite) -> usize| request.series.iter().map(|series| of(series) as u64).sum();
-        Ok(Some(Pushed {
-            // The elected replica has sent the same samples. A sender treats a count of zero as a failure.
-            samples: count(|series| series.samples.len()),
-            histograms: count(|series| series.histograms.len()),
-            exemplars: count(|series| series.exemplars.len()),
-            refused: 0,
-            fate: PushVerdict::PassedOver(format!(
-                "replicas did not match, rejecting sample: replica={replica}, elected={elected}"
-            )),
-        }))
+        Ok(pushed)
     }
 
     async fn append(&self, protocol: Protocol, mut request: WriteRequest) -> Result<Pushed, StorageError> {
         let reported = self.reported.keep_new(&mut request.metadata);
-        let exemplars = request.series.iter().map(|series| series.exemplars.len() as u64).sum();
+        let mut sent = PointCounts::default();
+        request.series.iter().for_each(|series| sent.add(series));
         // If the protocol reports written counts by kind, append each kind separately.
         let apart = match protocol {
             Protocol::RemoteWrite2 => take_histograms(&mut request.series),
@@ -158,9 +159,13 @@ impl Intake {
         let samples = written(&outcome);
         let histogram_count = written(&histograms);
         outcome.merge(histograms);
-        let refused = outcome.refused();
-        let fate = refusal(&outcome).map_or(PushVerdict::Stored, PushVerdict::Refused);
-        Ok(Pushed { samples, histograms: histogram_count, exemplars, refused, fate })
+        Ok(Pushed {
+            samples,
+            histograms: histogram_count,
+            exemplars: sent.exemplars,
+            refusals: refusals::of_append(&outcome, sent.samples + sent.histograms),
+            fate: PushVerdict::Stored,
+        })
     }
 
     async fn append_some(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
@@ -194,7 +199,22 @@ fn take_histograms(series: &mut Vec<SeriesWrite>) -> Vec<SeriesWrite> {
     taken
 }
 
-/// The outcome of a push.
+#[derive(Default)]
+struct PointCounts {
+    samples: u64,
+    histograms: u64,
+    exemplars: u64,
+}
+
+impl PointCounts {
+    fn add(&mut self, series: &SeriesWrite) {
+        self.samples += series.samples.len() as u64;
+        self.histograms += series.histograms.len() as u64;
+        self.exemplars += series.exemplars.len() as u64;
+    }
+}
+
+/// The outcome of a push. To the sender, the points of an HA pair's standby count as stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pushed {
     /// Samples that are stored, or were already; with remote write 1.0 histograms among them.
@@ -203,8 +223,8 @@ pub struct Pushed {
     pub histograms: u64,
     /// Exemplars that were passed on; their individual outcome is not reported.
     pub exemplars: u64,
-    /// Samples and histograms that cannot be stored.
-    pub refused: u64,
+    /// What is not stored, and will not be sent again.
+    pub refusals: Vec<PushRefusal>,
     /// The verdict for the sender.
     pub fate: PushVerdict,
 }
@@ -217,7 +237,7 @@ pub enum PushVerdict {
     Stored,
     /// Some samples can never be stored, for this reason. The rest is stored.
     Refused(String),
-    /// The push comes from a replica of an HA pair that is not elected.
+    /// All series come from replicas of HA pairs that are not elected.
     PassedOver(String),
     /// The same push may succeed later.
     Later(String),
@@ -237,13 +257,30 @@ impl Pushed {
         let retry = proto::error::row_of(error.kind).retry || is_passing;
         let fate = match error.kind {
             _ if retry => PushVerdict::Later(error.to_string()),
-            ErrorKind::Invalid => PushVerdict::Refused(error.to_string()),
+            ErrorKind::Invalid => return Self::bad_request(error.to_string()),
             _ => {
                 tracing::error!(error = error as &dyn std::error::Error, "a push failed");
                 PushVerdict::Failed(error.to_string())
             }
         };
         Self::of(fate)
+    }
+
+    fn bad_request(message: String) -> Self {
+        let refusal = PushRefusal { reason: RefusalReason::BadRequest, samples: 1, example: message.clone() };
+        Self { refusals: vec![refusal], ..Self::of(PushVerdict::Refused(message)) }
+    }
+
+    /// Returns how many samples and histograms of this push are stored, or were already.
+    pub fn stored(&self) -> u64 {
+        let standby = self.refusals.iter().filter(|refusal| refusal.reason == RefusalReason::HaStandby);
+        self.samples + self.histograms - standby.map(|refusal| refusal.samples).sum::<u64>()
+    }
+
+    /// Returns how many samples are lost.
+    pub(crate) fn lost(&self) -> u64 {
+        let lost = self.refusals.iter().filter(|refusal| refusal.reason != RefusalReason::HaStandby);
+        lost.map(|refusal| refusal.samples).sum()
     }
 
     /// Returns the HTTP status; `success` is that of a push of which everything is stored.
@@ -291,31 +328,6 @@ pub(crate) fn with_pause(mut response: Response) -> Response {
 /// Creates an answer of one line.
 pub(crate) fn answer(status: StatusCode, text: &str) -> Response {
     (status, format!("{text}\n")).into_response()
-}
-
-/// Describes the samples that can never be stored, with Prometheus's message for the first one; `None` when all were
-/// stored.
-fn refusal(outcome: &AppendOutcome) -> Option<String> {
-    let counts = [
-        (outcome.out_of_order, "out of order"),
-        (outcome.too_old, "too old"),
-        (outcome.too_new, "out of bounds"),
-        (outcome.conflicting, "conflicting"),
-        (outcome.over_limit, "over the limit of series"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<String> = counts.map(|(count, text)| format!("{count} {text}")).collect();
-    let mut reasons: Vec<String> = outcome.first_refusal.iter().cloned().collect();
-    let is_told = |reason: &str| outcome.first_refusal.as_ref().is_some_and(|first| first.contains(reason));
-    let limits = outcome.limit_refusals.iter().filter(|refusal| !is_told(&refusal.reason));
-    reasons.extend(limits.take(LIMITS_REPORTED_MAX).map(|refusal| refusal.reason.clone()));
-    if !counts.is_empty() {
-        reasons.push(format!("samples refused: {}", counts.join(", ")));
-    }
-    if let Some(first) = &outcome.first_invalid {
-        reasons.push(format!("{first} ({} series refused)", outcome.invalid_series));
-    }
-    if reasons.is_empty() { None } else { Some(reasons.join("; ")) }
 }
 
 /// Metadata that shards already store: senders repeat it, and each repetition would be kept in the log.

@@ -59,7 +59,9 @@ pub use body::{BodyError, read_body, read_prefixed_body, request_memory};
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;
-pub use intake::{HaPairs, Intake, Protocol, PushObserver, PushVerdict, Pushed};
+pub use intake::{
+    HaPair, HaPairs, Intake, Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason,
+};
 pub use origin::RequestOrigin;
 pub use pushed::PushedGroups;
 pub use queries::{ActiveQuery, Queries, QueryPorts};
@@ -80,7 +82,7 @@ pub use write::decoded_for_fuzzing;
 
 /// Returns the routes by which samples are pushed: remote write, OpenTelemetry's, Pushgateway's.
 pub fn push_routes(intake: &Arc<Intake>, otlp: &OtlpReceiver, groups: Arc<dyn PushedGroups>) -> axum::Router {
-    write::routes(Arc::clone(intake)).merge(otlp.routes()).merge(pushed::routes(groups))
+    write::routes(Arc::clone(intake)).merge(otlp.routes()).merge(pushed::routes(groups, Arc::clone(intake)))
 }
 
 /// The warning that says that a `limit` cut a result; ports that cut results use the same text.

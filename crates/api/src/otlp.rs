@@ -22,7 +22,9 @@ use proto::connect::MESSAGE_BYTES_MAX;
 use storage::{RequestMemory, StorageError};
 
 use crate::body::{decompress, read_body, request_memory};
-use crate::intake::{Intake, Protocol, PushVerdict, Pushed, answer, decode_off_thread, with_pause};
+use crate::intake::{
+    Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, answer, decode_off_thread, with_pause,
+};
 use crate::write::BODY_BYTES_MAX;
 
 const PROTOBUF: &str = "application/x-protobuf";
@@ -101,11 +103,19 @@ impl OtlpReceiver {
         let translated =
             decode_off_thread(move || Ok(otlp::translate(&decode(&memory)?, &rules, &memory)?)).await;
         let translated = translated.map_err(|error| self.intake.refuse(Protocol::Otlp, &error))?;
-        let pushed = self.intake.push(Protocol::Otlp, translated.request, translated.reason).await;
+        let left_out = [
+            (RefusalReason::Invalid, translated.rejected, translated.reason),
+            (RefusalReason::DeltaTemporality, translated.deltas, translated.delta_reason),
+        ];
+        let left_out = left_out
+            .into_iter()
+            .filter_map(|(reason, samples, example)| Some(PushRefusal { reason, samples, example: example? }))
+            .collect();
+        let pushed = self.intake.push(Protocol::Otlp, translated.request, left_out).await;
         let partial_success = match &pushed.fate {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
-                rejected_data_points: (translated.rejected + pushed.refused) as i64,
+                rejected_data_points: pushed.lost() as i64,
                 error_message: reason.clone(),
             }),
             PushVerdict::Later(_) | PushVerdict::Failed(_) => return Err(pushed),
@@ -118,7 +128,11 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
     let (parts, body) = request.into_parts();
     let (form, is_gzip) = match negotiate(&parts.headers) {
         Ok(negotiated) => negotiated,
-        Err(reason) => return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason),
+        Err(reason) => {
+            // Unlike senders of remote write, exporters do not try another format.
+            receiver.intake.count_bad_request(Protocol::Otlp, &reason);
+            return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
+        }
     };
     let memory = request_memory(&parts.extensions);
     let mut body = match read_body(body, BODY_BYTES_MAX, &memory).await {

@@ -25,7 +25,7 @@ use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
 use crate::body::{BodyError, decompress, read_body, request_memory};
-use crate::intake::{answer, with_pause};
+use crate::intake::{Intake, Protocol, answer, with_pause};
 
 /// Maximum body size; the stored part is smaller still.
 const BODY_BYTES_MAX: usize = 4 << 20;
@@ -68,8 +68,9 @@ pub trait PushedGroups: Send + Sync {
 type Groups = Arc<dyn PushedGroups>;
 
 /// Returns the routes.
-pub(crate) fn routes(groups: Groups) -> Router {
-    let change = put(change).post(self::change).delete(self::change);
+pub(crate) fn routes(groups: Groups, intake: Arc<Intake>) -> Router {
+    let change =
+        put(change).post(self::change).delete(self::change).with_state((Arc::clone(&groups), intake));
     Router::new().route("/metrics/{*group}", change).route("/api/v1/metrics", get(show)).with_state(groups)
 }
 
@@ -115,10 +116,17 @@ async fn show(State(groups): State<Groups>) -> Response {
     }
 }
 
-async fn change(State(groups): State<Groups>, request: Request) -> Response {
+async fn change(State((groups, intake)): State<(Groups, Arc<Intake>)>, request: Request) -> Response {
+    let is_push = request.method() != Method::DELETE;
+    let uri = request.uri().clone();
     match try_change(&groups, request).await {
         Ok(status) => status.into_response(),
-        Err(refusal) => refusal.into_response(),
+        Err(refusal) => {
+            if is_push && refusal.0 == StatusCode::BAD_REQUEST {
+                intake.count_bad_request(Protocol::Pushgateway, &format!("{}: {}", uri.path(), refusal.1));
+            }
+            refusal.into_response()
+        }
     }
 }
 

@@ -75,7 +75,7 @@ async fn receive(intake: &Intake, message: Message, request: Request) -> Result<
         let memory = memory.clone();
         decode_off_thread(move || Ok(decode(message, &body, &memory)?)).await?
     };
-    Ok(intake.push(message.protocol(), request, invalid).await)
+    Ok(intake.push(message.protocol(), request, Vec::from_iter(invalid)).await)
 }
 
 /// Decodes an uncompressed message of either version.

@@ -2,19 +2,21 @@
 //!
 //! The first replica seen is elected. Another one replaces it after [`FAILOVER_MS`] without samples; samples of the
 //! elected one are recorded only every [`NOTE_MS`], to keep the log short. Times are wall clocks of the receiving
-//! nodes.
+//! nodes. A pair that was silent that long is forgotten when a new one needs its place: its next replica would be elected anyway.
 //!
 //! Source of the rules and their defaults: Grafana Mimir, `-distributor.ha-tracker`.
 
 use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
+use crate::{ClusterLevel, ControlResponse, ControlState, StateError};
+
 /// Time without samples after which another replica is elected.
 pub const FAILOVER_MS: i64 = 30_000;
 /// Minimum interval between records of the elected replica.
 pub const NOTE_MS: i64 = 15_000;
 /// Maximum number of pairs.
-pub(crate) const PAIRS_MAX: usize = 1_000;
+pub const PAIRS_MAX: usize = 1_000;
 
 /// The replica whose samples are accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,11 @@ impl ElectedReplica {
         silent_ms < if self.replica == replica { NOTE_MS } else { FAILOVER_MS }
     }
 
+    /// Returns whether any replica would be elected now.
+    pub fn is_silent(&self, now_ms: TimestampMs) -> bool {
+        now_ms - self.heard_ms >= FAILOVER_MS
+    }
+
     /// Records samples of a replica, which may elect it.
     pub(crate) fn hear(&mut self, replica: &str, at_ms: TimestampMs) {
         if !self.stands(replica, at_ms) {
@@ -41,9 +48,60 @@ impl ElectedReplica {
     }
 }
 
+impl ControlState {
+    /// Checks that an HA pair is known, or can be added.
+    ///
+    /// # Errors
+    /// [`StateError::Limit`] when there are too many pairs, and none can be forgotten.
+    pub fn check_room_for_pair(&self, pair: &str, at_ms: TimestampMs) -> Result<(), StateError> {
+        let count = self.ha_pairs.len();
+        let can_forget = || {
+            self.level >= ClusterLevel::HA_PAIR_NAMES
+                && self.ha_pairs.values().any(|one| one.is_silent(at_ms))
+        };
+        if count < PAIRS_MAX || self.ha_pairs.contains_key(pair) || can_forget() {
+            return Ok(());
+        }
+        Err(StateError::Limit(format!("there are {count} HA pairs, the most there may be")))
+    }
+
+    pub(crate) fn hear_replica(
+        &mut self,
+        pair: String,
+        replica: &str,
+        at_ms: TimestampMs,
+    ) -> Result<ControlResponse, StateError> {
+        self.check_room_for_pair(&pair, at_ms)?;
+        if self.ha_pairs.len() >= PAIRS_MAX && !self.ha_pairs.contains_key(&pair) {
+            self.ha_pairs.retain(|_, elected| !elected.is_silent(at_ms));
+        }
+        let first = || ElectedReplica { replica: replica.to_owned(), heard_ms: at_ms };
+        let elected = self.ha_pairs.entry(pair).or_insert_with(first);
+        elected.hear(replica, at_ms);
+        Ok(ControlResponse::Elected { replica: elected.replica.clone() })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn silent_pairs_make_room_once_all_members_agree_on_that() {
+        let hear = |state: &mut ControlState, pair: &str, at_ms| {
+            state.hear_replica(pair.to_owned(), "a", TimestampMs(at_ms)).is_ok()
+        };
+        let mut state = ControlState::default();
+        assert!((0..PAIRS_MAX).all(|pair| hear(&mut state, &pair.to_string(), 0)));
+        assert!(hear(&mut state, "7", NOTE_MS));
+        state.level = ClusterLevel(3);
+        assert!(!hear(&mut state, "new", FAILOVER_MS));
+        state.level = ClusterLevel::HA_PAIR_NAMES;
+        assert!(!hear(&mut state, "new", FAILOVER_MS - 1));
+        assert_eq!(state.ha_pairs.len(), PAIRS_MAX);
+        assert!(hear(&mut state, "new", FAILOVER_MS));
+        assert_eq!(state.ha_pairs.keys().collect::<Vec<_>>(), ["7", "new"]);
+    }
 
     #[test]
     fn another_is_elected_only_after_silence() {

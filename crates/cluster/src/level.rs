@@ -37,6 +37,8 @@ impl ClusterLevel {
     pub const SERIES_LIMITS: Self = Self(2);
     /// Since this level heads keep the end of a published window.
     pub const KEPT_SAMPLES: Self = Self(2);
+    /// Since this level silent HA pairs make room for new ones, and a pair's name includes its resource and shard.
+    pub const HA_PAIR_NAMES: Self = Self(4);
     /// Since this level the values of appends are packed before they are compressed.
     pub const PACKED_APPENDS: Self = Self(3);
     /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.

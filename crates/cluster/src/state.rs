@@ -1,7 +1,6 @@
 //! The control state: applies commands, and encodes snapshots.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use model::{BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
@@ -10,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalogue::Catalogue;
 use crate::command::{ControlCommand, ControlResponse, FirstIngester, LeaseFence};
 use crate::delete::{DeleteOrder, ShardDelete};
-use crate::ha_pair::{self, ElectedReplica};
+use crate::ha_pair::ElectedReplica;
 use crate::import::{ImportState, ImportUnit};
 use crate::job::{JobId, JobOrder};
 use crate::lease::Lease;
@@ -265,24 +264,6 @@ impl ControlState {
 
     fn change_pushed(&mut self, change: PushedChange) -> Result<ControlResponse, StateError> {
         Arc::make_mut(&mut self.pushed).apply(change).map(|()| ControlResponse::Done)
-    }
-
-    fn hear_replica(
-        &mut self,
-        pair: String,
-        replica: &str,
-        at_ms: TimestampMs,
-    ) -> Result<ControlResponse, StateError> {
-        let count = self.ha_pairs.len();
-        let elected = match self.ha_pairs.entry(pair) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(_) if count >= ha_pair::PAIRS_MAX => {
-                return Err(StateError::Limit(format!("there are {count} HA pairs, the most there may be")));
-            }
-            Entry::Vacant(new) => new.insert(ElectedReplica { replica: replica.to_owned(), heard_ms: at_ms }),
-        };
-        elected.hear(replica, at_ms);
-        Ok(ControlResponse::Elected { replica: elected.replica.clone() })
     }
 
     fn establish(

@@ -42,10 +42,14 @@ const POINT_BYTES: usize = 32;
 pub struct TranslatedRequest {
     /// The data that can be stored.
     pub request: WriteRequest,
-    /// How many points are left out.
+    /// How many points are left out, besides deltas.
     pub rejected: u64,
-    /// Why the first point was left out.
+    /// Why the first of them was left out.
     pub reason: Option<String>,
+    /// How many points are left out for their delta temporality.
+    pub deltas: u64,
+    /// A message that names the first metric with deltas.
+    pub delta_reason: Option<String>,
 }
 
 /// Translates a request.
@@ -206,6 +210,19 @@ impl<'a> SeriesCollector<'a> {
         self.translation.reason.get_or_insert(reason);
     }
 
+    fn reject_deltas(&mut self, metric: &Metric, origin: &ScopeLabels) {
+        self.translation.deltas += points(metric) as u64;
+        self.translation.delta_reason.get_or_insert_with(|| {
+            format!(
+                "invalid temporality and type combination for metric {:?} of job {:?}: deltas are not stored; \
+                 set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative, or use a collector's \
+                 deltatocumulative processor",
+                metric.name,
+                origin.job()
+            )
+        });
+    }
+
     fn resource(&mut self, metrics: &ResourceMetrics) {
         let attributes = metrics.resource.as_ref().map_or(&[][..], |resource| &resource.attributes);
         let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
@@ -233,7 +250,16 @@ impl<'a> SeriesCollector<'a> {
     /// Adds the points of a metric. The error is a reason to leave all of them out.
     fn metric(&mut self, metric: &Metric, origin: &ScopeLabels) -> Result<(), String> {
         let data = metric.data.as_ref().ok_or("unsupported metric type")?;
-        check_temporality(metric, data)?;
+        match temporality(data) {
+            AggregationTemporality::Cumulative => {}
+            AggregationTemporality::Delta => {
+                self.reject_deltas(metric, origin);
+                return Ok(());
+            }
+            AggregationTemporality::Unspecified => {
+                return Err(format!("invalid temporality and type combination for metric {:?}", metric.name));
+            }
+        }
         let (kind, metric_type) = match data {
             Data::Sum(sum) if sum.is_monotonic => (NameKind::Counter, MetricType::Counter),
             Data::Sum(_) => (NameKind::Other, MetricType::Gauge),
@@ -306,16 +332,12 @@ fn points(metric: &Metric) -> usize {
     }
 }
 
-/// Refuses metrics with delta temporality.
-fn check_temporality(metric: &Metric, data: &Data) -> Result<(), String> {
-    let temporality = match data {
-        Data::Gauge(_) | Data::Summary(_) => return Ok(()),
+/// Returns the temporality of a metric; kinds that have none are stored like cumulative ones.
+fn temporality(data: &Data) -> AggregationTemporality {
+    match data {
+        Data::Gauge(_) | Data::Summary(_) => AggregationTemporality::Cumulative,
         Data::Sum(sum) => sum.aggregation_temporality(),
         Data::Histogram(histogram) => histogram.aggregation_temporality(),
         Data::ExponentialHistogram(histogram) => histogram.aggregation_temporality(),
-    };
-    match temporality {
-        AggregationTemporality::Cumulative => Ok(()),
-        _ => Err(format!("invalid temporality and type combination for metric {:?}", metric.name)),
     }
 }

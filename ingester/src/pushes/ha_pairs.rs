@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{ControlCommand, ControlResponse, ElectedReplica};
+use api::HaPair;
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica};
 use consensus::RaftGroup;
 use model::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, SessionError};
 use storage::StorageError;
+use tracing::warn;
 
 use super::now_ms;
+use super::standbys::Standbys;
 
 /// Implements the interface by which the push intake elects replicas.
 pub(super) struct HaPairsPort {
@@ -18,13 +21,20 @@ pub(super) struct HaPairsPort {
     session: Arc<ClusterSession>,
     /// Held during an election request, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
-    /// The latest election results, which the local control state may not have yet. Bounded by the number of pairs.
+    /// The latest election results, which the local control state may not have yet. Those of silent pairs are dropped.
     answers: Mutex<BTreeMap<String, ElectedReplica>>,
+    standbys: Mutex<Standbys>,
 }
 
 impl HaPairsPort {
     pub(super) fn new(control: RaftGroup, session: Arc<ClusterSession>) -> Self {
-        Self { control, session, asking: tokio::sync::Mutex::default(), answers: Mutex::default() }
+        Self {
+            control,
+            session,
+            asking: tokio::sync::Mutex::default(),
+            answers: Mutex::default(),
+            standbys: Mutex::default(),
+        }
     }
 
     /// Returns the elected replica of a pair, if known.
@@ -38,15 +48,15 @@ impl HaPairsPort {
     fn standing(&self, pair: &str, replica: &str, now_ms: TimestampMs) -> Option<String> {
         self.known(pair).filter(|elected| elected.stands(replica, now_ms)).map(|elected| elected.replica)
     }
-}
 
-#[async_trait::async_trait]
-impl api::HaPairs for HaPairsPort {
-    async fn hear(&self, pair: &str, replica: &str) -> Result<String, StorageError> {
-        let at_ms = now_ms(&self.control).await?;
+    /// Returns the elected replica, after an election if one is due.
+    async fn elect(&self, pair: &str, replica: &str, at_ms: TimestampMs) -> Result<String, StorageError> {
         if let Some(elected) = self.standing(pair, replica, at_ms) {
             return Ok(elected);
         }
+        // A refused command would still be an entry in the log, for each request of each surplus pair.
+        let room = self.session.state().check_room_for_pair(pair, at_ms);
+        room.map_err(|fault| StorageError::new(ErrorKind::Invalid, fault.to_string()))?;
         let _turn = self.asking.lock().await;
         if let Some(elected) = self.standing(pair, replica, at_ms) {
             return Ok(elected);
@@ -57,7 +67,9 @@ impl api::HaPairs for HaPairsPort {
             Ok(ControlResponse::Elected { replica: elected }) => {
                 if elected == replica {
                     let heard = ElectedReplica { replica: elected.clone(), heard_ms: at_ms };
-                    self.answers.lock().insert(pair.to_owned(), heard);
+                    let mut answers = self.answers.lock();
+                    answers.retain(|_, answer| !answer.is_silent(at_ms));
+                    answers.insert(pair.to_owned(), heard);
                 }
                 Ok(elected)
             }
@@ -75,5 +87,28 @@ impl api::HaPairs for HaPairsPort {
                 None => Err(error.into()),
             },
         }
+    }
+}
+
+#[async_trait::async_trait]
+impl api::HaPairs for HaPairsPort {
+    async fn hear(&self, pair: HaPair<'_>, replica: &str) -> Result<String, StorageError> {
+        // Ingesters that named a pair differently could elect different replicas, and each drop what the other expects.
+        let has_full_names = self.session.state().level >= ClusterLevel::HA_PAIR_NAMES;
+        let pair = if has_full_names { pair.to_string() } else { pair.cluster.to_owned() };
+        let at_ms = now_ms(&self.control).await?;
+        let elected = self.elect(&pair, replica, at_ms).await?;
+        if elected != replica
+            && let Some(other) = self.standbys.lock().note(&pair, replica, &elected, at_ms)
+        {
+            warn!(
+                pair,
+                elected,
+                standbys = ?[other.as_str(), replica],
+                "HA pair has more than two replicas; if their targets differ, samples are lost: \
+                 give each pair its own external label `prometheus`"
+            );
+        }
+        Ok(elected)
     }
 }

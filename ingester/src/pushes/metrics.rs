@@ -1,9 +1,11 @@
 //! Metrics of pushes, by protocol.
 
-use api::{Protocol, PushObserver, PushVerdict, Pushed};
+use api::{Protocol, PushObserver, PushVerdict, Pushed, RefusalReason};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+
+use super::refusal_log::RefusalLog;
 
 /// The protocol by which the samples came.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -18,6 +20,13 @@ struct RequestLabel {
     result: &'static str,
 }
 
+/// The protocol, and why samples are not stored.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RefusalLabel {
+    protocol: &'static str,
+    reason: &'static str,
+}
+
 service::metrics! {
     /// Metrics of pushed samples, by protocol.
     pub(crate) struct PushMetrics in "norn_push" {
@@ -25,13 +34,42 @@ service::metrics! {
         requests: Family<RequestLabel, Counter> = "requests",
         /// Samples and histograms stored, or stored already
         samples: Family<ProtocolLabel, Counter> = "samples",
-        /// Samples and histograms that cannot be stored
-        refused: Family<ProtocolLabel, Counter> = "samples_refused",
+        /// Samples and histograms that are not stored, by reason; all but ha_standby are lost
+        refused: Family<RefusalLabel, Counter> = "samples_refused",
     }
 }
 
-impl PushObserver for PushMetrics {
+impl PushMetrics {
+    fn count_refused(&self, protocol: Protocol, reason: RefusalReason, samples: u64) {
+        let label = RefusalLabel { protocol: protocol.as_str(), reason: reason.as_str() };
+        self.refused.get_or_create(&label).inc_by(samples);
+    }
+}
+
+/// Counts pushes, and logs what they lose.
+pub(super) struct PushReporter {
+    metrics: PushMetrics,
+    log: RefusalLog,
+}
+
+impl PushReporter {
+    pub(super) fn new(metrics: PushMetrics) -> Self {
+        // `increase` misses the first refusal of a counter that did not start at zero.
+        for protocol in Protocol::ALL {
+            for reason in RefusalReason::ALL {
+                metrics.count_refused(protocol, reason, 0);
+            }
+        }
+        Self { metrics, log: RefusalLog::default() }
+    }
+}
+
+impl PushObserver for PushReporter {
     fn pushed(&self, protocol: Protocol, pushed: &Pushed) {
+        for refusal in &pushed.refusals {
+            self.metrics.count_refused(protocol, refusal.reason, refusal.samples);
+            self.log.log(protocol, refusal);
+        }
         let protocol = protocol.as_str();
         let result = match pushed.fate {
             PushVerdict::Stored => "stored",
@@ -40,9 +78,7 @@ impl PushObserver for PushMetrics {
             PushVerdict::Later(_) => "later",
             PushVerdict::Failed(_) => "failed",
         };
-        self.requests.get_or_create(&RequestLabel { protocol, result }).inc();
-        let label = ProtocolLabel { protocol };
-        self.samples.get_or_create(&label).inc_by(pushed.samples + pushed.histograms);
-        self.refused.get_or_create(&label).inc_by(pushed.refused);
+        self.metrics.requests.get_or_create(&RequestLabel { protocol, result }).inc();
+        self.metrics.samples.get_or_create(&ProtocolLabel { protocol }).inc_by(pushed.stored());
     }
 }

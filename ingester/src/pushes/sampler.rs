@@ -55,10 +55,9 @@ impl PushedGroupSampler {
             let ended = stored.difference(&current).cloned();
             request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
             stored = current;
-            let pushed = self.intake.push(Protocol::Pushgateway, request, None).await;
-            if let PushVerdict::Refused(reason) | PushVerdict::Later(reason) | PushVerdict::Failed(reason) =
-                pushed.fate
-            {
+            let pushed = self.intake.push(Protocol::Pushgateway, request, Vec::new()).await;
+            // The intake logs refused samples.
+            if let PushVerdict::Later(reason) | PushVerdict::Failed(reason) = pushed.fate {
                 warn!(reason, "pushed metrics not stored this time");
             }
         }

@@ -7,7 +7,7 @@ use model::protobuf::FieldError;
 use storage::{GrowingReservation, RequestMemory, RequestMemoryError, StorageError, WriteRequest};
 
 use super::{BODY_BYTES_MAX, v1, v2};
-use crate::Protocol;
+use crate::{Protocol, PushRefusal, RefusalReason};
 
 /// Maximum decoded size of one request: eight times the largest body, as for OpenTelemetry.
 pub(super) const DECODED_BYTES_MAX: usize = 256 << 20;
@@ -69,8 +69,8 @@ impl From<WriteError> for StorageError {
 pub(super) struct DecodedWrite {
     /// The data that can be stored.
     pub(super) request: WriteRequest,
-    /// A description of the data that cannot be stored, with counts and the first reason.
-    pub(super) invalid: Option<String>,
+    /// The data that cannot be stored.
+    pub(super) invalid: Option<PushRefusal>,
 }
 
 /// Counts the memory of a decoded request. An empty message has two bytes, and up to 200 once decoded.
@@ -113,14 +113,17 @@ impl Room {
 #[derive(Default)]
 pub(super) struct Invalid {
     series: u64,
+    /// The samples and histograms of those series.
+    series_samples: u64,
     histograms: u64,
     first: Option<String>,
 }
 
 impl Invalid {
     /// Counts a series.
-    pub(super) fn series(&mut self, reason: String) {
+    pub(super) fn series(&mut self, reason: String, samples: usize) {
         self.series += 1;
+        self.series_samples += samples as u64;
         self.first.get_or_insert(reason);
     }
 
@@ -131,11 +134,13 @@ impl Invalid {
     }
 
     /// Returns the counts and the first reason; `None` when nothing was invalid.
-    pub(super) fn describe(self) -> Option<String> {
+    pub(super) fn describe(self) -> Option<PushRefusal> {
         let counts = [(self.series, "series"), (self.histograms, "histograms")];
         let counts = counts.iter().filter(|(count, _)| *count > 0);
         let counts: Vec<String> = counts.map(|(count, what)| format!("{count} {what}")).collect();
-        self.first.map(|first| format!("{first} ({} refused)", counts.join(" and ")))
+        let example = format!("{} ({} refused)", self.first?, counts.join(" and "));
+        let samples = self.series_samples + self.histograms;
+        Some(PushRefusal { reason: RefusalReason::Invalid, samples, example })
     }
 }
 

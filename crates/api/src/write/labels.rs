@@ -15,10 +15,8 @@ use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use storage::{SentLabels, SeriesLabels};
 
 use super::decode::WriteError;
+use crate::intake::pairs::{CLUSTER, REPLICA};
 
-/// The labels that name an HA pair, and the one of its replicas that sent a series. The latter is not stored.
-const PAIR: &str = "cluster";
-const REPLICA: &str = "__replica__";
 /// How many labels a series may have; a sender that sends more is broken.
 const LABELS_MAX: usize = 1024;
 /// Labels of an exemplar with more bytes have too many characters to be stored: a character takes at most four.
@@ -34,15 +32,19 @@ pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
     SeriesLabels::Sent(SentLabels { bytes, decode: decode_labels })
 }
 
-/// Returns the HA pair that a series comes from, and which of its replicas; `None` when it names none.
-pub(crate) fn replica_of(series: &SeriesLabels) -> Option<(String, String)> {
-    let SeriesLabels::Sent(sent) = series else { return None };
-    let (pairs, _) = read_pairs(&sent.bytes).ok()?;
-    let value = |label: &str| {
-        let (_, value) = pairs.iter().find(|(name, _)| *name == label.as_bytes())?;
-        std::str::from_utf8(value).ok().filter(|value| !value.is_empty()).map(str::to_owned)
-    };
-    Some((value(PAIR)?, value(REPLICA)?))
+/// Returns the values of some labels in a run of label fields, empty for absent ones; `None` when they cannot be read.
+pub(crate) fn values_of<'a, const N: usize>(run: &'a [u8], names: [&str; N]) -> Option<[&'a str; N]> {
+    let mut fields = MessageFields::new("a series", run);
+    let mut values = [""; N];
+    while let Some(field) = fields.next().ok()? {
+        if let (LABELS, FieldValue::Bytes(label)) = field {
+            let (name, value) = read_label(label).ok()?;
+            if let Some(at) = names.iter().position(|wanted| wanted.as_bytes() == name) {
+                values[at] = std::str::from_utf8(value).ok()?;
+            }
+        }
+    }
+    Some(values)
 }
 
 /// Builds the label set of a run of label fields, or says why there is none that can be stored.
@@ -87,7 +89,7 @@ fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
         return Err(format!("invalid labels for series, labels {}, duplicated label {name}", shown(&pairs)));
     }
     let has = |label: &str| pairs.iter().any(|(name, value)| *name == label.as_bytes() && !value.is_empty());
-    let is_of_pair = has(REPLICA) && has(PAIR);
+    let is_of_pair = has(REPLICA) && has(CLUSTER);
     let mut texts = Vec::with_capacity(pairs.len());
     for (name, value) in pairs.iter().filter(|(name, _)| !is_of_pair || *name != REPLICA.as_bytes()) {
         let Ok(name) = std::str::from_utf8(name) else {
@@ -130,11 +132,11 @@ pub(super) fn exemplar_labels(pairs: Vec<Pair<'_>>) -> Option<LabelSet> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::super::histogram::tests::bytes;
     use super::*;
 
-    fn series(pairs: &[(&str, &str)]) -> SeriesLabels {
+    pub(crate) fn series(pairs: &[(&str, &str)]) -> SeriesLabels {
         let label = |(name, value): &(&str, &str)| {
             bytes(1, &[bytes(1, name.as_bytes()), bytes(2, value.as_bytes())].concat())
         };
@@ -144,12 +146,10 @@ mod tests {
     #[test]
     fn the_replica_of_a_pair_is_no_label() {
         let of_pair = series(&[("__name__", "up"), ("__replica__", "a"), ("cluster", "x")]);
-        assert_eq!(replica_of(&of_pair), Some(("x".to_owned(), "a".to_owned())));
         assert_eq!(of_pair.decode(), Ok(LabelSet::from_pairs([("__name__", "up"), ("cluster", "x")])));
         // One of the labels alone means nothing.
         for alone in [("__replica__", "a"), ("cluster", "x")] {
             let series = series(&[("__name__", "up"), alone]);
-            assert_eq!(replica_of(&series), None);
             assert_eq!(series.decode(), Ok(LabelSet::from_pairs([("__name__", "up"), alone])));
         }
     }

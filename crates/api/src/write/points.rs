@@ -29,6 +29,11 @@ impl Points {
         self.samples.is_empty() && self.histograms.is_empty() && self.exemplars.is_empty()
     }
 
+    /// Returns the number of samples and histograms.
+    pub(super) fn sample_count(&self) -> usize {
+        self.samples.len() + self.histograms.len()
+    }
+
     /// Adds a sample, the message `Sample`.
     pub(super) fn push_sample(&mut self, bytes: &[u8], room: &mut Room) -> Result<(), WriteError> {
         let mut fields = MessageFields::new("a sample", bytes);

@@ -268,7 +268,8 @@ mod tests {
         let decoded = decode_bytes(&bytes).unwrap();
         let reason = "histogram has an invalid schema, which must be between -4 and 8 for exponential buckets, or -53 for \
                       custom buckets, got schema 10 (2 histograms refused)";
-        assert_eq!(decoded.invalid.as_deref(), Some(reason));
+        let invalid = decoded.invalid.unwrap();
+        assert_eq!((invalid.samples, invalid.example.as_str()), (2, reason));
         assert_eq!(decoded.request.series[0].histograms.len(), 1);
     }
 

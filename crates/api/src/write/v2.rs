@@ -134,7 +134,7 @@ impl<'a> SeriesReader<'a> {
         let pairs = match self.pairs(&references) {
             Ok(pairs) => pairs,
             Err(reason) => {
-                self.invalid.series(reason);
+                self.invalid.series(reason, points.sample_count());
                 return Ok(None);
             }
         };
@@ -395,7 +395,8 @@ mod tests {
         ] {
             let bad = series(&[bytes(1, references), sample(7, 1.0)]);
             let decoded = decode_request(&[symbols(), bad, good.clone()].concat()).unwrap();
-            assert_eq!(decoded.invalid.as_deref(), Some(reason));
+            let invalid = decoded.invalid.unwrap();
+            assert_eq!((invalid.samples, invalid.example.as_str()), (1, reason));
             assert_eq!(decoded.request.series.len(), 1);
         }
     }

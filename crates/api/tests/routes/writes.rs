@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use api::{HaPairs, Intake, OtlpReceiver, Protocol, PushObserver, Pushed, PushedGroups};
+use api::{HaPair, HaPairs, Intake, OtlpReceiver, Protocol, PushObserver, Pushed, PushedGroups};
 use async_trait::async_trait;
 use axum::body::Body;
 use http::{Request, header};
@@ -27,12 +27,15 @@ impl PushObserver for Silent {
     fn pushed(&self, _: Protocol, _: &Pushed) {}
 }
 
-/// Elects the replica `a` of every pair.
+/// Elects the replica `a` of every pair, and has no room for the cluster `surplus`.
 struct OnlyA;
 
 #[async_trait]
 impl HaPairs for OnlyA {
-    async fn hear(&self, _: &str, _: &str) -> Result<String, StorageError> {
+    async fn hear(&self, pair: HaPair<'_>, _: &str) -> Result<String, StorageError> {
+        if pair.cluster == "surplus" {
+            return Err(StorageError::new(ErrorKind::Invalid, "too many pairs"));
+        }
         Ok("a".to_owned())
     }
 }
@@ -291,6 +294,25 @@ async fn one_replica_of_a_pair_is_listened_to() {
 }
 
 #[tokio::test]
+async fn a_pair_without_room_loses_only_its_own_series() {
+    let field = |bytes: &[u8]| [&[0x0a, bytes.len() as u8], bytes].concat();
+    let label = |name: &str, value: &str| {
+        field(&[field(name.as_bytes()), vec![0x12, value.len() as u8], value.into()].concat())
+    };
+    let series = |cluster: &str| {
+        let labels = [label("__name__", "up"), label("__replica__", "a"), label("cluster", cluster)];
+        field(&[labels.concat(), b"\x12\x02\x10\x07".to_vec()].concat())
+    };
+    let body = snap::raw::Encoder::new().compress_vec(&[series("surplus"), series("x")].concat()).unwrap();
+    let kept = Arc::<Kept>::default();
+    let (status, _, text) = post(&kept, &[], body).await;
+    assert_eq!((status, text.as_str()), (400, "HA pair \"surplus\" is refused: too many pairs\n"));
+    let stored = kept.requests.lock().expect("no panic").remove(0).series;
+    let stored: Vec<String> = stored.iter().map(|one| one.labels.decode().unwrap().to_string()).collect();
+    assert_eq!(stored, ["up{cluster=\"x\"}"]);
+}
+
+#[tokio::test]
 async fn metrics_of_opentelemetry_come_as_json_too() {
     let body = |temporality: u8| {
         format!(
@@ -314,7 +336,10 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
         (expected, &[(TimestampMs(7), 3.0)][..], &[(TimestampMs(7), TimestampMs(2))][..])
     );
     let (status, _, text) = ask(router.clone(), "POST", path, json, body(1).into()).await;
-    let reason = r#"invalid temporality and type combination for metric \"orders\""#;
+    let reason = concat!(
+        r#"invalid temporality and type combination for metric \"orders\" of job \"shop\": deltas are not stored; "#,
+        "set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative, or use a collector's deltatocumulative processor"
+    );
     assert_eq!(status, 200);
     assert_eq!(
         text,
