@@ -5,6 +5,7 @@
 
 mod harness;
 
+mod alarms;
 mod alert_outages;
 mod alert_storm;
 mod alert_timelines;
@@ -35,6 +36,7 @@ mod gateways;
 mod grafana;
 mod histograms;
 mod hostile;
+mod hung_bucket;
 mod import;
 mod limits;
 mod moving;
@@ -49,6 +51,7 @@ mod real_programs;
 mod refused_pushes;
 mod request_memory;
 mod reused_results;
+mod rule_scope;
 mod rules;
 mod s3;
 mod same_alerts;

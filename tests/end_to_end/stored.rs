@@ -40,11 +40,18 @@ const QUERIES: [&str; 5] = [
 const DATA: &str = "data.tar.zst";
 const ANSWERS: &str = "answers.json";
 
-fn stored() -> PathBuf {
+pub(crate) fn stored() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/stored")
 }
 
-async fn start(release: BinaryRelease<'_>, dir: &Path, more: &str) -> NornProcess {
+/// Puts the directory `data` that a release stored into `dir`.
+pub(crate) fn unpack(release: &Path, dir: &Path) {
+    let packed = File::open(release.join(DATA)).expect("each release has a directory");
+    let unpacked = zstd::Decoder::new(packed).expect("it is compressed");
+    tar::Archive::new(unpacked).unpack(dir).expect("it is an archive");
+}
+
+pub(crate) async fn start(release: BinaryRelease<'_>, dir: &Path, more: &str) -> NornProcess {
     let config = format!("global: {{external_labels: {{cluster: stored}}}}\n{more}");
     fs::write(dir.join("still.yml"), config).expect("a file");
     let address = format!("127.0.0.1:{}", free_ports(1));
@@ -77,9 +84,7 @@ async fn what_every_release_stored_opens_whole() {
     assert!(!releases.is_empty(), "at least one release stored something");
     for release in releases {
         let dir = tempfile::tempdir().expect("a directory");
-        let packed = File::open(release.join(DATA)).expect("each release has a directory");
-        let unpacked = zstd::Decoder::new(packed).expect("it is compressed");
-        tar::Archive::new(unpacked).unpack(dir.path()).expect("it is an archive");
+        unpack(&release, dir.path());
         let answers = fs::read(release.join(ANSWERS)).expect("each release has answers");
         let answers: Value = serde_json::from_slice(&answers).expect("JSON");
         let norn = start(BinaryRelease::Today, dir.path(), "").await;

@@ -116,6 +116,7 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         for name in ["Before", "Parted"] {
             assert_eq!(about(&inbox, name).len(), 1, "{name} is told once");
         }
-        assert_eq!(about(&inbox, OUTAGE).len(), 2);
+        let firing = about(&inbox, OUTAGE).into_iter().filter(|message| message["status"] == "firing");
+        assert_eq!(firing.count(), 2, "neither process knows whether the other is left");
     });
 }

@@ -1,4 +1,4 @@
-# The one list of Norn's alerts, as a Prometheus rule file. Each has a page in docs/runbooks. A test asks a running cluster for every
+# Norn's alerts besides the built-in alarms, as a Prometheus rule file. Each has a page in docs/runbooks. A test asks a running cluster for every
 # metric that is named here.
 groups:
   - name: norn
@@ -30,13 +30,11 @@ groups:
         annotations:
           summary: "{{ $value }} groups have two replicas in one zone: its loss stops their writes"
       - alert: NornNoBlockPublished
-        expr: |
-          sum by (namespace) (increase(norn_ingester_blocks_published_total[3h])) == 0
-            and sum by (namespace) (norn_ingester_shard_series offset 4h) > 0
+        expr: max by (namespace) (norn_alarm_causes{alarm="NornNoBlockPublished"}) > 0
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "No block has reached the bucket for 3 hours; the disks of the ingesters fill"
+          summary: "Blocks do not reach the bucket; the disks of the ingesters fill"
       - alert: NornBlockUploadsFail
         expr: sum by (namespace, pod) (increase(norn_ingester_block_cut_failures_total[15m])) > 5
         for: 15m

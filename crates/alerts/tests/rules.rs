@@ -7,7 +7,7 @@ use alerts::{
     AlertAnnotations, AlertBookState, AlertNotice, AlertState, AlertTimes, BookCommand, FoundAlert,
     GroupRight, RuleError, RuleId, RuleMemory, RuleTerms,
 };
-use model::{Epoch, LabelSet, TimestampMs};
+use model::{Epoch, LabelSet, TimeRange, TimestampMs};
 use proptest::prelude::*;
 
 const MINUTE: i64 = 60_000;
@@ -104,9 +104,36 @@ fn after_too_long_an_outage_who_was_pending_is_new() {
 }
 
 #[test]
-fn an_unanswered_query_is_made_up_for_as_long_as_an_outage_may_be() {
+fn unavailable_data_resolves_nothing_during_or_after_an_outage() {
     let told = states(&format!("x{}", "e".repeat(70)), terms(0, 0));
-    assert_eq!(told, format!("F{}{}", "F".repeat(60), "f".repeat(10)));
+    assert_eq!(told, "F".repeat(71));
+    assert_eq!(states("xee______", terms(0, 0)), "FFFFFFFFR", "the lookback refills");
+    let hourly = RuleTerms { ranges_ms: vec![60 * MINUTE], ..terms(0, 0) };
+    let told = states(&format!("x{}{}", "e".repeat(10), "_".repeat(62)), hourly);
+    assert_eq!(told, format!("{}R", "F".repeat(72)), "a rate is too low until the gap has left its range");
+}
+
+#[test]
+fn a_short_gap_between_two_evaluations_counts_once() {
+    let terms = RuleTerms { ranges_ms: vec![MINUTE], ..terms(0, 0) };
+    let mut memory = RuleMemory::default();
+    memory.evaluate(vec![found("a", 1.0)], TimestampMs(0), &terms, &TIMES).expect("one series");
+    let mut fires_at = |minute: i64| {
+        memory.note_gap(TimeRange::from_ms(20_000, 40_000));
+        memory.evaluate(Vec::new(), TimestampMs(minute * MINUTE), &terms, &TIMES).expect("no series");
+        memory.active().count() == 1
+    };
+    assert_eq!([fires_at(1), fires_at(2), fires_at(3)], [true, true, false]);
+}
+
+#[test]
+fn the_lifetime_of_a_heartbeat_follows_the_times_in_its_stored_form() {
+    let terms = RuleTerms { lifetime_ms: Some(60), ..terms(0, 0) };
+    let mut memory = RuleMemory::default();
+    let alert = FoundAlert { annotations: Default::default(), ..found("a", 0.0) };
+    memory.evaluate(vec![alert], TimestampMs(1), &terms, &TIMES).expect("one series");
+    let change = memory.changes(RuleId::new("A", [], 0)).expect("it is new");
+    assert_eq!(*change.put[0].1, [9, 2, 2, 120, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
 }
 
 #[test]

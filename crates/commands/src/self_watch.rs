@@ -115,9 +115,13 @@ fn late_notifications(metrics: &str) -> Option<String> {
 
 fn full_disk(dir: &Path) -> Option<String> {
     let disk = rustix::fs::statvfs(dir).ok()?;
-    let (free, size) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+    lack_of_space(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
+        .map(|text| format!("{} {text}", dir.display()))
+}
+
+fn lack_of_space(free: u64, size: u64) -> Option<String> {
     (free < (size / FREE_SHARE_MIN).min(FREE_BYTES_MIN))
-        .then(|| format!("{} has {} of {} MiB free", dir.display(), free >> 20, size >> 20))
+        .then(|| format!("has {} of {} MiB free", free >> 20, size >> 20))
 }
 
 #[cfg(test)]
@@ -136,6 +140,13 @@ mod tests {
             losses.update(&metrics).is_some()
         };
         totals.iter().enumerate().filter(check).map(|(index, _)| index).collect()
+    }
+
+    #[test]
+    fn a_disk_is_almost_full_below_a_tenth_unless_that_is_plenty() {
+        assert_eq!(lack_of_space(9 << 20, 100 << 20).as_deref(), Some("has 9 of 100 MiB free"));
+        assert_eq!(lack_of_space(10 << 20, 100 << 20), None);
+        assert_eq!(lack_of_space(50 << 30, 1000 << 30), None);
     }
 
     #[test]

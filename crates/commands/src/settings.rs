@@ -108,7 +108,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) lifecycle_api: bool,
     /// The file with the jobs.
     pub(crate) scrape_file: Option<PathBuf>,
-    /// The file with the section `norn`, if that is a separate file; its series limits are reloaded too.
+    /// The file with the section `norn`, if that is a separate file; its series limits and the scope of rules are reloaded too.
     pub(crate) node_file: Option<PathBuf>,
     /// File in which `norn cluster` notes its jobs; see [`launcher_jobs`].
     pub(crate) launcher_jobs: Option<PathBuf>,
@@ -273,7 +273,8 @@ fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
     let mut config = read(&flags.config_file)?;
     if let Some(file) = &flags.prometheus_file {
         let norn = std::mem::replace(&mut config, read(file)?).norn;
-        let limits = std::mem::replace(&mut config.norn, norn).limits;
+        let NornConfig { limits, rules, .. } = std::mem::replace(&mut config.norn, norn);
+        config.norn.rules = rules.or(config.norn.rules);
         config.norn.limits = limits.or(config.norn.limits);
     }
     launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;

@@ -59,14 +59,6 @@ impl ExternalLabels {
         labels.with_defaults(&self.set)
     }
 
-    /// Returns labels without those that [`ExternalLabels::attach`] would add with the same value.
-    pub fn detach(&self, labels: &LabelSet) -> LabelSet {
-        if self.is_empty() {
-            return labels.clone();
-        }
-        labels.filtered(|name| self.get(name).is_none_or(|value| value != labels.get(name)))
-    }
-
     /// Rewrites a selector for the stored labels.
     ///
     /// The result matches every series that the selector matches once labels are attached. It may match more only among
@@ -142,10 +134,6 @@ mod tests {
         };
         assert_eq!(attach(&[("__name__", "up"), ("z", "1")]), r#"up{cluster="a.b", z="1"}"#);
         assert_eq!(attach(&[("__name__", "up"), ("cluster", "own")]), r#"up{cluster="own"}"#);
-        for labels in [[("__name__", "up"), ("z", "1")], [("__name__", "up"), ("cluster", "own")]] {
-            let labels = LabelSet::from_pairs(labels);
-            assert_eq!(external().detach(&external().attach(&labels)), labels);
-        }
     }
 
     #[test]

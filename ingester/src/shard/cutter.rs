@@ -92,6 +92,10 @@ impl WindowCutter {
                 continue;
             }
             let frozen = *sealed.borrow_and_update();
+            if frozen.is_some() && pause == RETRY_PAUSE_MIN {
+                // An upload that hangs fails only after minutes, and those count.
+                check.report(Some(format!("shard {}: a block is being published", self.replica.shard)));
+            }
             let step = match frozen {
                 Some(window) => self.finish(window, &shutdown).await,
                 None => self.maybe_cut(&mut quiet).await,

@@ -138,7 +138,7 @@ pub(crate) struct QueryFlags {
     /// Memory for results of range queries, whose steps are used again while no sample behind them has changed; 0 for none
     #[arg(long = "query.result-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
     pub(crate) result_cache_bytes_max: u64,
-    /// Maximum number of queries executed concurrently
+    /// Maximum number of queries executed concurrently; as many again may read blocks or other clusters, and rules have their own
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
     /// Maximum number of queries that wait for their turn, up to their timeout

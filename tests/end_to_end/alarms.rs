@@ -1,0 +1,259 @@
+//! When alerting itself fails, a person is told, Watchdog stops, and no alert resolves. These tests mostly wait: the alarms have
+//! their real delays.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+use tests::s3::MemS3;
+
+use crate::harness::{
+    ApiClient, BinaryRelease, InboxAnswers, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget,
+    WebhookInbox, free_ports, now_ms, series, time_ms, until,
+};
+
+const RULES: &str = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Errors, expr: 'rate(asked_total[30s]) > 0.3'}]}]";
+/// Alerts are valid for four times as long.
+const RESEND_DELAY: &str = "--rules.alert.resend-delay=10s";
+
+/// Both ways to a person: what rulers send to another Alertmanager, and a webhook of the built-in one.
+struct Receivers {
+    external: WebhookInbox,
+    built_in: WebhookInbox,
+}
+
+impl Receivers {
+    async fn start() -> Self {
+        Self { external: WebhookInbox::start().await, built_in: WebhookInbox::start().await }
+    }
+
+    /// Writes the files, and returns the flags that name them.
+    fn configure(&self, dir: &Path, rules: &str, more: &str, other_webhook: &str) -> Vec<String> {
+        let config = format!(
+            "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\nrule_files: [rules.yml]\n\
+             alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{}']}}]}}]}}\n{more}",
+            self.external.address
+        );
+        let alertmanager = format!(
+            "route: {{receiver: hook, group_by: [alertname], group_wait: 1s, group_interval: 1s}}\n\
+             receivers: [{{name: hook, webhook_configs: [{{url: 'http://{}'}}{other_webhook}]}}]\n",
+            self.built_in.address
+        );
+        for (name, text) in
+            [("prometheus.yml", config.as_str()), ("rules.yml", rules), ("alertmanager.yml", &alertmanager)]
+        {
+            fs::write(dir.join(name), text).expect("a file");
+        }
+        let flag = |flag: &str, name: &str| format!("{flag}={}", dir.join(name).display());
+        vec![
+            flag("--config.file", "prometheus.yml"),
+            flag("--alertmanager.config-file", "alertmanager.yml"),
+            RESEND_DELAY.to_owned(),
+        ]
+    }
+
+    /// Returns what the other Alertmanager got about an alert, with the time of arrival.
+    fn sent(&self, name: &str) -> Vec<(i64, Value)> {
+        self.external.alerts().into_iter().filter(|(_, alert)| alert["labels"]["alertname"] == name).collect()
+    }
+
+    /// Returns the alert in each of the webhook's messages about it.
+    fn notified(&self, name: &str, status: &str) -> Vec<Value> {
+        let alerts = self.built_in.got().into_iter().map(|got| got.body["alerts"][0].clone());
+        alerts.filter(|alert| alert["labels"]["alertname"] == name && alert["status"] == status).collect()
+    }
+
+    async fn until_notified(&self, name: &str, status: &str) -> Value {
+        until(&format!("{name} to be {status}"), async || {
+            self.notified(name, status).pop().ok_or("no message".to_owned())
+        })
+        .await
+    }
+
+    /// Waits until an alert has come by both ways, and returns it as each has it.
+    async fn until_told(&self, name: &str) -> [Value; 2] {
+        let notified = self.until_notified(name, "firing").await;
+        let (_, sent) =
+            until(&format!("{name} to be sent"), async || self.sent(name).pop().ok_or("not yet".to_owned()))
+                .await;
+        for alert in [&notified, &sent] {
+            assert_eq!(alert["labels"]["cluster"], "eu", "{alert}");
+        }
+        [notified, sent]
+    }
+
+    /// Returns whether the other Alertmanager has had an alert as firing from its first arrival until now.
+    fn has_fired_throughout(&self, name: &str) -> bool {
+        let mut ends_ms = None;
+        for (at_ms, alert) in self.sent(name) {
+            if ends_ms.is_some_and(|ends_ms| ends_ms < at_ms) || time_ms(&alert["endsAt"]) <= at_ms {
+                return false;
+            }
+            ends_ms = ends_ms.max(Some(time_ms(&alert["endsAt"])));
+        }
+        ends_ms > Some(now_ms())
+    }
+
+    fn assert_errors_fire(&self) {
+        assert!(self.has_fired_throughout("Errors"), "{:?}", self.sent("Errors"));
+        assert_eq!(self.notified("Errors", "resolved"), [Value::Null; 0]);
+    }
+
+    fn assert_watchdog_has_ended(&self) {
+        let sent = self.sent("Watchdog");
+        assert!(sent.iter().all(|(_, alert)| time_ms(&alert["endsAt"]) < now_ms()), "{sent:?}");
+    }
+}
+
+/// Starts a cluster in which `Errors` and `Watchdog` fire. The target must be kept.
+async fn start(dir: &Path, receivers: &Receivers) -> (LocalCluster, ScrapeTarget, Vec<String>) {
+    let target = ScrapeTarget::start("").await;
+    let jobs = format!(
+        "scrape_configs: [{{job_name: app, static_configs: [{{targets: ['{}']}}]}}]\n",
+        target.address
+    );
+    let flags = receivers.configure(dir, RULES, &jobs, "");
+    let cluster = LocalCluster::start(dir, &flags).await;
+    receivers.until_told("Errors").await;
+    receivers.until_told("Watchdog").await;
+    (cluster, target, flags)
+}
+
+/// Returns the name of the process whose gauge is 1.
+async fn the_one<'a>(processes: &[(&'a str, String)], gauge: &str) -> &'a str {
+    until(gauge, async || {
+        for (name, address) in processes {
+            if ApiClient::new(address).get("/metrics").await?.1.contains(&format!("\n{gauge} 1\n")) {
+                return Ok(*name);
+            }
+        }
+        Err("none has it".to_owned())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let (mut cluster, _target, flags) = start(dir.path(), &receivers).await;
+    let other_ruler = cluster.add_with("other-ruler", "ruler", BinaryRelease::Today, &flags[2..]).await;
+    let other_notifier = cluster.add_with("other", "alertmanager", BinaryRelease::Today, &flags[1..2]).await;
+    let joined_ms = now_ms();
+    until("the group to settle at one ruler", async || {
+        let is_sent_twice =
+            receivers.sent("Errors").iter().filter(|(at_ms, _)| *at_ms > joined_ms).count() >= 2;
+        if is_sent_twice { Ok(()) } else { Err("not yet".to_owned()) }
+    })
+    .await;
+    let rulers = [("ruler", cluster.node("ruler").http.clone()), ("other-ruler", other_ruler)];
+    let notifiers = [("alertmanager", cluster.node("alertmanager").http.clone()), ("other", other_notifier)];
+    let ruler = the_one(&rulers, "norn_ruler_groups_held").await;
+    let notifier = the_one(&notifiers, "norn_alertmanager_notifies").await;
+    for name in ["ingester-0", "ingester-1", ruler, notifier] {
+        cluster.kill(name).await;
+    }
+
+    for alarm in receivers.until_told("NornControlGroupUnavailable").await {
+        let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
+        let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
+        assert!(page.starts_with("# NornControlGroupUnavailable\n"), "{runbook}: {page}");
+    }
+    receivers.assert_errors_fire();
+    receivers.assert_watchdog_has_ended();
+
+    cluster.begin_again("ingester-0");
+    cluster.start_again("ingester-1").await;
+    receivers.until_notified("NornControlGroupUnavailable", "resolved").await;
+    let api = cluster.api();
+    // Until then the rule has found nothing for many evaluations.
+    until("the rate to be back", async || {
+        match api.instant("rate(asked_total[30s]) > 0.5", None).await?.len() {
+            1 => Ok(()),
+            _ => Err("not yet".to_owned()),
+        }
+    })
+    .await;
+    receivers.assert_errors_fire();
+    let (at_ms, alarm) = receivers.sent("NornControlGroupUnavailable").pop().expect("it was sent");
+    assert!(time_ms(&alarm["endsAt"]) <= at_ms, "the ruler has sent the end: {alarm}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_querier_watchdog_stops_and_other_alerts_stay() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
+    cluster.kill("querier").await;
+    for alarm in receivers.until_told("NornRulesNotEvaluated").await {
+        assert!(alarm["annotations"]["description"].to_string().contains("no querier is live"), "{alarm}");
+    }
+    receivers.until_notified("Watchdog", "resolved").await;
+    receivers.assert_watchdog_has_ended();
+    receivers.assert_errors_fire();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_ruler_the_notifier_says_so_and_watchdog_stops() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
+    cluster.kill("ruler").await;
+    receivers.until_notified("Watchdog", "resolved").await;
+    let alarm = receivers.until_notified("NornRulesNotEvaluated", "firing").await;
+    assert!(alarm["annotations"]["description"].to_string().contains("no ruler is running"), "{alarm}");
+    assert_eq!(receivers.notified("Errors", "resolved"), [Value::Null; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_scrapers_a_person_is_told_and_an_empty_rate_resolves_nothing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
+    for name in ["scraper-0", "scraper-1"] {
+        cluster.kill(name).await;
+    }
+    receivers.until_told("NornTargetsNotScraped").await;
+    receivers.assert_errors_fire();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn norn_watches_itself_without_rules_for_that_and_without_its_bucket() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let broken = WebhookInbox::start().await;
+    broken.answer(InboxAnswers::Fails);
+    let s3 = MemS3::start().expect("a free port");
+    fs::write(dir.path().join("s3.yml"), s3.thanos_yaml("norn")).expect("a file");
+    let rules = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Wrong, expr: 'label_replace(vector(1), \"a\", \"\", \"\", \"(\")'}]}]";
+    let away = format!(
+        "norn: {{global: {{clusters: [{{name: us, addresses: ['127.0.0.1:{}']}}]}}}}\n",
+        free_ports(1)
+    );
+    let mut flags =
+        receivers.configure(dir.path(), rules, &away, &format!(", {{url: 'http://{}'}}", broken.address));
+    flags.extend(["--storage.block-duration=10s", "--objstore.config-file=s3.yml"].map(str::to_owned));
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    s3.faults().slow_down();
+    let future = (0..2000).map(|step| (now_ms() + 86_400_000 + step * 1000, 1.0)).collect();
+    RemoteWriter::new(&norn.address)
+        .write(&[series("early", &[], future)])
+        .await
+        .expect_err("they are too new");
+
+    for (name, cause) in [
+        ("NornSamplesDropped", "too_new"),
+        ("NornRulesFailing", "Wrong"),
+        ("NornNotificationsFailing", "webhook"),
+        ("NornClusterUnreachable", "us"),
+        ("NornNoBlockPublished", "SlowDown"),
+    ] {
+        for alarm in receivers.until_told(name).await {
+            assert!(alarm["annotations"]["description"].to_string().contains(cause), "{alarm}");
+        }
+    }
+    let (_, metrics) = norn.api().get("/metrics").await.expect("it answers");
+    assert!(metrics.contains("\nnorn_alarm_causes{alarm=\"NornRulesFailing\"} 1\n"), "{metrics}");
+    assert!(receivers.has_fired_throughout("Watchdog"), "rules are evaluated");
+}

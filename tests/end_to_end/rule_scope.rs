@@ -1,0 +1,144 @@
+//! Which clusters rules read: their own, unless a setting or a matcher says otherwise, or the cluster is older than that default.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::clusters::start_cluster;
+use crate::harness::{
+    ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
+};
+use crate::stored;
+
+const RULES: &str = r#"
+groups:
+  - name: own
+    rules:
+      - {record: "own:cores", expr: "sum(cores)"}
+      - {record: "mixin:cores", expr: 'sum(cores{cluster!=""})'}
+      - {alert: Down, expr: "up == 0", labels: {team: "ops-{{ $labels.cluster }}"}}
+  - name: named
+    rules: [{record: "named:cores", expr: 'sum(cores{cluster=~"eu|us"})'}]
+  - name: only own
+    scope: own
+    rules: [{record: "forced:cores", expr: 'sum(cores{cluster=~"eu|us"})'}]
+  - name: all
+    scope: all
+    rules: [{record: "all:cores", expr: "sum(cores)"}]
+  - name: what is there
+    scope: all
+    partial_response_strategy: warn
+    rules: [{record: "partial:cores", expr: "sum(cores)"}]
+"#;
+
+async fn write(norn: &NornProcess, name: &str, at_ms: i64, value: f64) {
+    let written = [series(name, &[], vec![(at_ms, value)])];
+    until("an acknowledgement", async || RemoteWriter::new(&norn.address).write(&written).await).await;
+}
+
+async fn recorded(api: &ApiClient, name: &str, expected: f64) {
+    until(&format!("{name} to be {expected}"), async || match api.instant(name, None).await?.as_slice() {
+        [(_, value)] if *value == expected => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+}
+
+/// Starts the cluster `eu` with rules and a section `norn.global`.
+async fn start_eu(dir: &Path, rules: &str, global: &str) -> NornProcess {
+    fs::write(dir.join("rules.yml"), rules).expect("a file");
+    let config = format!(
+        "global: {{evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\nrule_files: [rules.yml]\nnorn: {{global: {global}}}\n"
+    );
+    fs::write(dir.join("norn.yml"), config).expect("a file");
+    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml"]).await
+}
+
+#[tokio::test]
+async fn rules_read_their_own_cluster_unless_they_ask_for_more() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut us, far) = start_cluster(dir.path(), "us", "").await;
+    write(&us, "cores", now_ms(), 100.0).await;
+    write(&us, "up", now_ms(), 0.0).await;
+    let eu =
+        start_eu(dir.path(), RULES, &format!("{{clusters: [{{name: us, addresses: ['{far}']}}]}}")).await;
+    let api = eu.api();
+    write(&eu, "cores", now_ms(), 10.0).await;
+    for (name, cores) in [
+        ("all", 110.0),
+        ("partial", 110.0),
+        ("named", 110.0),
+        ("forced", 10.0),
+        ("own", 10.0),
+        ("mixin", 10.0),
+    ] {
+        recorded(&api, &format!("{name}:cores"), cores).await;
+    }
+    let own = api.json("/api/v1/rules?clusters=eu").await.expect("eu is the name of this cluster");
+    assert_eq!(own["warnings"], Value::Null);
+    assert!(!own.to_string().contains("firing"), "us's target is not eu's alert: {own}");
+
+    us.kill();
+    write(&eu, "up", now_ms(), 0.0).await;
+    recorded(&api, r#"ALERTS{alertstate="firing", team="ops-eu", cluster="eu"}"#, 1.0).await;
+    recorded(&api, r#"partial:cores{cluster="eu"}"#, 10.0).await;
+    until("the rules that need us to fail", async || {
+        let rules = api.data("/api/v1/rules", &[("clusters", "eu")]).await?;
+        let groups = rules["groups"].as_array().ok_or("no groups")?;
+        let failing = groups.iter().filter(|group| group["rules"][0]["health"] == "err");
+        let failing: Vec<&Value> = failing.map(|group| &group["name"]).collect();
+        if failing == ["all", "named"] { Ok(()) } else { Err(rules.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_own_past_in_thanos_counts_as_own() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (past, past_address) = start_cluster(dir.path(), "eu", "").await;
+    let (us, us_address) = start_cluster(dir.path(), "us", "").await;
+    let now = now_ms();
+    write(&past, "jobs", now - 600_000, 1.0).await;
+    write(&us, "jobs", now - 600_000, 100.0).await;
+    let since = jiff::Timestamp::from_millisecond(now - 300_000).expect("a time");
+    let global = format!(
+        "{{since: '{since}', thanos: [{{name: old, addresses: ['{past_address}', '{us_address}']}}]}}"
+    );
+    let rules = "groups: [{name: g, rules: [{record: 'own:jobs', expr: 'sum(sum_over_time(jobs[1h]))'}]}]";
+    let eu = start_eu(dir.path(), rules, &global).await;
+    write(&eu, "jobs", now, 10.0).await;
+    recorded(&eu.api(), "sum(sum_over_time(jobs[1h]))", 111.0).await;
+    recorded(&eu.api(), "own:jobs", 11.0).await;
+}
+
+#[tokio::test]
+async fn an_upgraded_cluster_keeps_global_rules_and_says_so_until_the_scope_is_set() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (us, far) = start_cluster(dir.path(), "us", "").await;
+    write(&us, "cores", now_ms(), 100.0).await;
+    stored::unpack(&stored::stored().join("0.2.0-level-3"), dir.path());
+    let rules = "groups: [{name: g, interval: 1s, rules: [{record: 'all:cores', expr: 'sum(cores)'}]}]";
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    let config = |more: &str| {
+        format!(
+            "rule_files: [rules.yml]\nnorn: {{global: {{clusters: [{{name: us, addresses: ['{far}']}}]}}{more}}}\n"
+        )
+    };
+    let norn = stored::start(BinaryRelease::Today, dir.path(), &config("")).await;
+    let api = norn.api();
+    write(&norn, "cores", now_ms(), 10.0).await;
+    recorded(&api, "all:cores", 110.0).await;
+    let warnings = async || api.json("/api/v1/rules").await.expect("it answers")["warnings"].to_string();
+    assert!(warnings().await.contains("set norn.rules.scope"), "{}", warnings().await);
+    assert!(norn.log_text().contains("set norn.rules.scope"));
+
+    let file = dir.path().join("still.yml");
+    let text = fs::read_to_string(&file)
+        .expect("it is there")
+        .replace(&config(""), &config(", rules: {scope: own}"));
+    fs::write(file, text).expect("a file");
+    norn.signal("HUP");
+    recorded(&api, "all:cores", 10.0).await;
+    assert_eq!(warnings().await, "null");
+}
