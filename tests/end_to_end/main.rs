@@ -12,6 +12,7 @@ mod alertmanager_kills;
 mod alertmanagers;
 mod alerts;
 mod append_rules;
+mod aws;
 mod bad_input;
 mod beside_alertmanager;
 mod blocks;

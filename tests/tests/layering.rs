@@ -123,7 +123,7 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "discovery"],
+        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "http_client"],
         roles: false,
     },
     DependencyOwner {

@@ -81,6 +81,7 @@ fn build_one(
     raw.report(place, faults);
     let validation = global.name_validation;
     let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
     let discoveries = discovery::build_all(raw.take_discoveries(), place, sources, faults);
     faults.convert_given(&place.key("api_version"), raw.api_version.as_ref(), api_version);
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), |text| {

@@ -12,7 +12,7 @@ mod list;
 
 pub use self::consul::ConsulDiscovery;
 pub use self::dns::{DnsDiscovery, DnsRecordType};
-pub use self::ec2::{Ec2Discovery, Ec2Filter, Ec2Role};
+pub use self::ec2::{Ec2Discovery, Ec2Filter};
 pub use self::file::FileDiscovery;
 pub use self::http::HttpDiscovery;
 pub(crate) use self::kubernetes::server as kubernetes_server;

@@ -2,6 +2,7 @@
 
 mod oauth2;
 mod proxy;
+pub(crate) mod sigv4;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use model::labels::quote;
 
 pub use self::oauth2::{OauthConfig, SignatureAlgorithm, SignedAssertion};
 pub use self::proxy::ProxyConfig;
+pub use self::sigv4::{AwsRole, Sigv4Config};
 pub(crate) use self::tls::build as tls_client;
 pub use self::tls::{TlsClient, TlsVersion};
 use crate::ValueSources;
@@ -81,6 +83,8 @@ pub enum HttpAuthentication {
     Oauth2(Box<OauthConfig>),
     /// `token=` and the token, which Marathon alone understands.
     Token(SecretSource),
+    /// A signature of each request, for AWS.
+    Sigv4(Box<Sigv4Config>),
 }
 
 /// Settings for HTTP requests (Prometheus's `http_config`).
@@ -127,7 +131,7 @@ impl HttpClient {
                 let signing_key = oauth2.assertion.iter().map(|assertion| &assertion.signing_key);
                 signing_key.chain([&oauth2.client_secret]).collect()
             }
-            None => Vec::new(),
+            Some(HttpAuthentication::Sigv4(_)) | None => Vec::new(),
         };
         let identity = self.tls.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
         let headers = self.headers.iter().flat_map(|(_, values)| values);

@@ -31,7 +31,9 @@ pub(crate) use alertmanager::{
     TimesOfDay,
 };
 pub(crate) use discovery::{ConsulSd, DnsSd, Ec2Sd, FileSd, HttpSd, KubernetesSd, RawDiscoveries, Selector};
-pub(crate) use http_client::{Authorization, BasicAuth, HttpClient, HttpHeader, Oauth2, RawProxy, TlsConfig};
+pub(crate) use http_client::{
+    Authorization, BasicAuth, HttpClient, HttpHeader, Oauth2, RawProxy, Sigv4, TlsConfig,
+};
 pub(crate) use lists::{
     AzureSd, DigitalOceanSd, DockerSd, DockerSwarmSd, EurekaSd, Filter, GceSd, HetznerSd, KumaSd, LinodeSd,
     MarathonSd, NomadSd, OpenStackSd,

@@ -131,6 +131,7 @@ fn build(
 ) -> Option<RemoteWrite> {
     raw.report(place, faults);
     let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
     let url = raw.url.take().filter(|url| !url.value.is_empty());
     if url.is_none() {
         faults.add(&place.key("url"), "url for remote_write is empty");

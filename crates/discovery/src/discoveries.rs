@@ -114,7 +114,7 @@ fn place_of(discovery: &DiscoveryConfig) -> String {
         },
         DiscoveryConfig::Consul(services) => services.server.address.clone(),
         DiscoveryConfig::Ec2(instances) => {
-            instances.region.clone().unwrap_or_else(|| "own region".to_owned())
+            instances.sigv4.region.clone().unwrap_or_else(|| "own region".to_owned())
         }
         DiscoveryConfig::List(list) => match &list.http.unix_socket {
             Some(socket) => socket.display().to_string(),

@@ -1,23 +1,17 @@
 //! `ec2_sd_configs`: Amazon's instances, listed by the EC2 query API with signed requests.
-//!
-//! Credentials come from the configuration, otherwise from the same places as in Amazon's libraries: the environment,
-//! their files, the role of a service account or pod, the machine. With `role_arn` they are exchanged for those of a
-//! role (`credentials`).
 
 mod api;
-mod credentials;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_profile::AwsProfile;
+use config::HttpUrl;
 use config::discovery::Ec2Discovery;
-use config::{HttpUrl, UrlScheme};
-use http_client::{HttpClientSettings, HttpSession};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use http::{Method, StatusCode};
+use http_client::{HttpClientSettings, HttpRequestHead, HttpSession, aws_endpoint};
 
 use self::api::{Instance, Instances, Reservation, Zones};
-use self::credentials::{AwsCredentials, SignedCall};
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, join_host_port, sanitized};
 use crate::refresh::{FoundParts, PeriodicFinder, whole};
 
@@ -26,12 +20,15 @@ const PAGE_INSTANCES: u32 = 1000;
 /// How many pages are read: a server whose pages lead to themselves must not be asked for ever. Filters can leave pages
 /// nearly empty, so this is far more than the allowed targets fill.
 const PAGES_MAX: usize = 10_000;
+/// The longest answer that is read.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The version of the API.
 const VERSION: &str = "2016-11-15";
 
 /// Discovers the instances of one region.
 pub(crate) struct Ec2Finder {
     instances: Ec2Discovery,
+    client: Arc<HttpClientSettings>,
     session: HttpSession,
     /// Set at the first refresh.
     region: Option<Ec2Region>,
@@ -40,54 +37,21 @@ pub(crate) struct Ec2Finder {
 struct Ec2Region {
     name: String,
     endpoint: HttpUrl,
-    credentials: AwsCredentials,
     /// Zones by name, with their ids. Empty when the credentials may not list them.
     zones: Vec<(String, String)>,
 }
 
 impl Ec2Finder {
     pub(crate) fn new(instances: &Ec2Discovery) -> Self {
-        Self {
-            instances: instances.clone(),
-            session: HttpSession::new(HttpClientSettings::new(&instances.http)),
-            region: None,
-        }
+        let client = HttpClientSettings::new(&instances.sigv4.sign(&instances.http));
+        let session = HttpSession::new(Arc::clone(&client));
+        Self { instances: instances.clone(), client, session, region: None }
     }
 
     async fn connect(&mut self) -> Result<Ec2Region, String> {
-        let mut builder = AmazonS3Builder::from_env().with_bucket_name("none");
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let profile = match &self.instances.profile {
-            Some(name) => AwsProfile::read(Some(name), &variable)?,
-            None => AwsProfile::of_environment(&variable)?,
-        };
-        let setting = |name: &str| profile.as_ref().and_then(|profile| profile.get(name)).map(str::to_owned);
-        let known = builder.get_config_value(&AmazonS3ConfigKey::Region).or_else(|| setting("region"));
-        let Some(name) = self.instances.region.clone().or(known) else {
-            return Err("EC2 SD configuration requires a region".to_owned());
-        };
-        if let Some((access, secret)) = &self.instances.keys {
-            // The environment's session token belongs to the process's own keys, and must not be sent with these.
-            builder = AmazonS3Builder::new().with_bucket_name("none");
-            builder = builder.with_access_key_id(access).with_secret_access_key(secret.expose());
-        } else if let Some((access, secret)) =
-            setting("aws_access_key_id").zip(setting("aws_secret_access_key"))
-        {
-            builder = builder.with_access_key_id(access).with_secret_access_key(secret);
-            if let Some(token) = setting("aws_session_token") {
-                builder = builder.with_token(token);
-            }
-        }
-        let credentials = builder.with_region(&name).build().map_err(|error| error.to_string())?;
-        let credentials = AwsCredentials::new(credentials, &name, self.instances.role.clone())?;
-        let own = || HttpUrl {
-            scheme: UrlScheme::Https,
-            address: format!("ec2.{name}.amazonaws.com"),
-            path_and_query: "/".to_owned(),
-            user: None,
-        };
-        let endpoint = self.instances.endpoint.clone().unwrap_or_else(own);
-        let mut region = Ec2Region { name, endpoint, credentials, zones: Vec::new() };
+        let name = self.client.aws_region().await?.to_owned();
+        let endpoint = self.instances.endpoint.clone().unwrap_or_else(|| aws_endpoint("ec2", &name));
+        let mut region = Ec2Region { name, endpoint, zones: Vec::new() };
         // Without the right to see zones, targets only lack one label.
         if let Ok(text) = self.ask(&region, "Action=DescribeAvailabilityZones".to_owned()).await {
             let zones: Zones = api::read(&text)?;
@@ -98,10 +62,20 @@ impl Ec2Finder {
 
     /// Sends a signed form and returns the XML of the answer.
     async fn ask(&mut self, region: &Ec2Region, form: String) -> Result<String, String> {
-        let credential = region.credentials.current(&mut self.session).await;
-        let credential = credential.map_err(|error| format!("credentials: {error}"))?;
-        let call = SignedCall { service: "ec2", region: &region.name, endpoint: &region.endpoint };
-        call.send(&mut self.session, &credential, format!("{form}&Version={VERSION}")).await
+        let kind = HeaderValue::from_static("application/x-www-form-urlencoded; charset=utf-8");
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, kind)]);
+        let body = format!("{form}&Version={VERSION}").into();
+        let request =
+            HttpRequestHead { method: Method::POST, url: &region.endpoint, headers: &headers, body };
+        let answer = self.session.send(request).await.map_err(|error| error.to_string())?;
+        let status = answer.status();
+        let text = self.session.read(answer, ANSWER_BYTES_MAX).await.map_err(|error| error.to_string())?;
+        let text = String::from_utf8(text).map_err(|error| error.to_string())?;
+        if status == StatusCode::OK {
+            Ok(text)
+        } else {
+            Err(api::fault(&text).unwrap_or_else(|| status.to_string()))
+        }
     }
 
     async fn list(&mut self, region: &Ec2Region) -> Result<Vec<Arc<TargetGroup>>, String> {

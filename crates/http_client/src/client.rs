@@ -4,10 +4,11 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
-use config::{HttpClient, SecretSource};
+use config::{HttpAuthentication, HttpClient, SecretSource};
 use tokio::sync::Mutex;
 
 use crate::HttpClientError;
+use crate::aws::AwsSigner;
 use crate::dial::StreamDialer;
 use crate::oauth2::AccessToken;
 use crate::tls::TlsCache;
@@ -20,6 +21,7 @@ pub struct HttpClientSettings {
     pub(crate) dialer: StreamDialer,
     /// The OAuth 2.0 token, while it is valid. Locked while a new one is requested, so that only one request is sent.
     pub(crate) token: Mutex<Option<AccessToken>>,
+    pub(crate) signer: Option<AwsSigner>,
 }
 
 impl HttpClientSettings {
@@ -30,7 +32,19 @@ impl HttpClientSettings {
 
     /// Creates a client that opens its connections with a dialer.
     pub fn dialing(config: &HttpClient, dialer: StreamDialer) -> Arc<Self> {
-        Arc::new(Self { config: config.clone(), dialer, ..Self::default() })
+        let signer = match &config.authentication {
+            Some(HttpAuthentication::Sigv4(sigv4)) => Some(AwsSigner::new(sigv4)),
+            _ => None,
+        };
+        Arc::new(Self { config: config.clone(), dialer, signer, ..Self::default() })
+    }
+
+    /// Returns the AWS region that requests are signed for.
+    ///
+    /// # Errors
+    /// When requests are not signed, or neither configuration, environment nor profile names a region.
+    pub async fn aws_region(&self) -> Result<&str, String> {
+        self.signer.as_ref().ok_or("requests are not signed for AWS")?.region().await
     }
 }
 

@@ -16,7 +16,8 @@ pub(crate) async fn authorization(
     client: &HttpClientSettings,
 ) -> Result<Option<HeaderValue>, HttpClientError> {
     let text = match &client.config.authentication {
-        None => return Ok(None),
+        // A signature depends on the request, so the session adds it.
+        None | Some(HttpAuthentication::Sigv4(_)) => return Ok(None),
         Some(HttpAuthentication::Basic { username, password }) => {
             basic(&read(username).await?, &read(password).await?)
         }

@@ -7,6 +7,7 @@
 //! whenever they are needed, so rotated ones are used at once. Time limits are the caller's: every future can be dropped.
 
 mod assertion;
+mod aws;
 mod client;
 mod connect;
 mod credentials;
@@ -17,6 +18,7 @@ mod proxy;
 mod session;
 mod tls;
 
+pub use aws::aws_endpoint;
 pub use client::{HttpClientSettings, read as read_source};
 pub use connect::open_stream;
 pub use dial::{ByteStream, StreamDialer};

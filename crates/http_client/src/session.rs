@@ -17,6 +17,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use service::chain;
 
+use crate::aws::AwsSigner;
 use crate::client::HttpClientSettings;
 use crate::connect::ClientConnection;
 use crate::{HttpClientError, credentials};
@@ -65,7 +66,8 @@ impl HttpSession {
     /// When there is no response; an error status counts as a response.
     pub async fn send(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
         let authorization = credentials::authorization(&self.client).await?;
-        self.send_with(request, authorization).await
+        let client = Arc::clone(&self.client);
+        self.send_with(request, authorization, client.signer.as_ref()).await
     }
 
     /// Sends a request on behalf of someone else: as [`send`](Self::send), but never with the configuration's `Authorization`.
@@ -73,7 +75,7 @@ impl HttpSession {
     /// # Errors
     /// As [`send`](Self::send).
     pub async fn relay(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
-        self.send_with(request, None).await
+        self.send_with(request, None, None).await
     }
 
     /// Sends a request; `authorization` replaces that of the request.
@@ -81,6 +83,7 @@ impl HttpSession {
         &'a mut self,
         request: HttpRequestHead<'a>,
         authorization: Option<HeaderValue>,
+        mut signer: Option<&'a AwsSigner>,
     ) -> BoxFuture<'a, Result<HttpResponse, HttpClientError>> {
         Box::pin(async move {
             let mut own_headers = request.headers.clone();
@@ -93,7 +96,10 @@ impl HttpSession {
             for _ in 0..=REDIRECTS_MAX {
                 let asked =
                     PendingRequest { method: &request.method, url: &url, headers, body: &request.body };
-                let answer = self.send_once(asked).await?;
+                let answer = match signer {
+                    Some(signer) => self.send_signed(asked, signer).await?,
+                    None => self.send_once(asked).await?,
+                };
                 let is_followed =
                     self.client.config.follow_redirects && is_repeated(answer.status(), &request.method);
                 let Some(location) = answer.response.headers().get(LOCATION).filter(|_| is_followed) else {
@@ -104,10 +110,20 @@ impl HttpSession {
                 // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
                 if !is_within(&url, request.url) {
                     headers = request.headers;
+                    signer = None;
                 }
             }
             Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects")))
         })
+    }
+
+    async fn send_signed(
+        &mut self,
+        asked: PendingRequest<'_>,
+        signer: &AwsSigner,
+    ) -> Result<HttpResponse, HttpClientError> {
+        let signed = signer.sign(asked).await.map_err(|reason| failed(asked.method, asked.url, reason))?;
+        self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..asked }).await
     }
 
     /// Sends one request; over the kept connection if it still accepts one.
@@ -216,11 +232,12 @@ fn is_within(url: &HttpUrl, first: &HttpUrl) -> bool {
 }
 
 /// A request in progress, which redirects may change.
-struct PendingRequest<'a> {
-    method: &'a Method,
-    url: &'a HttpUrl,
-    headers: &'a HeaderMap,
-    body: &'a Bytes,
+#[derive(Clone, Copy)]
+pub(crate) struct PendingRequest<'a> {
+    pub(crate) method: &'a Method,
+    pub(crate) url: &'a HttpUrl,
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) body: &'a Bytes,
 }
 
 impl PendingRequest<'_> {

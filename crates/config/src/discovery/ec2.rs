@@ -1,8 +1,8 @@
 //! `ec2_sd_configs`: discovers EC2 instances as targets.
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::http_client::{self, HttpClient, Secret};
+use crate::check::{ConfigFaults, KeyPath};
+use crate::http_client::{self, HttpClient, Sigv4Config};
 use crate::http_url::HttpUrl;
 use crate::raw;
 
@@ -16,14 +16,8 @@ const PORT: u16 = 80;
 pub struct Ec2Discovery {
     /// An endpoint to use instead of the region's own.
     pub endpoint: Option<HttpUrl>,
-    /// The region; this machine's when none is named.
-    pub region: Option<String>,
-    /// Access key and secret key; taken from the environment if absent.
-    pub keys: Option<(String, Secret)>,
-    /// A profile in the files of AWS's own programs, in place of the one that the environment names.
-    pub profile: Option<String>,
-    /// A role that is assumed with these credentials.
-    pub role: Option<Ec2Role>,
+    /// Region and credentials.
+    pub sigv4: Sigv4Config,
     /// The port of all targets.
     pub port: u16,
     /// Conditions that instances must satisfy.
@@ -32,15 +26,6 @@ pub struct Ec2Discovery {
     pub refresh_interval_ms: u64,
     /// Settings of the HTTP client.
     pub http: HttpClient,
-}
-
-/// An IAM role to assume.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ec2Role {
-    /// Its name, like `arn:aws:iam::123456789012:role/monitoring`.
-    pub arn: String,
-    /// The external id that the role's owner requires; empty for none.
-    pub external_id: String,
 }
 
 /// A filter of `DescribeInstances`.
@@ -59,15 +44,14 @@ pub(super) fn build(
     faults: &mut ConfigFaults,
 ) -> Ec2Discovery {
     let http = http_client::build(raw.take_http(), place, sources, faults);
-    let given = |text: Option<SpannedText>| text.map(|text| text.value).filter(|text| !text.is_empty());
-    let keys = match (given(raw.access_key), given(raw.secret_key)) {
-        (Some(access), Some(secret)) => Some((access, Secret::new(secret))),
-        (None, None) => None,
-        _ => {
-            faults.add(place, "access_key and secret_key must be given together");
-            None
-        }
-    };
+    let mut signature = raw::Sigv4::default();
+    signature.region = raw.region;
+    signature.access_key = raw.access_key;
+    signature.secret_key = raw.secret_key;
+    signature.profile = raw.profile;
+    signature.role_arn = raw.role_arn;
+    signature.external_id = raw.external_id;
+    let sigv4 = http_client::sigv4::build(signature, "ec2", &http, place, faults);
     let mut filters = Vec::new();
     for (place, filter) in faults.items(&place.key("filters"), raw.filters, "filter") {
         filter.report(&place, faults);
@@ -86,11 +70,7 @@ pub(super) fn build(
     };
     Ec2Discovery {
         endpoint: faults.convert(&place.key("endpoint"), endpoint.as_ref(), parse),
-        region: given(raw.region),
-        keys,
-        profile: given(raw.profile),
-        role: given(raw.role_arn)
-            .map(|arn| Ec2Role { arn, external_id: given(raw.external_id).unwrap_or_default() }),
+        sigv4,
         port: raw.port.unwrap_or(PORT),
         filters,
         refresh_interval_ms: super::refresh_interval_ms(

@@ -1,6 +1,6 @@
 //! `alerting`: the Alertmanagers that receive alerts.
 
-use super::{Relabel, section};
+use super::{Relabel, Sigv4, section};
 use crate::check::SpannedText;
 
 section! {
@@ -21,8 +21,9 @@ section! {
             api_version: SpannedText,
             relabel_configs: Vec<Option<Relabel>>,
             alert_relabel_configs: Vec<Option<Relabel>>,
+            sigv4: Sigv4,
         }
-        unsupported, with the discoveries of others { sigv4, }
+        unsupported, with the discoveries of others { }
         ignored { }
     }
 }

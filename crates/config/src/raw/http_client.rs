@@ -102,3 +102,17 @@ section! {
         files: Vec<SpannedText>,
     }
 }
+
+section! {
+    /// Keys of `sigv4`.
+    Sigv4 {
+        region: SpannedText,
+        access_key: SpannedText,
+        secret_key: SpannedText,
+        profile: SpannedText,
+        role_arn: SpannedText,
+        external_id: SpannedText,
+        use_fips_sts_endpoint: bool,
+        service_name: SpannedText,
+    }
+}

@@ -75,7 +75,7 @@ impl<'de> Visitor<'de> for OpaqueVisitor {
         Ok(OpaqueValue { harmless })
     }
 
-    /// Reads a section, which may mean something without any key: `sigv4: {}` asks for signatures.
+    /// Reads a section, which may mean something without any key: `google_iam: {}` asks for a login.
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<OpaqueValue, A::Error> {
         while entries.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         Ok(OpaqueValue { harmless: false })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Relabel, section};
+use super::{Relabel, Sigv4, section};
 use crate::check::SpannedText;
 
 section! {
@@ -19,8 +19,9 @@ section! {
             send_native_histograms: bool,
             queue_config: Queue,
             metadata_config: Metadata,
+            sigv4: Sigv4,
         }
-        unsupported { sigv4, azuread, google_iam, convert_nhcb_to_classic, }
+        unsupported { azuread, google_iam, convert_nhcb_to_classic, }
         ignored { round_robin_dns, failed_request_logging, }
     }
 }

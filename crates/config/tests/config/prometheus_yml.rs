@@ -163,12 +163,16 @@ fn what_would_be_lost_is_refused_and_what_changes_nothing_is_not() {
             "alerting.alertmanagers[0].api_version: expected Alertmanager api version to be one of [v2] but got v1 (line 1, column 42)",
         ),
         (
-            "alerting: {alertmanagers: [{sigv4: {region: x}}]}",
-            "alerting.alertmanagers[0].sigv4: not supported yet (line 1, column 36)",
+            "alerting: {alertmanagers: [{sigv4: {access_key: x}}]}",
+            "alerting.alertmanagers[0].sigv4: access_key and secret_key must be given together",
         ),
         (
-            "remote_write: [{url: 'http://x', sigv4: {}}]",
-            "remote_write[0].sigv4: not supported yet (line 1, column 41)",
+            "remote_write: [{url: 'http://x', sigv4: {}, bearer_token: a}]",
+            "remote_write[0]: at most one of basic_auth, authorization, oauth2 & sigv4 must be configured",
+        ),
+        (
+            "remote_write: [{url: 'http://x', sigv4: {region: a/b}}]",
+            "remote_write[0].sigv4.region: \"a/b\" is not a name of AWS, expected letters, digits and dashes (line 1, column 50)",
         ),
         ("tracing: {}", "tracing.endpoint: tracing endpoint must be set"),
         (

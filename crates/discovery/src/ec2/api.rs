@@ -57,13 +57,6 @@ elements! {
     Ipv6Address { address: String = "ipv6Address", is_primary: bool = "isPrimaryIpv6", }
     Zones { zones: ItemSet<Zone> = "availabilityZoneInfo", }
     Zone { name: String = "zoneName", id: String = "zoneId", }
-    AssumedRole { result: AssumeRoleResult = "AssumeRoleResult", }
-    AssumeRoleResult { credentials: RoleCredentials = "Credentials", }
-    RoleCredentials {
-        access_key_id: String = "AccessKeyId",
-        secret_access_key: String = "SecretAccessKey",
-        session_token: String = "SessionToken",
-    }
     Refusal { errors: Faults = "Errors", }
     Faults { fault: Fault = "Error", }
     Fault { code: String = "Code", message: String = "Message", }

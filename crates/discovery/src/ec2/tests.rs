@@ -2,9 +2,9 @@
 
 use axum::Router;
 use axum::routing::post;
-use config::discovery::{Ec2Filter, Ec2Role};
+use config::discovery::Ec2Filter;
+use config::http_client::Sigv4Config;
 use config::{HttpClient, Secret};
-use http::{HeaderMap, StatusCode};
 
 use super::*;
 
@@ -52,10 +52,15 @@ async fn instances_come_page_by_page() {
     let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
     let mut finder = Ec2Finder::new(&Ec2Discovery {
         endpoint: Some(endpoint.expect("a URL")),
-        region: Some("eu-west-2".to_owned()),
-        keys: Some(("AK".to_owned(), Secret::new("SK"))),
-        profile: None,
-        role: None,
+        sigv4: Sigv4Config {
+            service: "ec2".to_owned(),
+            region: Some("eu-west-2".to_owned()),
+            keys: Some(("AK".to_owned(), Secret::new("SK"))),
+            profile: None,
+            role: None,
+            uses_fips_sts: false,
+            sts_http: HttpClient::default(),
+        },
         port: 9100,
         filters: vec![Ec2Filter {
             name: "tag:Name".to_owned(),
@@ -73,31 +78,4 @@ async fn instances_come_page_by_page() {
     let refusal =
         "<Response><Errors><Error><Code>AuthFailure</Code><Message>no</Message></Error></Errors></Response>";
     assert_eq!(api::fault(refusal).as_deref(), Some("AuthFailure: no"));
-}
-
-#[tokio::test]
-async fn a_role_is_taken_on_once() {
-    let answer = async |headers: HeaderMap, form: String| {
-        let signed = headers["authorization"].to_str().expect("text");
-        assert!(signed.contains("Credential=AK/") && signed.contains("/eu-west-2/sts/"), "{signed}");
-        assert!(form.contains("&RoleArn=arn%3Aaws%3Aiam%3A%3A7%3Arole%2Fm&ExternalId=e"), "{form}");
-        "<AssumeRoleResponse xmlns=\"https://sts.amazonaws.com/doc/2011-06-15/\"><AssumeRoleResult><Credentials>\
-         <AccessKeyId>RK</AccessKeyId><SecretAccessKey>RS</SecretAccessKey><SessionToken>T</SessionToken>\
-         <Expiration>2030-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>"
-    };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let url = HttpUrl::parse(&format!("http://{}/", listener.local_addr().expect("bound"))).expect("a URL");
-    let router = Router::new().route("/", post(answer));
-    let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
-    let own = AmazonS3Builder::new().with_bucket_name("none").with_region("eu-west-2");
-    let own = own.with_access_key_id("AK").with_secret_access_key("SK").build().expect("a store");
-    let role = Ec2Role { arn: "arn:aws:iam::7:role/m".to_owned(), external_id: "e".to_owned() };
-    let mut credentials = AwsCredentials::new(own, "eu-west-2", Some(role)).expect("a role");
-    credentials.token_service = url;
-    let mut session = HttpSession::new(HttpClientSettings::new(&HttpClient::default()));
-    let first = credentials.current(&mut session).await.expect("credentials");
-    assert_eq!((first.key_id.as_str(), first.token.as_deref()), ("RK", Some("T")));
-    server.abort();
-    let second = credentials.current(&mut session).await.expect("they are still valid");
-    assert_eq!(second.key_id, "RK");
 }

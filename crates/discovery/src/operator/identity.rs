@@ -34,7 +34,7 @@ pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[Stri
 /// Returns what to change if a discovery would use this process's identity.
 fn missing_credentials(discovery: &DiscoveryConfig) -> Option<&'static str> {
     match discovery {
-        DiscoveryConfig::Ec2(ec2) if ec2.keys.is_none() || ec2.profile.is_some() => {
+        DiscoveryConfig::Ec2(ec2) if ec2.sigv4.uses_process_identity() => {
             Some("give accessKey and secretKey and no profile")
         }
         DiscoveryConfig::List(list) => match &list.kind {

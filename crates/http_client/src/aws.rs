@@ -1,0 +1,143 @@
+//! Signs requests for AWS with Signature Version 4. Where the credentials come from is in `credentials`.
+
+mod credentials;
+
+use config::http_client::Sigv4Config;
+use config::{HttpUrl, UrlScheme};
+use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderMap, HeaderValue};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::HttpRequest;
+use tokio::sync::OnceCell;
+use url::{Position, Url};
+
+use self::credentials::AwsCredentials;
+use crate::session::PendingRequest;
+
+/// Signs the requests of one section of the configuration.
+#[derive(Debug)]
+pub(crate) struct AwsSigner {
+    config: Sigv4Config,
+    /// Set when they are first needed.
+    credentials: OnceCell<AwsCredentials>,
+}
+
+/// What to send in place of a request's own URL and headers.
+pub(crate) struct SignedHead {
+    pub(crate) url: HttpUrl,
+    pub(crate) headers: HeaderMap,
+}
+
+impl AwsSigner {
+    pub(crate) fn new(config: &Sigv4Config) -> Self {
+        Self { config: config.clone(), credentials: OnceCell::new() }
+    }
+
+    /// Returns the region that requests are signed for.
+    pub(crate) async fn region(&self) -> Result<&str, String> {
+        Ok(&self.credentials().await?.region)
+    }
+
+    /// Signs a request. One for `SERVICE.amazonaws.com` goes to the service's endpoint in the region, which the configuration
+    /// may not know.
+    pub(crate) async fn sign(&self, request: PendingRequest<'_>) -> Result<SignedHead, String> {
+        let credentials = self.credentials().await?;
+        let credential =
+            credentials.current().await.map_err(|reason| format!("AWS credentials: {reason}"))?;
+        let service = &self.config.service;
+        let mut url = request.url.clone();
+        if url.address.strip_suffix(".amazonaws.com") == Some(service) {
+            url.address = aws_endpoint(service, &credentials.region).address;
+        }
+        sign(PendingRequest { url: &url, ..request }, &credential, service, &credentials.region)
+    }
+
+    async fn credentials(&self) -> Result<&AwsCredentials, String> {
+        let find = async || {
+            let config = self.config.clone();
+            let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+            let found = service::blocking(move || AwsCredentials::find(&config, &variable)).await;
+            found.map_err(|error| error.to_string())?
+        };
+        self.credentials.get_or_try_init(find).await
+    }
+}
+
+/// Returns the endpoint of a service in a region.
+pub fn aws_endpoint(service: &str, region: &str) -> HttpUrl {
+    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    HttpUrl {
+        scheme: UrlScheme::Https,
+        address: format!("{service}.{region}.{domain}"),
+        path_and_query: "/".to_owned(),
+        user: None,
+    }
+}
+
+fn sign(
+    request: PendingRequest<'_>,
+    credential: &AwsCredential,
+    service: &str,
+    region: &str,
+) -> Result<SignedHead, String> {
+    // The library panics on values that no header may hold, and on URLs that `Url` refuses.
+    let in_headers = [&credential.key_id, region, credential.token.as_deref().unwrap_or_default()];
+    if in_headers.iter().any(|text| HeaderValue::from_str(text).is_err()) {
+        return Err("the AWS access key, session token or region has control characters".to_owned());
+    }
+    let mut parsed = Url::parse(&request.url.to_string()).map_err(|error| format!("cannot sign: {error}"))?;
+    // AWS verifies the path without repeated slashes, which are common where a workspace's URL ends with one.
+    let mut path = parsed.path().to_owned();
+    while path.contains("//") {
+        path = path.replace("//", "/");
+    }
+    parsed.set_path(&path);
+    let signed = http::Request::builder().method(request.method).uri(parsed.as_str());
+    let mut signed: HttpRequest =
+        signed.body(request.body.clone().into()).map_err(|error| format!("cannot sign: {error}"))?;
+    signed.headers_mut().clone_from(request.headers);
+    let authorizer = AwsAuthorizer::new(credential, service, region);
+    authorizer.try_authorize(&mut signed, None).map_err(|error| format!("cannot sign: {error}"))?;
+    let mut headers = signed.into_parts().0.headers;
+    for secret in [AUTHORIZATION.as_str(), "x-amz-security-token"] {
+        headers.get_mut(secret).into_iter().for_each(|value| value.set_sensitive(true));
+    }
+    // The host is signed in lower case and without a default port, so it must be sent like that.
+    let host = HeaderValue::from_str(&parsed[Position::BeforeHost..Position::AfterPort]);
+    headers.insert(HOST, host.expect("the host of a parsed URL is ASCII"));
+    let path_and_query = parsed[Position::BeforePath..Position::AfterQuery].to_owned();
+    Ok(SignedHead { url: HttpUrl { path_and_query, ..request.url.clone() }, headers })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use http::Method;
+
+    use super::*;
+
+    fn signed(url: &str, key_id: &str) -> Result<SignedHead, String> {
+        let credential = AwsCredential { key_id: key_id.to_owned(), secret_key: "s".to_owned(), token: None };
+        let url = HttpUrl::parse(url).expect("a URL");
+        let headers = HeaderMap::new();
+        let request =
+            PendingRequest { method: &Method::POST, url: &url, headers: &headers, body: &Bytes::new() };
+        sign(request, &credential, "aps", "eu-west-1")
+    }
+
+    #[test]
+    fn host_and_path_are_sent_as_they_are_signed() {
+        let head = signed("https://Example.ORG:443/ws-1//api/v1/remote_write?a=b", "k").expect("signed");
+        assert_eq!(head.headers[HOST], "example.org");
+        assert_eq!(head.url.to_string(), "https://Example.ORG:443/ws-1/api/v1/remote_write?a=b");
+    }
+
+    #[test]
+    fn what_cannot_be_signed_is_an_error() {
+        for (url, key_id, expected) in
+            [("http://a", "k\nk", "control characters"), ("http://1.2.3.400", "k", "cannot sign")]
+        {
+            assert!(signed(url, key_id).is_err_and(|error| error.contains(expected)), "{url}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Requests that are signed for AWS, against a server that verifies the signature.
+//!
+//! Each process gets an environment of its own, in which every source of credentials is that server.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use tests::signed::{
+    ACCESS_KEY, POD_IDENTITY_PATH, ROLE_KEY, SECRET_KEY, SERVICE, SignedServer, VerifiedRequest,
+};
+
+use crate::harness::{ApiClient, NornProcess, free_ports, until};
+
+/// Starts Norn as a pod with EKS Pod Identity.
+async fn start(dir: &Path, aws: &SignedServer, flag: &str) -> NornProcess {
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let url = format!("http://{}", aws.address());
+    fs::write(dir.join("token"), "pod").expect("a file");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    command.args(["standalone", "--data.dir=data", &format!("--web.listen-address={address}"), flag]);
+    command.env_clear().envs([
+        ("AWS_REGION", "eu-west-1"),
+        ("AWS_ENDPOINT_URL_STS", &url),
+        ("AWS_METADATA_ENDPOINT", &url),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}{POD_IDENTITY_PATH}")),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+    ]);
+    let mut norn = NornProcess::spawn(dir, "standalone", &address, command);
+    norn.ready().await;
+    norn
+}
+
+/// Returns the settings of `sigv4` for the user's key with a secret.
+fn keys(secret: &str) -> String {
+    format!("service_name: {SERVICE}, access_key: {ACCESS_KEY}, secret_key: {secret}")
+}
+
+async fn first_verified(aws: &SignedServer, path: &str) -> VerifiedRequest {
+    until(path, async || aws.verified(path).into_iter().next().ok_or_else(|| "no request".to_owned())).await
+}
+
+/// Waits until a series of a counter whose labels hold `label` is above zero.
+async fn until_counted(api: &ApiClient, counter: &str, label: &str) {
+    until(counter, async || {
+        let metrics = api.get("/metrics").await?.1;
+        let series: Vec<&str> = metrics.lines().filter(|line| line.starts_with(counter)).collect();
+        let is_counted = series.iter().any(|line| line.contains(label) && !line.ends_with(" 0"));
+        if is_counted { Ok(()) } else { Err(series.join("\n")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let aws = SignedServer::start().await.expect("a free port");
+    let address = aws.address();
+    let remote = |(name, sigv4): (&str, String)| {
+        format!(
+            "- {{name: {name}, url: 'http://{address}/{name}//write?a=b', headers: {{X-Team: a}}, sigv4: {{{sigv4}}}, \
+             queue_config: {{batch_send_deadline: 100ms}}}}\n"
+        )
+    };
+    let remotes = [
+        ("keys", keys(SECRET_KEY)),
+        ("role", format!("{}, role_arn: 'arn:aws:iam::7:role/r', external_id: e", keys(SECRET_KEY))),
+        ("profile", format!("service_name: {SERVICE}, profile: team")),
+        ("pod", format!("service_name: {SERVICE}")),
+        ("wrong", keys("other")),
+    ];
+    let alertmanager = |(name, secret): (&str, &str)| {
+        format!(
+            "  - {{path_prefix: /{name}, sigv4: {{{}}}, static_configs: [{{targets: ['{address}']}}]}}\n",
+            keys(secret)
+        )
+    };
+    let config = format!(
+        "global: {{evaluation_interval: 1s}}\nrule_files: [rules.yml]\nremote_write:\n{}alerting:\n  alertmanagers:\n{}",
+        remotes.map(remote).concat(),
+        [("keys", SECRET_KEY), ("wrong", "other")].map(alertmanager).concat(),
+    );
+    let rules =
+        "groups: [{name: g, rules: [{record: one, expr: vector(1)}, {alert: Always, expr: vector(1)}]}]";
+    let profile = format!("[team]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n");
+    for (name, text) in [("prometheus.yml", config.as_str()), ("rules.yml", rules), ("credentials", &profile)]
+    {
+        fs::write(dir.path().join(name), text).expect("a file");
+    }
+    let norn = start(dir.path(), &aws, "--config.file=prometheus.yml").await;
+
+    for (name, key) in [("keys", ACCESS_KEY), ("role", ROLE_KEY), ("profile", ACCESS_KEY), ("pod", ROLE_KEY)]
+    {
+        assert_eq!(first_verified(&aws, &format!("/{name}/write")).await.access_key, key, "{name}");
+    }
+    let alerts = first_verified(&aws, "/keys/api/v2/alerts").await;
+    assert!(String::from_utf8_lossy(&alerts.body).contains(r#""alertname":"Always""#), "{alerts:?}");
+
+    let api = norn.api();
+    until_counted(&api, "prometheus_remote_storage_samples_failed_total", "wrong").await;
+    until_counted(&api, "prometheus_notifications_errors_total", "wrong").await;
+    assert!(aws.verified("/wrong/write").is_empty() && aws.verified("/wrong/api/v2/alerts").is_empty());
+    assert!(norn.log_text().contains("403 Forbidden"), "the log says why");
+    let shown = api.get("/api/v1/status/config").await.expect("an answer").1;
+    assert!(shown.contains("sigv4") && !shown.contains(SECRET_KEY), "{shown}");
+}
