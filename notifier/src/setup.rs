@@ -169,6 +169,7 @@ fn texts<'a>(receiver: &str, integration: &'a IntegrationConfig) -> Vec<(String,
                 [("content", &discord.content), ("title", &discord.title), ("message", &discord.message)];
             named(own).collect()
         }
+        IntegrationTarget::Sns(sns) => sns.templates(),
     };
     let kind = integration.target.name();
     let is_html = |key: &str| match &integration.target {

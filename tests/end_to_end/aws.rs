@@ -2,10 +2,12 @@
 //!
 //! Each process gets an environment of its own, in which every source of credentials is that server.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::json;
 use tests::signed::{
     ACCESS_KEY, POD_IDENTITY_PATH, ROLE_KEY, SECRET_KEY, SERVICE, SignedServer, VerifiedRequest,
 };
@@ -104,4 +106,73 @@ async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
     assert!(norn.log_text().contains("403 Forbidden"), "the log says why");
     let shown = api.get("/api/v1/status/config").await.expect("an answer").1;
     assert!(shown.contains("sigv4") && !shown.contains(SECRET_KEY), "{shown}");
+}
+
+/// Waits for a number of messages at a path, and returns the parameters of the last one.
+async fn published(aws: &SignedServer, path: &str, count: usize) -> BTreeMap<String, String> {
+    let nth = async || aws.verified(path).into_iter().nth(count - 1).ok_or_else(|| "too few".to_owned());
+    let form = String::from_utf8(until(path, nth).await.body.into()).expect("a form is ASCII");
+    let url = reqwest::Url::parse(&format!("http://form.invalid/?{form}")).expect("a query");
+    url.query_pairs().into_owned().collect()
+}
+
+#[tokio::test]
+async fn notifications_are_published_to_sns_within_its_limits() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let aws = SignedServer::start().await.expect("a free port");
+    let sns = |(name, secret, more): (&str, &str, &str)| {
+        format!("  - {{api_url: 'http://{}/{name}', sigv4: {{{}}}, {more}}}\n", aws.address(), keys(secret))
+    };
+    let attributes = "attributes: {team: '{{ .CommonLabels.team }}', absent: '{{ .CommonLabels.none }}'}";
+    let integrations = [
+        ("topic", SECRET_KEY, &*format!("topic_arn: 'arn:{{{{ .CommonLabels.team }}}}', {attributes}")),
+        ("fifo", SECRET_KEY, "topic_arn: t.fifo, subject: '', message: '{{ .Status }}'"),
+        ("sms", SECRET_KEY, "phone_number: '+15550100', subject: '{{ .CommonAnnotations.long }}'"),
+        (
+            "large",
+            SECRET_KEY,
+            r#"target_arn: a, message: '{{ range .CommonLabels.Names }}{{ printf "%99999s" . }}{{ end }}'"#,
+        ),
+        ("wrong", "other", "topic_arn: t"),
+    ]
+    .map(sns);
+    let route = "route: {receiver: r, group_by: [alertname], group_wait: 0s, group_interval: 1s}";
+    let config = format!("{route}\nreceivers:\n- name: r\n  sns_configs:\n{}", integrations.concat());
+    fs::write(dir.path().join("alertmanager.yml"), config).expect("a file");
+    let norn = start(dir.path(), &aws, "--alertmanager.config-file=alertmanager.yml").await;
+    let api = norn.api();
+    let post = async |ends_at: &str| {
+        let labels = json!({"alertname": "Down", "team": "a&b=c", "job": "web"});
+        let annotations = json!({"long": format!("one\ntwo {}", "ü".repeat(1000))});
+        let alert = json!([{"labels": labels, "annotations": annotations, "startsAt": "2020-01-01T00:00:00Z", "endsAt": ends_at}]);
+        assert_eq!(api.post_json("/api/v2/alerts", &alert).await.expect("an answer").0, 200);
+    };
+    post("2100-01-01T00:00:00Z").await;
+
+    let mut topic = published(&aws, "/topic", 1).await;
+    assert!(topic.remove("Message").is_some_and(|message| message.contains("team = a&b=c")));
+    let expected = json!({
+        "Action": "Publish", "Version": "2010-03-31", "TopicArn": "arn:a&b=c", "Subject": "[FIRING:1] Down (web a&b=c)",
+        "MessageAttributes.entry.1.Name": "team", "MessageAttributes.entry.1.Value.DataType": "String",
+        "MessageAttributes.entry.1.Value.StringValue": "a&b=c",
+    });
+    assert_eq!(json!(topic), expected);
+    let sms = published(&aws, "/sms", 1).await;
+    assert_eq!(sms["PhoneNumber"], "+15550100");
+    assert_eq!(sms["Subject"], format!("one two {}…", "ü".repeat(90)));
+    let large = published(&aws, "/large", 1).await;
+    for (form, bytes_max) in [(sms, 1600), (large, (256 << 10) - "truncatedStringtrue".len())] {
+        assert!((bytes_max - 3..=bytes_max).contains(&form["Message"].len()), "{}", form["Message"].len());
+        assert_eq!(form["MessageAttributes.entry.1.Name"], "truncated");
+    }
+    until_counted(&api, "alertmanager_notifications_failed_total", "sns").await;
+    assert!(aws.verified("/wrong").is_empty());
+
+    let firing = published(&aws, "/fifo", 1).await;
+    post("2020-01-02T00:00:00Z").await;
+    let resolved = published(&aws, "/fifo", 2).await;
+    assert_eq!([&firing["Message"], &resolved["Message"]], ["firing", "resolved"]);
+    assert_eq!(firing["MessageGroupId"], resolved["MessageGroupId"]);
+    assert_ne!(firing["MessageDeduplicationId"], resolved["MessageDeduplicationId"]);
+    assert!(!firing.contains_key("Subject"));
 }

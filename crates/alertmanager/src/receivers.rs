@@ -5,6 +5,7 @@
 mod chat;
 mod email;
 mod incidents;
+mod sns;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -93,6 +94,7 @@ pub fn sources(integration: &IntegrationConfig) -> Vec<&SecretSource> {
         IntegrationTarget::Opsgenie(opsgenie) => vec![&opsgenie.key],
         IntegrationTarget::Telegram(telegram) => vec![&telegram.token, &telegram.chat_id],
         IntegrationTarget::Discord(discord) => vec![&discord.url],
+        IntegrationTarget::Sns(_) => Vec::new(),
     }
 }
 
@@ -113,6 +115,7 @@ pub fn build(integration: &IntegrationConfig, letter: &ReceiverInput<'_>) -> Res
         IntegrationTarget::Opsgenie(opsgenie) => incidents::opsgenie(opsgenie, letter)?,
         IntegrationTarget::Telegram(telegram) => vec![chat::telegram(telegram, letter)?],
         IntegrationTarget::Discord(discord) => vec![chat::discord(discord, letter)?],
+        IntegrationTarget::Sns(sns) => vec![sns::build(sns, letter)?],
     }))
 }
 

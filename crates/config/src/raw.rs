@@ -46,8 +46,8 @@ pub(crate) use opaque::OpaqueValue;
 pub(crate) use otlp::Otlp;
 pub(crate) use receivers::{
     DiscordReceiver, EmailReceiver, EmailThreading, OpsgenieReceiver, OpsgenieResponder, PagerdutyImage,
-    PagerdutyLink, PagerdutyReceiver, Receiver, SlackAction, SlackField, SlackReceiver, TeamsReceiver,
-    TelegramReceiver, WebhookReceiver,
+    PagerdutyLink, PagerdutyReceiver, Receiver, SlackAction, SlackField, SlackReceiver, SnsReceiver,
+    TeamsReceiver, TelegramReceiver, WebhookReceiver,
 };
 pub(crate) use remote_read::RemoteRead;
 pub(crate) use remote_write::{Queue, RemoteWrite};

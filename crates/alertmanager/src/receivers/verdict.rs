@@ -40,6 +40,7 @@ pub fn judge(target: &IntegrationTarget, status: u16, content_type: &str, body: 
             PagerdutyKey::Service(_) => status == 403,
             PagerdutyKey::Routing(_) => status == 429,
         },
+        IntegrationTarget::Sns(_) => status == 429 || super::sns::is_temporary(&shown),
         // A rate-limited request is retried.
         _ => status == 429,
     };

@@ -6,6 +6,7 @@ mod chat;
 mod defaults;
 mod email;
 mod incidents;
+mod sns;
 mod webhook;
 
 use std::collections::{BTreeMap, HashSet};
@@ -21,6 +22,7 @@ pub use self::email::{EmailConfig, EmailThread};
 pub use self::incidents::{
     OpsgenieConfig, OpsgenieResponder, PagerdutyConfig, PagerdutyImage, PagerdutyKey, PagerdutyLink,
 };
+pub use self::sns::{SnsConfig, SnsDestination};
 pub use self::webhook::WebhookConfig;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::http_client::{self, HttpClient, pair};
@@ -73,6 +75,8 @@ pub enum IntegrationTarget {
     Telegram(TelegramConfig),
     /// Discord channel, by its webhook.
     Discord(DiscordConfig),
+    /// Amazon SNS topic, phone number or mobile endpoint.
+    Sns(SnsConfig),
 }
 
 impl IntegrationTarget {
@@ -88,6 +92,7 @@ impl IntegrationTarget {
             Self::Opsgenie(_) => "opsgenie",
             Self::Telegram(_) => "telegram",
             Self::Discord(_) => "discord",
+            Self::Sns(_) => "sns",
         }
     }
 }
@@ -149,6 +154,7 @@ impl IntegrationContext<'_, '_> {
         self.list(&mut all, raw.discord_configs, place.key("discord_configs"), Self::discord);
         self.list(&mut all, raw.msteams_configs, place.key("msteams_configs"), Self::teams_connector);
         self.list(&mut all, raw.msteamsv2_configs, place.key("msteamsv2_configs"), Self::teams_workflow);
+        self.list(&mut all, raw.sns_configs, place.key("sns_configs"), Self::sns);
         all
     }
 

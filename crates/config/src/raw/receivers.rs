@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{HttpConfig, TlsConfig, section};
+use super::{HttpConfig, Sigv4, TlsConfig, section};
 use crate::alertmanager::YamlTree;
 use crate::check::SpannedText;
 
@@ -21,9 +21,10 @@ section! {
             opsgenie_configs: Vec<Option<OpsgenieReceiver>>,
             telegram_configs: Vec<Option<TelegramReceiver>>,
             discord_configs: Vec<Option<DiscordReceiver>>,
+            sns_configs: Vec<Option<SnsReceiver>>,
         }
         unsupported {
-            incidentio_configs, wechat_configs, pushover_configs, victorops_configs, sns_configs, webex_configs,
+            incidentio_configs, wechat_configs, pushover_configs, victorops_configs, webex_configs,
             jira_configs, rocketchat_configs, mattermost_configs,
         }
         ignored { }
@@ -239,5 +240,25 @@ section! {
         message: SpannedText,
         username: SpannedText,
         avatar_url: SpannedText,
+    }
+}
+
+section! {
+    /// One of `sns_configs`.
+    SnsReceiver {
+        read {
+            send_resolved: Option<bool>,
+            http_config: HttpConfig,
+            api_url: SpannedText,
+            sigv4: Sigv4,
+            topic_arn: SpannedText,
+            phone_number: SpannedText,
+            target_arn: SpannedText,
+            subject: SpannedText,
+            message: SpannedText,
+            attributes: BTreeMap<String, SpannedText>,
+        }
+        unsupported { }
+        ignored { use_aws_http_client, }
     }
 }

@@ -1,5 +1,7 @@
 //! The keys that are shown, their order and their defaults, as in Alertmanager 0.34.
 
+use crate::alertmanager::receivers::SnsConfig;
+
 /// A key, and how its value is shown.
 pub(super) struct ShownKey(pub(super) &'static str, pub(super) ShownValue);
 
@@ -159,6 +161,7 @@ const RECEIVER: &[ShownKey] = &[
     ShownKey("slack_configs", Sections(SLACK)),
     ShownKey("webhook_configs", Sections(WEBHOOK)),
     ShownKey("opsgenie_configs", Sections(OPSGENIE)),
+    ShownKey("sns_configs", Sections(SNS)),
     ShownKey("telegram_configs", Sections(TELEGRAM)),
     ShownKey("msteams_configs", Sections(TEAMS_CONNECTOR)),
     ShownKey("msteamsv2_configs", Sections(TEAMS_WORKFLOW)),
@@ -283,6 +286,30 @@ const OPSGENIE: &[ShownKey] = &[
     ShownKey("note", Given),
     ShownKey("priority", Given),
     ShownKey("update_alerts", Given),
+];
+
+const SNS: &[ShownKey] = &[
+    ShownKey("send_resolved", Always("true")),
+    ShownKey("http_config", Http),
+    ShownKey("api_url", Given),
+    ShownKey("sigv4", Section(SIGV4)),
+    ShownKey("topic_arn", Given),
+    ShownKey("phone_number", Given),
+    ShownKey("target_arn", Given),
+    ShownKey("subject", Text(SnsConfig::SUBJECT)),
+    ShownKey("message", Text(SnsConfig::MESSAGE)),
+    ShownKey("attributes", Given),
+];
+
+const SIGV4: &[ShownKey] = &[
+    ShownKey("region", Given),
+    ShownKey("access_key", Given),
+    ShownKey("secret_key", Secret),
+    ShownKey("profile", Given),
+    ShownKey("role_arn", Given),
+    ShownKey("external_id", Given),
+    ShownKey("use_fips_sts_endpoint", Given),
+    ShownKey("service_name", Given),
 ];
 
 const TELEGRAM: &[ShownKey] = &[
