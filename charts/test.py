@@ -49,6 +49,7 @@ REFUSED = [
     ({**BUCKET, "gateway": {"cacheSize": "10GB"}}, "gateway.cacheSize"),
     ({**BUCKET, "alertmanager": {"config": {"route": {}}, "existingSecret": "s"}}, "exclude one another"),
     ({**BUCKET, "prometheusConfig": {"remote_write": [{"url": "http://a", "basic_auth": {"password": "x"}}]}}, "password_file"),
+    ({**BUCKET, "alertmanagerConfigSelector": {}}, "needs alertmanager.config"),
     ({**BUCKET, "adminApi": {"enabled": True}}, "adminApi.webConfigSecret is missing"),
     ({**BUCKET, "web": {"roleSecrets": {"querier": "a"}}}, "needs web.configSecret"),
     ({**BUCKET, "web": {"roleSecrets": {"queriers": "a"}}}, "queriers"),
@@ -208,6 +209,25 @@ def clusters_port_faults():
             yield f"port 9096 admits {admitted}, not {peers}"
 
 
+def alertmanager_faults(values):
+    """The Alertmanager's pod finds its file, is told to read the resources, and may read them and their Secrets."""
+    everything = objects(render(values))
+    pods = [one["spec"]["template"] for one in everything if one["kind"] in ("Deployment", "StatefulSet")]
+    pod, container = next((pod, one) for pod in pods for one in pod["spec"]["containers"] if one["name"] == "alertmanager")
+    if mounted(pod, container, "--alertmanager.config-file")[1] != "alertmanager.yaml":
+        yield "does not read existingSecretKey"
+    files = {name: text for one in everything if one["kind"] == "ConfigMap" for name, text in one["data"].items()}
+    operator = yaml.safe_load(files["norn.yml"])["norn"]["operator"]
+    if [operator.get(f"alertmanager_config_{key}") for key in ("selector", "namespace_selector", "matcher_strategy")] != [{}, {}, "None"]:
+        yield f"has {operator}"
+    bound = {(one["roleRef"]["kind"], one["roleRef"]["name"]) for one in everything if one["kind"].endswith("RoleBinding")
+             and any(subject["name"] == pod["spec"]["serviceAccountName"] for subject in one["subjects"])}
+    rules = [rule for one in everything if (one["kind"], one["metadata"]["name"]) in bound for rule in one["rules"]]
+    missing = {"alertmanagerconfigs", "namespaces", "secrets", "events"} - {name for rule in rules for name in rule.get("resources", [])}
+    if missing or not pod["spec"]["automountServiceAccountToken"]:
+        yield f"has no token, or no rights for {sorted(missing)}"
+
+
 def main():
     norn = sys.argv[1] if len(sys.argv) > 1 else None
     found = []
@@ -216,6 +236,10 @@ def main():
     others = {"served": True, "allowUnauthenticated": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
     values["beside other clusters"] = {**BUCKET, "otherClusters": others}
     values["with an admin querier"] = {**BUCKET, "otherClusters": others, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
+    values["with AlertmanagerConfigs"] = {
+        **BUCKET, "alertmanager": {"existingSecret": "own", "existingSecretKey": "alertmanager.yaml"}, "secretNamespaces": ["shop"],
+        "alertmanagerConfigSelector": {}, "alertmanagerConfigMatcherStrategy": "None",
+        "separateRoles": True, "serviceAccount": {"scraperAnnotations": {"eks.amazonaws.com/role-arn": "arn"}}}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:
         values[file.name] = merged(BUCKET, yaml.safe_load(file.read_text()))
     for place, given in values.items():
@@ -227,6 +251,8 @@ def main():
             found += [f"{place}: {fault}" for fault in configuration_faults(files, norn)]
     for separate in (True, False):
         found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "otherClusters": others, "separateRoles": separate})]
+        teams = {**values["with AlertmanagerConfigs"], "separateRoles": separate}
+        found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
     for given, message in REFUSED:
         try:

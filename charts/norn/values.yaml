@@ -46,6 +46,8 @@ serviceAccount:
   create: true
   name: ""
   annotations: {}
+  # -- With separateRoles, those of the account of scrapers, rulers and Alertmanagers, which sign requests for AWS
+  scraperAnnotations: {}
 
 # How many series there may be; 0 for no limit. New ones beyond are refused, and their senders told why; those that exist go on.
 # Changes take effect within a minute, without a restart.
@@ -89,6 +91,11 @@ scrapeConfigSelector: {}
 scrapeConfigNamespaceSelector: {}
 ruleSelector: {}
 ruleNamespaceSelector: {}
+# -- For the built-in Alertmanager: docs/alertmanager-configs.md
+alertmanagerConfigSelector: null
+alertmanagerConfigNamespaceSelector: {}
+# -- Which alerts they apply to: OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None
+alertmanagerConfigMatcherStrategy: OnNamespace
 # -- Label that gets the namespace of such a resource on all its targets, samples and results of rules, whatever it says itself
 enforcedNamespaceLabel: ""
 # -- The most samples of one scrape, and targets of one job, that such a resource can have; 0 for no limit
@@ -97,8 +104,8 @@ enforcedTargetLimit: 0
 # -- Namespaces whose Secrets those resources may name
 secretNamespaces: []
 
-# -- Namespaces whose resources may name files of the scraper, such as the token of its account, and use its cloud identity
-# [default: that of the release]
+# -- Namespaces whose resources may name files of the scraper or Alertmanager, such as the token of its account, and use its
+# cloud identity [default: that of the release]
 fileNamespaces: []
 
 # The key by which Norn's processes know one another, and commands like norn drain. It is made at the first installation.
@@ -170,6 +177,8 @@ alertmanager:
   templates: {}
   # -- Or the name of a Secret that has all these files, alertmanager.yml among them
   existingSecret: ""
+  # -- The key of alertmanager.yml in that Secret; prometheus-operator's have alertmanager.yaml
+  existingSecretKey: alertmanager.yml
   replicas: 2
   resources:
     requests: {cpu: 20m, memory: 64Mi}

@@ -22,6 +22,7 @@ mod delivery;
 mod ends;
 mod log_writer;
 mod mail;
+mod merged_setup;
 mod metrics;
 mod outage;
 mod rendering;

@@ -2,9 +2,11 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use alertmanager::{LastSteps, SilenceIndex};
 use axum::Router;
+use discovery::OperatorFollower;
 use model::TimestampMs;
 use service::{BlockingLimit, ServiceContext};
 use tokio::sync::watch;
@@ -16,10 +18,14 @@ use crate::attempts::DeliveryAttempts;
 use crate::book::NotifierBook;
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
+use crate::merged_setup::MergedSetup;
 use crate::metrics::NotifierMetrics;
 use crate::outage::OutageAlarm;
 use crate::setup::NotifierSetup;
 use crate::worker::{FailureReasons, NotifierWorker};
+
+/// How long the start waits for `AlertmanagerConfig` resources.
+const FIRST_LISTING_WAIT: Duration = Duration::from_secs(10);
 
 /// The role's settings apart from its configuration file.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +41,7 @@ pub struct NotifierRole {
     config: NotifierConfig,
     context: ServiceContext,
     book: Arc<dyn NotifierBook>,
-    setup: watch::Sender<Arc<NotifierSetup>>,
+    setup: Arc<MergedSetup>,
     metrics: NotifierMetrics,
     failures: watch::Sender<FailureReasons>,
     started_at: TimestampMs,
@@ -54,7 +60,7 @@ impl NotifierRole {
             config,
             context: context.clone(),
             book,
-            setup: watch::Sender::new(Arc::new(setup)),
+            setup: Arc::new(MergedSetup::new(setup)),
             metrics,
             failures: watch::Sender::default(),
             started_at: TimestampMs::now(),
@@ -108,14 +114,29 @@ impl NotifierRole {
         });
     }
 
+    /// Adds the operator's `AlertmanagerConfig`s to the setup from now on. Waits a short while for the first listing, so that
+    /// a restart does not send the teams' alerts to the default receiver. `variable` looks up the environment.
+    pub async fn follow_resources(&self, operator: OperatorFollower, variable: fn(&str) -> Option<String>) {
+        let setup = Arc::clone(&self.setup);
+        let shutdown = self.context.shutdown();
+        let (merges, mut merged) = watch::channel(());
+        self.context.spawn("operator's Alertmanager configurations", async move {
+            shutdown.run_until_cancelled(setup.follow(operator, variable, || merges.send_replace(()))).await;
+            Ok::<(), Infallible>(())
+        });
+        if tokio::time::timeout(FIRST_LISTING_WAIT, merged.changed()).await.is_err() {
+            warn!("AlertmanagerConfig resources are not listed yet; starting with alertmanager.yml alone");
+        }
+    }
+
     /// Returns whether a setup equals the one in force.
     pub fn has(&self, setup: &NotifierSetup) -> bool {
-        self.setup.borrow().is_same(setup)
+        self.setup.file().is_same(setup)
     }
 
     /// Replaces the setup. Groups, timers and the log stay.
     pub fn replace(&self, setup: NotifierSetup) {
-        self.setup.send_replace(Arc::new(setup));
+        self.setup.replace_file(setup);
         self.taken_up();
     }
 
@@ -125,7 +146,7 @@ impl NotifierRole {
     }
 
     fn taken_up(&self) {
-        for warning in self.setup.borrow().warnings() {
+        for warning in self.setup.file().warnings() {
             warn!(warning, "alertmanager.yml");
         }
         self.metrics.reloaded(TimestampMs::now(), true);

@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use alertmanager::RoutingTree;
 use config::alertmanager::receivers::PagerdutyKey;
-use config::alertmanager::{AlertmanagerConfig, IntegrationConfig, IntegrationTarget};
+use config::alertmanager::{
+    AlertmanagerConfig, AlertmanagerPart, IntegrationConfig, IntegrationTarget, ReceiverConfig,
+};
 use config::{ConfigError, SecretSource, ValueSources};
+use discovery::AlertmanagerResources;
 use http_client::HttpClientSettings;
 use templates::{EscapeMode, TemplateError, TemplateSet};
 
@@ -91,14 +94,15 @@ impl NotifierSetup {
         let added = files.iter().filter_map(|(name, text)| templates.add(name, text).err());
         let mut faults: Vec<TemplateError> = added.collect();
         if faults.is_empty() {
-            let texts = config.receivers.iter().flat_map(|receiver| {
-                receiver.integrations.iter().flat_map(|integration| texts(&receiver.name, integration))
-            });
-            faults.extend(texts.filter_map(|(name, text, mode)| templates.check(&name, text, mode).err()));
+            faults = template_faults(&templates, &config.receivers);
         }
         if !faults.is_empty() {
             return Err(SetupError::Templates(faults));
         }
+        Ok(Self::assemble(config, templates))
+    }
+
+    fn assemble(config: AlertmanagerConfig, templates: TemplateSet) -> Self {
         let clients = config.receivers.iter().map(|receiver| {
             receiver
                 .integrations
@@ -108,13 +112,63 @@ impl NotifierSetup {
         });
         let routes = RoutingTree::new(&config);
         let clients = clients.collect();
-        Ok(Self { routes, clients, templates, config, texts: Vec::new() })
+        Self { routes, clients, templates, config, texts: Vec::new() }
+    }
+
+    /// Reads the text of a resource, or returns why it cannot be added to this setup.
+    pub(crate) fn read_part(
+        &self,
+        text: &str,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<AlertmanagerPart, String> {
+        let part = self.config.parse_part(text, ValueSources { base_dir: Path::new("/"), variable });
+        // Positions are left out: the resource's author has never seen this text.
+        let part = part.map_err(|error| match error {
+            ConfigError::Syntax { message, .. } => message,
+            ConfigError::Invalid(faults) => {
+                let faults = faults.iter().map(|fault| format!("{}: {}", fault.path, fault.message));
+                faults.collect::<Vec<_>>().join("; ")
+            }
+        })?;
+        match template_faults(&self.templates, &part.receivers).first() {
+            Some(fault) => Err(fault.to_string()),
+            None => Ok(part),
+        }
+    }
+
+    /// Returns this setup with the resources that are valid for it. Comments in the shown configuration name the others.
+    pub(crate) fn with_resources(
+        &self,
+        resources: &AlertmanagerResources,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Self {
+        let mut problems = resources.problems.clone();
+        let mut parts = Vec::new();
+        for (name, text) in resources.parts.iter() {
+            match self.read_part(text.expose(), variable) {
+                Ok(part) => parts.push(part),
+                // It was valid for the previous file. The follower checks it again, and logs and counts it.
+                Err(reason) => problems.push(format!("AlertmanagerConfig {name} is left out: {reason}")),
+            }
+        }
+        let mut config = self.config.with_parts(parts);
+        let breaks_line = |c: char| c.is_control() || c.is_whitespace();
+        let comment = |problem: &String| ["# Warning: ", &problem.replace(breaks_line, " "), "\n"].concat();
+        config.shown.insert_str(0, &problems.iter().map(comment).collect::<String>());
+        Self::assemble(config, self.templates.clone())
     }
 
     /// Returns warnings to log about settings that are accepted but should be changed.
     pub fn warnings(&self) -> &[String] {
         &self.config.warnings
     }
+}
+
+fn template_faults(templates: &TemplateSet, receivers: &[ReceiverConfig]) -> Vec<TemplateError> {
+    let texts = receivers.iter().flat_map(|receiver| {
+        receiver.integrations.iter().flat_map(|integration| texts(&receiver.name, integration))
+    });
+    texts.filter_map(|(name, text, mode)| templates.check(&name, text, mode).err()).collect()
 }
 
 /// Returns the templates of an integration, each with its location and how it is rendered.

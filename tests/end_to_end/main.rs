@@ -8,6 +8,7 @@ mod harness;
 mod alert_outages;
 mod alert_storm;
 mod alert_timelines;
+mod alertmanager_configs;
 mod alertmanager_kills;
 mod alertmanagers;
 mod alerts;

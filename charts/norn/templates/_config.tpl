@@ -103,7 +103,7 @@ prefix: {{ . | quote }}
 {{- define "norn.operator" -}}
 {{- $values := .Values -}}
 {{- $selectors := dict -}}
-{{- range $key, $value := dict "service_monitor" "serviceMonitor" "pod_monitor" "podMonitor" "probe" "probe" "scrape_config" "scrapeConfig" "rule" "rule" }}
+{{- range $key, $value := dict "service_monitor" "serviceMonitor" "pod_monitor" "podMonitor" "probe" "probe" "scrape_config" "scrapeConfig" "rule" "rule" "alertmanager_config" "alertmanagerConfig" }}
 {{- $objects := index $values (printf "%sSelector" $value) -}}
 {{- $namespaces := index $values (printf "%sNamespaceSelector" $value) -}}
 {{- if not (kindIs "invalid" $objects) }}
@@ -112,6 +112,10 @@ prefix: {{ . | quote }}
 {{- $selectors = set $selectors (printf "%s_namespace_selector" $key) $namespaces }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- if hasKey $selectors "alertmanager_config_selector" }}
+{{- if not (include "norn.alertmanagerSecret" .) }}{{ fail "alertmanagerConfigSelector needs alertmanager.config or alertmanager.existingSecret, with the root route" }}{{ end }}
+{{- with $values.alertmanagerConfigMatcherStrategy }}{{ $selectors = set $selectors "alertmanager_config_matcher_strategy" . }}{{ end }}
 {{- end }}
 {{- if $selectors }}
 {{- with $values.enforcedNamespaceLabel }}{{ $selectors = set $selectors "enforced_namespace_label" . }}{{ end }}

@@ -56,7 +56,7 @@ PreferSameZone
 
 {{/* The account of the pods of a role. With all roles in one pod there is one. */}}
 {{- define "norn.account" -}}
-{{- if and .root.Values.separateRoles (has .role (list "scraper" "ruler")) -}}
+{{- if and .root.Values.separateRoles (has .role (list "scraper" "ruler" "alertmanager")) -}}
 {{ include "norn.fullname" .root }}-scraper
 {{- else if .root.Values.serviceAccount.name -}}
 {{ .root.Values.serviceAccount.name }}

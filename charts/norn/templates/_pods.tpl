@@ -44,7 +44,7 @@ args:
   - --config.auto-reload-interval=30s
   {{- end }}
   {{- if eq .role "alertmanager" }}
-  - --alertmanager.config-file=/etc/norn/alertmanager/alertmanager.yml
+  - --alertmanager.config-file=/etc/norn/alertmanager/{{ and $role.existingSecret $role.existingSecretKey | default "alertmanager.yml" }}
   {{- end }}
   {{- if and (has .role (list "ruler" "alertmanager")) (not (hasKey (default dict $role.extraArgs) "web.external-url")) }}
   # Links in alerts lead to the page.
@@ -175,8 +175,8 @@ metadata:
     {{- end }}
 spec:
   serviceAccountName: {{ include "norn.account" (dict "root" .root "role" .component) }}
-  # Whoever looks for targets, and an ingester about its StatefulSet, asks the API server.
-  automountServiceAccountToken: {{ has .component (list "ingester" "scraper" "ruler") }}
+  # Whoever looks for targets or resources, and an ingester about its StatefulSet, asks the API server.
+  automountServiceAccountToken: {{ or (has .component (list "ingester" "scraper" "ruler")) (and (eq .component "alertmanager") (kindIs "map" $values.alertmanagerConfigSelector)) }}
   enableServiceLinks: false
   # More than Karpenter's limit for a node would have pods deleted past their budget.
   terminationGracePeriodSeconds: {{ eq .component "ingester" | ternary 300 60 }}

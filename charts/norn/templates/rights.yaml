@@ -18,9 +18,13 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" $scraper "component" "scraper") | nindent 2 }}
+  {{- with .Values.serviceAccount.scraperAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 {{- end }}
 ---
-# What scrapers and rulers look at to find targets and rules. Not nodes/proxy, which runs commands in pods.
+# What scrapers, rulers and Alertmanagers look at to find targets, rules and routes. Not nodes/proxy, which runs commands in pods.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -34,7 +38,7 @@ rules:
   - {apiGroups: [""], resources: [nodes/metrics], verbs: [get]}
   - {nonResourceURLs: [/metrics, /metrics/slis], verbs: [get]}
   - apiGroups: [monitoring.coreos.com]
-    resources: [servicemonitors, podmonitors, probes, scrapeconfigs, prometheusrules]
+    resources: [servicemonitors, podmonitors, probes, scrapeconfigs, prometheusrules{{ if kindIs "map" .Values.alertmanagerConfigSelector }}, alertmanagerconfigs{{ end }}]
     verbs: [get, list, watch]
   # Says on a resource why it is left out.
   - {apiGroups: [""], resources: [events], verbs: [create]}

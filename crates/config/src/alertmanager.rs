@@ -8,6 +8,7 @@
 mod inhibition;
 mod intervals;
 pub mod matchers;
+mod part;
 pub mod receivers;
 mod routes;
 mod shown;
@@ -24,6 +25,8 @@ use model::labels::quote;
 pub use self::inhibition::InhibitRule;
 pub use self::intervals::{DayRange, NumberRange, TimeInterval};
 pub use self::matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
+pub use self::part::AlertmanagerPart;
+use self::receivers::ReceiverDefaults;
 pub use self::receivers::{IntegrationConfig, IntegrationTarget, ReceiverConfig};
 pub use self::routes::{AlertRoute, GroupBy};
 pub use self::tree::YamlTree;
@@ -53,6 +56,8 @@ pub struct AlertmanagerConfig {
     pub warnings: Vec<String>,
     /// The file with all defaults and without secrets, as YAML.
     pub shown: String,
+    /// `global`, for the receivers of parts.
+    defaults: ReceiverDefaults,
 }
 
 /// Reads the text of an `alertmanager.yml`.
@@ -81,16 +86,14 @@ fn build(
     let global = raw.global.unwrap_or_default();
     let timeout =
         faults.duration(&root.key("global").key("resolve_timeout"), global.resolve_timeout.as_ref());
-    let receivers = receivers::build_all(raw.receivers, global, sources, faults);
+    let defaults = ReceiverDefaults::new(global, sources, faults);
+    let receivers = receivers::build_all(raw.receivers, &defaults, sources, faults);
     let time_intervals = intervals::build_all(raw.time_intervals, raw.mute_time_intervals, faults);
     let place = root.key("route");
     if raw.route.is_none() {
         faults.add(&place, "missing: write a route with a receiver, which takes every alert");
     }
-    let known = routes::KnownNames {
-        receivers: receivers.iter().map(|receiver| receiver.name.as_str()).collect(),
-        intervals: time_intervals.keys().map(String::as_str).collect(),
-    };
+    let known = routes::KnownNames::of(&receivers, &time_intervals);
     let route = routes::build_root(raw.route.unwrap_or_default(), &known, &place, faults);
     AlertmanagerConfig {
         resolve_timeout_ms: timeout.unwrap_or(RESOLVE_TIMEOUT_MS),
@@ -101,6 +104,7 @@ fn build(
         templates: rules::patterns(raw.templates, sources.base_dir),
         warnings: Vec::new(),
         shown: String::new(),
+        defaults,
     }
 }
 

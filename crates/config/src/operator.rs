@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::quote;
 use serde::Deserialize;
 
 use crate::ValueSources;
@@ -30,6 +31,10 @@ pub struct OperatorConfig {
     pub scrape_configs: ResourceSelection,
     /// Selects `PrometheusRule` resources.
     pub rules: ResourceSelection,
+    /// Selects `AlertmanagerConfig` resources.
+    pub alertmanager_configs: ResourceSelection,
+    /// Which alerts they apply to.
+    pub matcher_strategy: MatcherStrategy,
     /// The default role for finding the endpoints of a `ServiceMonitor`: `endpoints` or `endpointslice`.
     pub endpoints_role: KubernetesRole,
     /// Namespaces whose resources may name files of this process and use its cloud identity; `None` for only its own.
@@ -47,6 +52,32 @@ pub struct EnforcedLimits {
     pub sample_limit: u64,
     /// The maximum number of targets per job; 0 for no limit.
     pub target_limit: u64,
+}
+
+/// Which alerts the routes and inhibit rules of an `AlertmanagerConfig` apply to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MatcherStrategy {
+    /// Those whose label `namespace` is the resource's.
+    #[default]
+    OnNamespace,
+    /// The same, but resources of the process's own namespace apply to all alerts.
+    OnOtherNamespaces,
+    /// All alerts.
+    None,
+}
+
+impl MatcherStrategy {
+    fn parse(name: &str) -> Result<Self, String> {
+        match name {
+            "OnNamespace" => Ok(Self::OnNamespace),
+            "OnNamespaceExceptForAlertmanagerNamespace" => Ok(Self::OnOtherNamespaces),
+            "None" => Ok(Self::None),
+            _ => Err(format!(
+                "{} is not a strategy, expected OnNamespace, OnNamespaceExceptForAlertmanagerNamespace or None",
+                quote(name)
+            )),
+        }
+    }
 }
 
 /// Which objects of a kind are used.
@@ -133,6 +164,9 @@ pub(crate) fn build(
     let role_place = place.key("service_discovery_role");
     let role = raw.service_discovery_role.as_ref();
     let endpoints_role = faults.convert_given(&role_place, role, KubernetesRole::of_endpoints);
+    let strategy_place = place.key("alertmanager_config_matcher_strategy");
+    let strategy = raw.alertmanager_config_matcher_strategy.as_ref();
+    let strategy = faults.convert_given(&strategy_place, strategy, MatcherStrategy::parse);
     OperatorConfig {
         server: kubernetes_server(raw.api_server, raw.kubeconfig_file, http, place, sources, faults),
         namespace: raw.namespace.map(|text| text.value).filter(|text| !text.is_empty()),
@@ -141,6 +175,11 @@ pub(crate) fn build(
         probes: selection(raw.probe_selector, raw.probe_namespace_selector),
         scrape_configs: selection(raw.scrape_config_selector, raw.scrape_config_namespace_selector),
         rules: selection(raw.rule_selector, raw.rule_namespace_selector),
+        alertmanager_configs: selection(
+            raw.alertmanager_config_selector,
+            raw.alertmanager_config_namespace_selector,
+        ),
+        matcher_strategy: strategy.unwrap_or_default(),
         endpoints_role: endpoints_role.unwrap_or(KubernetesRole::Endpoints),
         file_namespaces: raw.file_namespaces.map(|names| texts(Some(names))),
         enforced: EnforcedLimits {

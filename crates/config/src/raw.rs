@@ -27,8 +27,8 @@ mod web;
 
 pub(crate) use alerting::{Alerting, Alertmanagers};
 pub(crate) use alertmanager::{
-    AlertRoute, AlertmanagerFile, AlertmanagerGlobal, HttpConfig, InhibitRule, NamedIntervals, TimeInterval,
-    TimesOfDay,
+    AlertRoute, AlertmanagerFile, AlertmanagerGlobal, AlertmanagerPart, HttpConfig, InhibitRule,
+    NamedIntervals, TimeInterval, TimesOfDay,
 };
 pub(crate) use discovery::{ConsulSd, DnsSd, Ec2Sd, FileSd, HttpSd, KubernetesSd, RawDiscoveries, Selector};
 pub(crate) use http_client::{

@@ -27,4 +27,4 @@ pub use discoveries::{DiscoverySet, FoundTargets};
 pub use dns::services;
 pub use file::read as read_target_file;
 pub use group::TargetGroup;
-pub use operator::{OperatorFollower, OperatorJobs};
+pub use operator::{AlertmanagerResources, OperatorFollower, OperatorJobs};

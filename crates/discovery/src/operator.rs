@@ -1,5 +1,5 @@
 //! Resources of prometheus-operator, read from the API server itself: `ServiceMonitor`, `PodMonitor`, `Probe` and
-//! `ScrapeConfig` for scrapers, `PrometheusRule` for rulers.
+//! `ScrapeConfig` for scrapers, `PrometheusRule` for rulers, `AlertmanagerConfig` for the built-in Alertmanager (`alertmanager`).
 //!
 //! 1. The resources are watched like everything else of the cluster (`resources`), and selected by their labels and those of
 //!    their namespaces.
@@ -11,6 +11,7 @@
 //!
 //! Not here: sharding. Scrapers share targets by themselves, and rulers the groups of rules.
 
+mod alertmanager;
 mod files;
 mod identity;
 mod keys;
@@ -34,6 +35,7 @@ use crate::kubernetes::{
     KubernetesCluster, KubernetesClusters, ObjectWatch, WatchScope, WatchState, state_of,
 };
 use crate::metrics::{DiscoveryMetrics, ResourceKind};
+pub use alertmanager::AlertmanagerResources;
 use resources::{
     NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceFacts,
     ScrapeConfigResource, ServiceMonitor,
@@ -71,6 +73,8 @@ type TranslateResource<T> =
 /// One kind of resource, with the selected namespaces.
 struct FollowedKind<T> {
     kind: &'static str,
+    /// Group and version, as events name them.
+    api_version: &'static str,
     selection: ResourceSelection,
     watch: Arc<ObjectWatch<ResourceFacts>>,
     changes: [watch::Receiver<WatchState>; 1],
@@ -132,7 +136,7 @@ impl OperatorFollower {
             follower.follow::<Probe>(&config.probes, checked(Box::new(translate::probe)));
             let scrape_config = checked(Box::new(translate::scrape_config));
             follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
-            follower.run(global, &jobs).await;
+            follower.run(global, |made, _| replace_if_changed(&jobs, made)).await;
         })
     }
 
@@ -153,8 +157,8 @@ impl OperatorFollower {
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
         // Rules do not depend on the `global` section.
-        let (_keep, global) = watch::channel(Arc::default());
-        follower.run(global, &rules).await;
+        let (_keep, global) = watch::channel(());
+        follower.run(global, |made, _| replace_if_changed(&rules, made)).await;
     }
 
     async fn connect(&self) -> Arc<KubernetesCluster> {
@@ -186,7 +190,7 @@ struct ResourceFollower<T> {
 /// Messages by kind, namespace and name of a resource.
 type ResourceMessages = BTreeMap<(&'static str, String, String), String>;
 
-impl<T: Clone + PartialEq> ResourceFollower<T> {
+impl<T> ResourceFollower<T> {
     fn new(cluster: Arc<KubernetesCluster>, config: &OperatorConfig, metrics: DiscoveryMetrics) -> Self {
         let namespace = config.namespace.clone();
         Self {
@@ -221,6 +225,7 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         }
         self.followed.push(FollowedKind {
             kind: K::KIND,
+            api_version: K::API.trim_start_matches("apis/"),
             selection: selection.clone(),
             watch,
             changes,
@@ -228,8 +233,8 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
         });
     }
 
-    /// Keeps the translated resources up to date, also when `global` changes.
-    async fn run(mut self, mut global: watch::Receiver<Arc<ScrapeDefaults>>, made: &watch::Sender<Arc<[T]>>) {
+    /// Keeps the translated resources up to date, also when `global` changes. `publish` gets them with the current problems.
+    async fn run<G>(mut self, mut global: watch::Receiver<G>, publish: impl Fn(Arc<[T]>, Vec<String>)) {
         let mut fault: Option<Arc<str>> = None;
         let mut secrets_read = Instant::now();
         loop {
@@ -245,12 +250,16 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
             fault = now.fault;
             if now.is_complete {
                 if secrets_read.elapsed() >= SECRETS_PAUSE {
-                    self.secrets.forget();
+                    self.secrets.expire();
                     secrets_read = Instant::now();
                 }
                 global.borrow_and_update();
-                let now = self.make().await;
-                made.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+                let made = self.make().await;
+                let unwatched = fault.iter().map(|reason| format!("cannot watch resources: {reason}"));
+                let left_out = self.rejected.iter().map(|((kind, namespace, name), reason)| {
+                    format!("{kind} {namespace}/{name} is left out: {reason}")
+                });
+                publish(made, unwatched.chain(left_out).collect());
             }
             let all =
                 self.followed.iter_mut().flat_map(|followed| &mut followed.changes).chain(&mut self.changes);
@@ -335,15 +344,21 @@ impl<T: Clone + PartialEq> ResourceFollower<T> {
             if self.rejected.get(key) != Some(reason) {
                 let (kind, namespace, name) = key;
                 warn!(kind, namespace, name, reason, "ignoring an invalid resource");
-                let found = self.followed.iter().find(|followed| followed.kind == *kind);
-                let objects = found.map(|followed| followed.watch.objects()).unwrap_or_default();
+                let Some(followed) = self.followed.iter().find(|followed| followed.kind == *kind) else {
+                    continue;
+                };
+                let objects = followed.watch.objects();
                 if let Some(resource) = objects.get(&(namespace.clone(), name.clone())) {
-                    resources::tell(&self.cluster, kind, resource, reason).await;
+                    resources::tell(&self.cluster, followed.api_version, kind, resource, reason).await;
                 }
             }
         }
         self.rejected = rejected;
     }
+}
+
+fn replace_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != *known);
 }
 
 /// Returns the smaller of two limits, where 0 means unlimited.

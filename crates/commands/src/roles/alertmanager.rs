@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cluster::MemberRole;
+use discovery::OperatorFollower;
 use notifier::{ClusterBook, NotifierConfig, NotifierRole, NotifierSetup};
 use service::ServiceContext;
 
@@ -41,6 +42,11 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let notifier = Arc::new(NotifierRole::new(config, builder.context, book.clone(), setup));
+    let operator = settings.config.norn.operator.as_ref();
+    if let Some(operator) = operator.filter(|operator| operator.alertmanager_configs.objects.is_some()) {
+        let operator = OperatorFollower::new(operator.clone(), builder.clusters());
+        notifier.follow_resources(operator, |name| std::env::var(name).ok()).await;
+    }
     builder.reloaded().notifier = Some(Arc::clone(&notifier));
     let http = match settings.mode {
         ProcessMode::Standalone => notifier.http_routes(),

@@ -159,8 +159,12 @@ fn documented_defaults_are_in_force() {
         ("gateway.index_memory", size(gateway.open_blocks_bytes_max)),
         ("gateway.replication_factor", gateway.replicas.to_string()),
     ]);
-    // A default in backticks is a value. These two are checked by their own enums.
-    let elsewhere = ["global.thanos[].dedup", "operator.service_discovery_role"];
+    // A default in backticks is a value. These are checked by their own enums.
+    let elsewhere = [
+        "global.thanos[].dedup",
+        "operator.alertmanager_config_matcher_strategy",
+        "operator.service_discovery_role",
+    ];
     let documented = include_str!("../../../../docs/configuration.md").lines().filter_map(|line| {
         let (key, rest) = line.strip_prefix("| `norn.")?.split_once("` | `")?;
         let value = rest.split(" | ").next()?.strip_suffix('`')?;

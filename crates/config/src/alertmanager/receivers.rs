@@ -17,7 +17,7 @@ use model::labels::quote;
 pub use self::chat::{
     DiscordConfig, SlackAction, SlackConfig, SlackConfirmation, SlackField, TeamsConfig, TelegramConfig,
 };
-use self::defaults::ReceiverDefaults;
+pub(super) use self::defaults::ReceiverDefaults;
 pub use self::email::{EmailConfig, EmailThread};
 pub use self::incidents::{
     OpsgenieConfig, OpsgenieResponder, PagerdutyConfig, PagerdutyImage, PagerdutyKey, PagerdutyLink,
@@ -106,11 +106,10 @@ struct IntegrationContext<'a, 'f> {
 
 pub(super) fn build_all(
     raw: Option<Vec<Option<raw::Receiver>>>,
-    global: raw::AlertmanagerGlobal,
+    defaults: &ReceiverDefaults,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> Vec<ReceiverConfig> {
-    let defaults = ReceiverDefaults::new(global, sources, faults);
     let mut names = HashSet::new();
     let mut receivers = Vec::new();
     for (place, raw) in faults.items(&KeyPath::root().key("receivers"), raw, "receiver") {
@@ -132,7 +131,7 @@ pub(super) fn build_all(
                 format!("must match the receiver's name {}, got {}", quote(&name.value), quote(&other));
             faults.add(&place.key("labels").key("name"), message);
         }
-        let mut build = IntegrationContext { defaults: &defaults, sources, faults };
+        let mut build = IntegrationContext { defaults, sources, faults };
         receivers.push(ReceiverConfig {
             name: name.value,
             labels,

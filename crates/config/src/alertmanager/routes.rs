@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use model::labels::quote;
 
-use super::{AlertMatcher, WrittenMatchers, label_names};
+use super::{AlertMatcher, ReceiverConfig, TimeInterval, WrittenMatchers, label_names};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::labels;
 use crate::raw;
@@ -55,6 +55,18 @@ pub(super) struct KnownNames<'a> {
     pub(super) intervals: HashSet<&'a str>,
 }
 
+impl<'a> KnownNames<'a> {
+    pub(super) fn of(
+        receivers: &'a [ReceiverConfig],
+        intervals: &'a BTreeMap<String, Vec<TimeInterval>>,
+    ) -> Self {
+        Self {
+            receivers: receivers.iter().map(|receiver| receiver.name.as_str()).collect(),
+            intervals: intervals.keys().map(String::as_str).collect(),
+        }
+    }
+}
+
 pub(super) fn build_root(
     raw: raw::AlertRoute,
     known: &KnownNames<'_>,
@@ -77,7 +89,7 @@ pub(super) fn build_root(
     route
 }
 
-fn build(
+pub(super) fn build(
     raw: raw::AlertRoute,
     known: &KnownNames<'_>,
     place: &KeyPath,

@@ -24,6 +24,16 @@ section! {
 }
 
 section! {
+    /// A part that is added to the file.
+    AlertmanagerPart {
+        route: AlertRoute,
+        inhibit_rules: Vec<Option<InhibitRule>>,
+        receivers: Vec<Option<Receiver>>,
+        time_intervals: Vec<Option<NamedIntervals>>,
+    }
+}
+
+section! {
     /// `global`: the defaults of receivers.
     AlertmanagerGlobal {
         read {

@@ -137,6 +137,7 @@ const SPECIAL: &[(&str, &str)] = &[
     ("alert_relabel_configs", "alert_relabel_configs: [{regex: a, action: labeldrop}]"),
     ("alerting", "alerting: {alertmanagers: [{static_configs: [{targets: [a]}]}]}"),
     ("alertmanager", "alertmanager: {config_file: a}"),
+    ("alertmanager_config_matcher_strategy", "alertmanager_config_matcher_strategy: None"),
     ("attach_metadata", "attach_metadata: {node: true}"),
     ("authentication_method", "authentication_method: ManagedIdentity"),
     ("authorization", "authorization: {credentials: a}"),

@@ -6,7 +6,8 @@
 use serde_json::{Value, json};
 
 /// Maps whose keys are the user's own.
-const FREE_MAPS: [&str; 5] = ["labels", "node_meta", "params", "proxy_connect_header", "relabel_configs"];
+const FREE_MAPS: [&str; 6] =
+    ["attributes", "labels", "node_meta", "params", "proxy_connect_header", "relabel_configs"];
 
 /// Checks that jobs of a namespace name no files, unless it may, and that no relabeling leads them to a socket of this machine.
 ///
@@ -31,8 +32,8 @@ pub(super) fn check(jobs: &mut [Value], namespace: &str, allowed: &[String]) -> 
     Ok(())
 }
 
-/// Returns the first key of a translated job that names a file of this machine.
-fn first_file(job: &Value) -> Option<&str> {
+/// Returns the first key of a translated job or receiver that names a file of this machine.
+pub(super) fn first_file(job: &Value) -> Option<&str> {
     match job {
         Value::Array(items) => items.iter().find_map(first_file),
         Value::Object(entries) => entries.iter().find_map(|(key, value)| match value {

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::secrets::{ReadSecrets, reference};
 
 /// Keys that are not merely written differently.
-const RENAMED: [(&str, &str); 13] = [
+const RENAMED: [(&str, &str); 15] = [
     ("bearerTokenSecret", "bearer_token"),
     ("digitalOceanSDConfigs", "digitalocean_sd_configs"),
     ("dockerSwarmSDConfigs", "dockerswarm_sd_configs"),
@@ -20,9 +20,12 @@ const RENAMED: [(&str, &str); 13] = [
     ("scrapeClassicHistograms", "always_scrape_classic_histograms"),
     ("tokenRef", "token"),
     ("tokenURL", "token_url"),
+    ("useAWSHTTPClient", "use_aws_http_client"),
+    ("useFIPSSTSEndpoint", "use_fips_sts_endpoint"),
 ];
 /// Maps whose keys are the user's own.
-const FREE_MAPS: [&str; 5] = ["endpointParams", "labels", "nodeMeta", "params", "proxyConnectHeader"];
+const FREE_MAPS: [&str; 6] =
+    ["attributes", "endpointParams", "labels", "nodeMeta", "params", "proxyConnectHeader"];
 /// Keys whose values Prometheus writes in lower case.
 const LOWERCASE: [&str; 2] = ["role", "nameValidationScheme"];
 

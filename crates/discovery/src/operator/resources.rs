@@ -9,6 +9,7 @@ use kube::Api;
 use kube::api::PostParams;
 use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use tracing::debug;
 
 use crate::kubernetes::{KubernetesCluster, Metadata, ObjectKind, in_time, reason};
@@ -34,8 +35,7 @@ macro_rules! resource {
         #[derive(Clone, Debug, Deserialize)]
         pub(super) struct $name {
             metadata: Metadata,
-            #[serde(default)]
-            spec: Value,
+            spec: Option<Box<RawValue>>,
         }
 
         impl OperatorResource for $name {
@@ -54,7 +54,9 @@ macro_rules! resource {
 
             fn into_facts(self) -> ResourceFacts {
                 let Metadata { namespace, name, uid, labels, .. } = self.metadata;
-                ResourceFacts { namespace, name, uid, labels, spec: self.spec }
+                // One that is nested too deeply to be read must not fail the whole list.
+                let spec = self.spec.and_then(|spec| serde_json::from_str(spec.get()).ok());
+                ResourceFacts { namespace, name, uid, labels, spec: spec.unwrap_or_default() }
             }
         }
     };
@@ -64,6 +66,8 @@ resource!(PodMonitor, "PodMonitor", "v1", "podmonitors");
 resource!(Probe, "Probe", "v1", "probes");
 resource!(PrometheusRule, "PrometheusRule", "v1", "prometheusrules");
 resource!(ScrapeConfigResource, "ScrapeConfig", "v1alpha1", "scrapeconfigs");
+// Every cluster serves this version, and converts resources of `v1beta1` to it.
+resource!(AlertmanagerConfigResource, "AlertmanagerConfig", "v1alpha1", "alertmanagerconfigs");
 
 /// A namespace, of which only the labels matter here.
 #[derive(Clone, Debug, Deserialize)]
@@ -87,8 +91,13 @@ impl ObjectKind for NamespaceLabels {
 }
 
 /// Writes an event on a resource that is left out. Without permission to write events, the log and the metric still report it.
-pub(super) async fn tell(cluster: &KubernetesCluster, kind: &str, resource: &ResourceFacts, fault: &str) {
-    let version = if kind == ScrapeConfigResource::KIND { "v1alpha1" } else { "v1" };
+pub(super) async fn tell(
+    cluster: &KubernetesCluster,
+    api_version: &str,
+    kind: &str,
+    resource: &ResourceFacts,
+    fault: &str,
+) {
     let now = Some(Time(Timestamp::from(model::TimestampMs::now())));
     let event = Event {
         metadata: ObjectMeta {
@@ -97,7 +106,7 @@ pub(super) async fn tell(cluster: &KubernetesCluster, kind: &str, resource: &Res
             ..ObjectMeta::default()
         },
         involved_object: ObjectReference {
-            api_version: Some(format!("monitoring.coreos.com/{version}")),
+            api_version: Some(api_version.to_owned()),
             kind: Some(kind.to_owned()),
             namespace: Some(resource.namespace.clone()),
             name: Some(resource.name.clone()),

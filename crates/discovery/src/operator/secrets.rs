@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
 use model::InsertAll as _;
 use serde_json::Value;
+use tracing::warn;
 
 use crate::kubernetes::{KubernetesCluster, in_time, reason};
 
@@ -26,11 +27,17 @@ pub(super) struct TextRef<'a> {
     pub(super) key: &'a str,
 }
 
-type Read = Result<BTreeMap<String, String>, String>;
+/// Kind, namespace and name.
+type StoreKey = (TextStore, String, String);
+type Texts = BTreeMap<String, String>;
 
-/// Secrets and config maps already read, by kind, namespace and name.
+/// Secrets and config maps already read, or why they could not be.
 #[derive(Default)]
-pub(super) struct ReadSecrets(BTreeMap<(TextStore, String, String), Read>);
+pub(super) struct ReadSecrets {
+    current: BTreeMap<StoreKey, Result<Texts, String>>,
+    /// Used while the API server fails, so that its outage removes no job and no receiver.
+    expired: BTreeMap<StoreKey, Result<Texts, String>>,
+}
 
 /// Reads a value as a reference: `{name, key}` is one to a secret, `{secret: ...}` and `{configMap: ...}` say which.
 pub(super) fn reference(value: &Value) -> Option<TextRef<'_>> {
@@ -49,9 +56,9 @@ pub(super) fn reference(value: &Value) -> Option<TextRef<'_>> {
 }
 
 impl ReadSecrets {
-    /// Forgets everything, so that it is read again.
-    pub(super) fn forget(&mut self) {
-        self.0.clear();
+    /// Has everything read again.
+    pub(super) fn expire(&mut self) {
+        self.expired = std::mem::take(&mut self.current);
     }
 
     /// Reads all that a specification names.
@@ -59,9 +66,24 @@ impl ReadSecrets {
         let mut wanted = Vec::new();
         collect(spec, &mut wanted);
         for (store, name) in wanted {
-            if let Entry::Vacant(entry) = self.0.entry((store, namespace.to_owned(), name)) {
-                let read = read(cluster, entry.key()).await;
-                entry.insert(read);
+            if let Entry::Vacant(entry) = self.current.entry((store, namespace.to_owned(), name.clone())) {
+                let texts = match (read(cluster, entry.key()).await, self.expired.remove(entry.key())) {
+                    (Ok(texts), _) => Ok(texts),
+                    (Err(error), Some(Ok(last))) if !is_refusal(&error) => {
+                        warn!(
+                            namespace,
+                            name,
+                            reason = reason(&error),
+                            "cannot read a secret; keeping its last value"
+                        );
+                        Ok(last)
+                    }
+                    (Err(error), _) => {
+                        let kind = if store == TextStore::Secret { "secret" } else { "config map" };
+                        Err(format!("{kind} {name:?}: {}", reason(&error)))
+                    }
+                };
+                entry.insert(texts);
             }
         }
     }
@@ -72,7 +94,7 @@ impl ReadSecrets {
     /// With the reason why it is not there.
     pub(super) fn get(&self, namespace: &str, wanted: &TextRef<'_>) -> Result<&str, String> {
         let key = (wanted.store, namespace.to_owned(), wanted.name.to_owned());
-        let texts = self.0.get(&key).ok_or("not read")?.as_ref().map_err(Clone::clone)?;
+        let texts = self.current.get(&key).ok_or("not read")?.as_ref().map_err(Clone::clone)?;
         let text = texts.get(wanted.key).map(String::as_str);
         text.ok_or_else(|| format!("key {:?} in {:?} {:?} not found", wanted.key, wanted.store, wanted.name))
     }
@@ -90,20 +112,57 @@ fn collect(value: &Value, wanted: &mut Vec<(TextStore, String)>) {
     }
 }
 
-async fn read(cluster: &KubernetesCluster, (store, namespace, name): &(TextStore, String, String)) -> Read {
+/// Returns whether the object is gone, or may no longer be read.
+fn is_refusal(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if [403, 404].contains(&status.code))
+}
+
+async fn read(
+    cluster: &KubernetesCluster,
+    (store, namespace, name): &StoreKey,
+) -> Result<Texts, kube::Error> {
     let client = cluster.client.clone();
     match store {
         TextStore::Secret => {
-            let secret = in_time(Api::<Secret>::namespaced(client, namespace).get(name)).await;
-            let data = secret.map_err(|error| format!("secret {name:?}: {}", reason(&error)))?.data;
+            let secret = in_time(Api::<Secret>::namespaced(client, namespace).get(name)).await?;
             let text =
                 |(key, bytes): (String, ByteString)| (key, String::from_utf8_lossy(&bytes.0).into_owned());
-            Ok(data.unwrap_or_default().into_iter().map(text).insert_all())
+            Ok(secret.data.unwrap_or_default().into_iter().map(text).insert_all())
         }
         TextStore::ConfigMap => {
-            let map = in_time(Api::<ConfigMap>::namespaced(client, namespace).get(name)).await;
-            let map = map.map_err(|error| format!("config map {name:?}: {}", reason(&error)))?;
+            let map = in_time(Api::<ConfigMap>::namespaced(client, namespace).get(name)).await?;
             Ok(map.data.unwrap_or_default())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ::tests::kube_api::KubeApi;
+    use serde_json::json;
+
+    use super::*;
+    use crate::kubernetes::KubernetesClusters;
+    use crate::operator::tests::operator_config;
+
+    #[tokio::test]
+    async fn a_secret_outlasts_an_outage_but_not_its_deletion() {
+        let api = KubeApi::start().await.expect("a free port");
+        api.put("secrets", json!({"metadata": {"namespace": "a", "name": "s"}, "data": {"k": "dQ=="}}));
+        let cluster =
+            KubernetesClusters::default().get(&operator_config(&api).server).await.expect("a client");
+        let spec = json!({"name": "s", "key": "k"});
+        let mut secrets = ReadSecrets::default();
+        let mut read_again = async || {
+            secrets.expire();
+            secrets.read(&cluster, "a", &spec).await;
+            secrets.get("a", &reference(&spec).expect("a reference")).map(str::to_owned)
+        };
+        for is_failing in [false, true, true, false] {
+            api.set_failing(is_failing);
+            assert_eq!(read_again().await.as_deref(), Ok("u"));
+        }
+        api.delete("secrets", "a", "s");
+        assert!(read_again().await.is_err_and(|error| error.contains("404")));
     }
 }

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use ::tests::kube_api::KubeApi;
 use config::discovery::{KubernetesRole, KubernetesServer};
-use config::operator::LabelSelector;
+use config::operator::{LabelSelector, MatcherStrategy};
 use config::{HttpAuthentication, HttpClient, HttpUrl, Secret, SecretSource};
 use serde_json::{Value, json};
 
 use super::*;
 
 /// When a wait counts as hung.
-const HUNG: Duration = Duration::from_secs(120);
+pub(super) const HUNG: Duration = Duration::from_secs(120);
 
-fn selection(objects: Option<Value>, namespaces: Option<Value>) -> ResourceSelection {
+pub(super) fn selection(objects: Option<Value>, namespaces: Option<Value>) -> ResourceSelection {
     let selector = |value: Value| serde_json::from_value::<LabelSelector>(value).expect("a selector");
     ResourceSelection { objects: objects.map(selector), namespaces: namespaces.map(selector) }
 }
 
-fn resource(namespace: &str, name: &str, spec: Value) -> Value {
+pub(super) fn resource(namespace: &str, name: &str, spec: Value) -> Value {
     json!({"metadata": {"namespace": namespace, "name": name, "uid": "u", "labels": {"team": name}}, "spec": spec})
 }
 
@@ -35,7 +35,7 @@ async fn jobs_until(config: OperatorConfig, is_so: impl Fn(&[Arc<ScrapeConfig>])
     found
 }
 
-fn operator_config(api: &KubeApi) -> OperatorConfig {
+pub(super) fn operator_config(api: &KubeApi) -> OperatorConfig {
     let url = HttpUrl::parse(&api.url()).expect("a URL");
     OperatorConfig {
         server: KubernetesServer::Url { url, http: HttpClient::default() },
@@ -45,6 +45,8 @@ fn operator_config(api: &KubeApi) -> OperatorConfig {
         probes: ResourceSelection::default(),
         scrape_configs: ResourceSelection::default(),
         rules: ResourceSelection::default(),
+        alertmanager_configs: ResourceSelection::default(),
+        matcher_strategy: MatcherStrategy::default(),
         endpoints_role: KubernetesRole::Endpoints,
         enforced: EnforcedLimits::default(),
         file_namespaces: None,

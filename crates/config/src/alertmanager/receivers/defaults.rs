@@ -12,7 +12,8 @@ const TELEGRAM_URL: &str = "https://api.telegram.org";
 const SLACK_APP_URL: &str = "https://slack.com/api/chat.postMessage";
 
 /// The section, with Alertmanager's own defaults.
-pub(super) struct ReceiverDefaults {
+#[derive(Clone, Debug)]
+pub(crate) struct ReceiverDefaults {
     pub(super) http: HttpClient,
     pub(super) smtp: SmtpDefaults,
     pub(super) slack_url: Option<SecretSource>,
@@ -26,6 +27,7 @@ pub(super) struct ReceiverDefaults {
 }
 
 /// Defaults for email.
+#[derive(Clone, Debug)]
 pub(super) struct SmtpDefaults {
     pub(super) from: Option<String>,
     pub(super) hello: String,
@@ -39,7 +41,7 @@ pub(super) struct SmtpDefaults {
 }
 
 impl ReceiverDefaults {
-    pub(super) fn new(
+    pub(crate) fn new(
         raw: raw::AlertmanagerGlobal,
         sources: ValueSources<'_>,
         faults: &mut ConfigFaults,
