@@ -23,6 +23,7 @@ mod delivery;
 mod ends;
 mod log_writer;
 mod mail;
+mod merged_setup;
 mod metrics;
 mod outage;
 mod queues;

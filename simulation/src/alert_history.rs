@@ -87,9 +87,9 @@ impl AlertHistory {
 
     /// Records which notices may be sent from now on.
     fn commit(&mut self, group: &GroupBook) {
-        let alerts = group.rules().values().flat_map(|rule| &rule.alerts);
-        let notices =
-            alerts.filter_map(|(labels, alert)| RuleBook::notice(labels, alert, TimestampMs(NO_END)));
+        let notices = group.rules().values().flat_map(|rule| {
+            rule.alerts.iter().filter_map(|(labels, alert)| rule.notice(labels, alert, TimestampMs(NO_END)))
+        });
         self.committed
             .extend(notices.map(|notice| (notice.labels, notice.starts_at_ms.0, notice.ends_at_ms.0)));
     }

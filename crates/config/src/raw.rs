@@ -27,11 +27,13 @@ mod web;
 
 pub(crate) use alerting::{Alerting, Alertmanagers};
 pub(crate) use alertmanager::{
-    AlertRoute, AlertmanagerFile, AlertmanagerGlobal, HttpConfig, InhibitRule, NamedIntervals, TimeInterval,
-    TimesOfDay,
+    AlertRoute, AlertmanagerFile, AlertmanagerGlobal, AlertmanagerPart, HttpConfig, InhibitRule,
+    NamedIntervals, TimeInterval, TimesOfDay,
 };
 pub(crate) use discovery::{ConsulSd, DnsSd, Ec2Sd, FileSd, HttpSd, KubernetesSd, RawDiscoveries, Selector};
-pub(crate) use http_client::{Authorization, BasicAuth, HttpClient, HttpHeader, Oauth2, RawProxy, TlsConfig};
+pub(crate) use http_client::{
+    Authorization, BasicAuth, HttpClient, HttpHeader, Oauth2, RawProxy, Sigv4, TlsConfig,
+};
 pub(crate) use lists::{
     AzureSd, DigitalOceanSd, DockerSd, DockerSwarmSd, EurekaSd, Filter, GceSd, HetznerSd, KumaSd, LinodeSd,
     MarathonSd, NomadSd, OpenStackSd,
@@ -44,8 +46,8 @@ pub(crate) use opaque::OpaqueValue;
 pub(crate) use otlp::Otlp;
 pub(crate) use receivers::{
     DiscordReceiver, EmailReceiver, EmailThreading, OpsgenieReceiver, OpsgenieResponder, PagerdutyImage,
-    PagerdutyLink, PagerdutyReceiver, Receiver, SlackAction, SlackField, SlackReceiver, TeamsReceiver,
-    TelegramReceiver, WebhookReceiver,
+    PagerdutyLink, PagerdutyReceiver, Receiver, SlackAction, SlackField, SlackReceiver, SnsReceiver,
+    TeamsReceiver, TelegramReceiver, WebhookReceiver,
 };
 pub(crate) use remote_read::RemoteRead;
 pub(crate) use remote_write::{Queue, RemoteWrite};

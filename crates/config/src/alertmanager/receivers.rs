@@ -6,6 +6,7 @@ mod chat;
 mod defaults;
 mod email;
 mod incidents;
+mod sns;
 mod webhook;
 
 use std::collections::{BTreeMap, HashSet};
@@ -16,11 +17,12 @@ use model::labels::quote;
 pub use self::chat::{
     DiscordConfig, SlackAction, SlackConfig, SlackConfirmation, SlackField, TeamsConfig, TelegramConfig,
 };
-use self::defaults::ReceiverDefaults;
+pub(super) use self::defaults::ReceiverDefaults;
 pub use self::email::{EmailConfig, EmailThread};
 pub use self::incidents::{
     OpsgenieConfig, OpsgenieResponder, PagerdutyConfig, PagerdutyImage, PagerdutyKey, PagerdutyLink,
 };
+pub use self::sns::{SnsConfig, SnsDestination};
 pub use self::webhook::WebhookConfig;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::http_client::{self, HttpClient, pair};
@@ -73,6 +75,8 @@ pub enum IntegrationTarget {
     Telegram(TelegramConfig),
     /// Discord channel, by its webhook.
     Discord(DiscordConfig),
+    /// Amazon SNS topic, phone number or mobile endpoint.
+    Sns(SnsConfig),
 }
 
 impl IntegrationTarget {
@@ -88,6 +92,7 @@ impl IntegrationTarget {
             Self::Opsgenie(_) => "opsgenie",
             Self::Telegram(_) => "telegram",
             Self::Discord(_) => "discord",
+            Self::Sns(_) => "sns",
         }
     }
 }
@@ -101,11 +106,10 @@ struct IntegrationContext<'a, 'f> {
 
 pub(super) fn build_all(
     raw: Option<Vec<Option<raw::Receiver>>>,
-    global: raw::AlertmanagerGlobal,
+    defaults: &ReceiverDefaults,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> Vec<ReceiverConfig> {
-    let defaults = ReceiverDefaults::new(global, sources, faults);
     let mut names = HashSet::new();
     let mut receivers = Vec::new();
     for (place, raw) in faults.items(&KeyPath::root().key("receivers"), raw, "receiver") {
@@ -127,7 +131,7 @@ pub(super) fn build_all(
                 format!("must match the receiver's name {}, got {}", quote(&name.value), quote(&other));
             faults.add(&place.key("labels").key("name"), message);
         }
-        let mut build = IntegrationContext { defaults: &defaults, sources, faults };
+        let mut build = IntegrationContext { defaults, sources, faults };
         receivers.push(ReceiverConfig {
             name: name.value,
             labels,
@@ -149,6 +153,7 @@ impl IntegrationContext<'_, '_> {
         self.list(&mut all, raw.discord_configs, place.key("discord_configs"), Self::discord);
         self.list(&mut all, raw.msteams_configs, place.key("msteams_configs"), Self::teams_connector);
         self.list(&mut all, raw.msteamsv2_configs, place.key("msteamsv2_configs"), Self::teams_workflow);
+        self.list(&mut all, raw.sns_configs, place.key("sns_configs"), Self::sns);
         all
     }
 
