@@ -16,8 +16,8 @@ use std::time::Duration;
 use api::Admin;
 use async_trait::async_trait;
 use cluster::{
-    ControlCommand, ControlState, DeleteId, DeleteOrder, MatcherText, MemberRole, ShardDelete, StateError,
-    delete,
+    ClusterLevel, ControlCommand, ControlState, DeleteId, DeleteOrder, MatcherText, MemberRole, ShardDelete,
+    StateError, delete,
 };
 use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::ingest::ingest_client::IngestClient;
@@ -75,6 +75,9 @@ impl SeriesDeletes {
 
     /// Submits the order to one shard.
     async fn take(&self, shard: ShardId, order: &DeleteOrder) -> Result<ShardDelete, StorageError> {
+        let state = self.fleet.session.state();
+        let published_until_ms =
+            (state.level >= ClusterLevel::DELETES_BY_TIME).then(|| state.catalogue.published_until_ms(shard));
         let request = DeleteRequest { shard: shard.0, order: order.encode().into() };
         let call = |channel| {
             let mut client = IngestClient::new(channel);
@@ -86,7 +89,12 @@ impl SeriesDeletes {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,
         })?;
-        Ok(ShardDelete { shard, index, frozen_until_ms: frozen_until_ms.map(TimestampMs) })
+        Ok(ShardDelete {
+            shard,
+            index,
+            frozen_until_ms: frozen_until_ms.map(TimestampMs),
+            published_until_ms,
+        })
     }
 
     /// Waits until this process's control state satisfies `is_known`; returns its version.

@@ -2,11 +2,13 @@
 //! the majority is itself reported.
 
 use std::fs;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    ApiClient, FaultsCluster, INGESTERS, NetworkLab, ProcessHost, WebhookInbox, now_ms, tell, until,
+    ApiClient, FaultsCluster, INGESTERS, NetworkLab, PROCESSES, ProcessHost, WebhookInbox, now_ms, tell,
+    until,
 };
 
 const OUTAGE: &str = "NornControlGroupUnavailable";
@@ -18,6 +20,16 @@ fn beside(host: &ProcessHost) -> ProcessHost {
         format!("{ip}:{port}")
     };
     ProcessHost { grpc: at(&host.grpc, 9195), http: at(&host.http, 9190), entry: host.entry.clone() }
+}
+
+/// Writes the configuration of the Alertmanagers.
+fn configure(dir: &Path, inbox: &WebhookInbox) {
+    let config = format!(
+        "route: {{receiver: hook, group_by: [alertname], group_wait: 100ms, group_interval: 1s}}\n\
+         receivers: [{{name: hook, webhook_configs: [{{url: 'http://{}'}}]}}]\n",
+        inbox.address
+    );
+    fs::write(dir.join("alertmanager.yml"), config).expect("a file");
 }
 
 async fn notifies(address: &str) -> bool {
@@ -63,18 +75,36 @@ async fn told(inbox: &WebhookInbox, name: &str, status: &str) {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alertmanager_that_outlives_all_disks_notifies_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let inbox = WebhookInbox::start().await;
+    configure(dir.path(), &inbox);
+    let mut hosts = ProcessHost::local(PROCESSES + 1);
+    let place = hosts.pop().expect("one more than the cluster needs");
+    let mut cluster = FaultsCluster::start(dir.path(), hosts).await;
+    cluster.add_alertmanager("am-0", place.clone()).await;
+    // Makes the lost log longer than the new one gets in this test.
+    for _ in 0..200 {
+        post(&place.http, "Before").await;
+    }
+    told(&inbox, "Before", "firing").await;
+    (0..INGESTERS).for_each(|index| cluster.kill(index));
+    (0..INGESTERS).for_each(|index| fs::remove_dir_all(cluster.data(index)).expect("it lies there"));
+    let bucket = format!("--objstore.dir={}", dir.path().join("objects").display());
+    cluster.command(&["recover", "bucket", &bucket, "--yes"]).await.expect("it reads the bucket");
+    (0..INGESTERS).for_each(|index| cluster.begin(index));
+    post(&place.http, "After").await;
+    told(&inbox, "After", "firing").await;
+}
+
 #[test]
 #[ignore = "takes 4 minutes"]
 fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
     NetworkLab::run(async |lab| {
         let dir = tempfile::tempdir().expect("a directory");
         let inbox = WebhookInbox::start_at(&NetworkLab::client_ip()).await;
-        let config = format!(
-            "route: {{receiver: hook, group_by: [alertname], group_wait: 100ms, group_interval: 1s}}\n\
-             receivers: [{{name: hook, webhook_configs: [{{url: 'http://{}'}}]}}]\n",
-            inbox.address
-        );
-        fs::write(dir.path().join("alertmanager.yml"), config).expect("a file");
+        configure(dir.path(), &inbox);
         let hosts = lab.hosts();
         let places = [beside(&hosts[0]), beside(&hosts[1])];
         let mut cluster = FaultsCluster::start(dir.path(), hosts).await;

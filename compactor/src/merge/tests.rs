@@ -530,7 +530,12 @@ fn delete(bench: &MergeBench, id: u128, pod: &str, start_ms: i64, end_ms: i64) {
         end_ms: TimestampMs(end_ms),
     };
     let shards: Vec<cluster::ShardDelete> = (0..9)
-        .map(|shard| cluster::ShardDelete { shard: ShardId(shard), index: 1000, frozen_until_ms: None })
+        .map(|shard| cluster::ShardDelete {
+            shard: ShardId(shard),
+            index: 1000,
+            frozen_until_ms: None,
+            published_until_ms: None,
+        })
         .collect();
     let command = ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(1) };
     assert_eq!(bench.control.apply(command), ControlResponse::Done);

@@ -151,6 +151,17 @@ pub struct ShardDelete {
     pub index: u64,
     /// End (exclusive, ms) of a window that was frozen at that time and may not be published yet.
     pub frozen_until_ms: Option<TimestampMs>,
+    /// End (exclusive, ms) of the windows that were published before the delete began. After a recovery their blocks
+    /// have indexes of a lost log, which cannot be compared with `index`. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub published_until_ms: Option<TimestampMs>,
+}
+
+impl ShardDelete {
+    /// Returns whether a block of the shard has samples that were cut before the delete.
+    pub(crate) fn follows(&self, meta: &BlockMeta) -> bool {
+        meta.cut_index < self.index || self.published_until_ms.is_some_and(|end_ms| meta.range.start < end_ms)
+    }
 }
 
 /// An unfinished request, which concerns, or will concern, some block.

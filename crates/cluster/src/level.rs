@@ -41,6 +41,8 @@ impl ClusterLevel {
     pub const PACKED_APPENDS: Self = Self(3);
     /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.
     pub const OWN_RULE_SCOPE: Self = Self(4);
+    /// Since this level a delete names the blocks that it concerns by time too, so that it reaches those of a lost log.
+    pub const DELETES_BY_TIME: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

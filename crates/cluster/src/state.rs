@@ -166,6 +166,12 @@ impl ControlState {
         self.shard_map.shards.keys().copied().filter(|shard| self.shard_map.begun_ms(*shard).is_some())
     }
 
+    /// Returns how often the cluster was restored from its bucket. Each time all logs begin again, so log indexes and
+    /// series references from before mean nothing.
+    pub fn recoveries(&self) -> u32 {
+        (self.version / RECOVERY_LEAP) as u32
+    }
+
     /// Encodes the state as JSON.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are text or numbers, and no serializer fails")

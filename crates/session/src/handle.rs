@@ -1,6 +1,7 @@
 //! Series handles: the labels of a series, and where its shard stores it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId, TimestampMs};
 use parking_lot::Mutex;
@@ -16,6 +17,8 @@ struct HandleInner {
     labels: SeriesLabels,
     hash: u64,
     place: Mutex<Option<SeriesPlace>>,
+    /// The value of `ControlState::recoveries` for which `place` holds.
+    recoveries: AtomicU32,
 }
 
 /// Shard of a series, and the reference within that shard.
@@ -25,12 +28,18 @@ impl SeriesHandle {
     /// Creates a handle from labels only.
     pub fn new(labels: LabelSet) -> Self {
         let hash = labels.stable_hash();
-        Self::placed(SeriesLabels::Set(labels), hash, None)
+        Self::placed(SeriesLabels::Set(labels), hash, None, 0)
     }
 
     /// Creates a handle from valid labels with a known stable hash.
-    pub(crate) fn placed(labels: SeriesLabels, hash: u64, place: Option<SeriesPlace>) -> Self {
-        Self(Arc::new(HandleInner { labels, hash, place: Mutex::new(place) }))
+    pub(crate) fn placed(
+        labels: SeriesLabels,
+        hash: u64,
+        place: Option<SeriesPlace>,
+        recoveries: u32,
+    ) -> Self {
+        let recoveries = AtomicU32::new(recoveries);
+        Self(Arc::new(HandleInner { labels, hash, place: Mutex::new(place), recoveries }))
     }
 
     /// Returns the labels.
@@ -70,6 +79,14 @@ impl SeriesHandle {
     /// Sets or clears where the series is stored.
     pub(crate) fn set_place(&self, place: Option<SeriesPlace>) {
         *self.0.place.lock() = place;
+    }
+
+    /// Forgets a place from before a recovery: the new head gives the same references to other series.
+    pub(crate) fn forget_lost_place(&self, recoveries: u32) {
+        if self.0.recoveries.load(Ordering::Acquire) != recoveries {
+            self.set_place(None);
+            self.0.recoveries.store(recoveries, Ordering::Release);
+        }
     }
 
     /// Returns whether both are clones of the same handle.

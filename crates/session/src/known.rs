@@ -58,10 +58,14 @@ impl KnownPlace {
     ///
     /// # Errors
     /// Why the labels of an unknown series cannot be stored.
-    pub(crate) fn handle(known: Option<Self>, labels: SeriesLabels) -> Result<SeriesHandle, String> {
+    pub(crate) fn handle(
+        known: Option<Self>,
+        labels: SeriesLabels,
+        recoveries: u32,
+    ) -> Result<SeriesHandle, String> {
         let hash =
             known.map_or_else(|| Ok(labels.decode()?.stable_hash()), |known| Ok::<_, String>(known.hash))?;
-        Ok(SeriesHandle::placed(labels, hash, known.map(Self::place)))
+        Ok(SeriesHandle::placed(labels, hash, known.map(Self::place), recoveries))
     }
 }
 
@@ -200,7 +204,7 @@ mod tests {
     /// Creates the handle, sets its location, and stores that in the cache.
     fn push(known: &mut KnownSeries, name: &str, place: Option<SeriesPlace>) -> Option<SeriesPlace> {
         let fingerprint = fingerprint(&sent(name), known.seed());
-        let handle = KnownPlace::handle(known.find(fingerprint), sent(name)).expect("the labels decode");
+        let handle = KnownPlace::handle(known.find(fingerprint), sent(name), 0).expect("the labels decode");
         let before = handle.place();
         assert_eq!(handle.hash(), handle.labels().stable_hash(), "the hash is that of the labels");
         handle.set_place(place);
@@ -259,7 +263,7 @@ mod tests {
 
     #[test]
     fn labels_that_do_not_decode_have_no_handle() {
-        let reason = KnownPlace::handle(None, sent("bad")).err();
+        let reason = KnownPlace::handle(None, sent("bad"), 0).err();
         assert_eq!(reason.as_deref(), Some("bad labels"));
     }
 

@@ -245,7 +245,7 @@ impl ClusterSession {
 
     /// Maintains a copy of the alert book and of the notifiers' state, until the future is dropped.
     pub async fn follow_alerts(&self, known: &watch::Sender<KnownAlerts>) {
-        notifications::follow(&self.client, &self.connector, || self.state(), known).await;
+        notifications::follow(&self.client, &self.connector, &self.state, known).await;
     }
 
     /// Leaves the cluster. Best effort: otherwise the membership expires.

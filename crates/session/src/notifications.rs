@@ -22,23 +22,42 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// Both alert states at one index of the control group's log.
 #[derive(Clone, Debug, Default)]
 pub struct KnownAlerts {
-    /// Log index; 0 before the first contact.
+    /// Log index; 0 before the first contact with this log.
     pub index: u64,
     /// All changes up to that index.
     pub states: AlertStates,
 }
 
-/// Follows until it is dropped. The copy never goes back in time.
+/// Follows until it is dropped. The copy never goes back in time, except when the cluster is restored from its bucket.
 pub(crate) async fn follow(
     client: &ControlClient,
     connector: &Connector,
-    state: impl Fn() -> Arc<ControlState>,
+    state: &watch::Sender<Arc<ControlState>>,
+    known: &watch::Sender<KnownAlerts>,
+) {
+    let mut states = state.subscribe();
+    loop {
+        let recoveries = states.borrow().recoveries();
+        tokio::select! {
+            () = follow_log(client, connector, state, known) => {}
+            _ = states.wait_for(|state| state.recoveries() > recoveries) => {}
+        }
+        // The new log begins at index 1, and would seem to lag behind the lost one.
+        known.send_if_modified(|known| std::mem::take(&mut known.index) != 0);
+    }
+}
+
+/// Follows one log, from any ingester. Runs until it is dropped.
+async fn follow_log(
+    client: &ControlClient,
+    connector: &Connector,
+    state: &watch::Sender<Arc<ControlState>>,
     known: &watch::Sender<KnownAlerts>,
 ) {
     let mut round = 0usize;
     let mut last_fault = String::new();
     loop {
-        let candidates = client.candidates(&state());
+        let candidates = client.candidates(&state.borrow());
         if let Some(address) = candidates.get(round % candidates.len().max(1)) {
             match follow_one(connector, address, known).await {
                 Ok(()) => debug!(address, "alert stream ended"),

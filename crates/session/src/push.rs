@@ -41,11 +41,14 @@ impl PushedSeriesPlaces {
     pub(crate) fn resolve(
         &self,
         request: WriteRequest,
+        recoveries: u32,
         outcome: &mut AppendOutcome,
     ) -> (AppendData, Vec<PushedSeries>) {
         let WriteRequest { series, metadata } = request;
+        // With another seed, locations from before a recovery are not found, and age out.
+        let seed = self.seed ^ u64::from(recoveries);
         let fingerprints: Vec<LabelsFingerprint> =
-            series.iter().map(|series| fingerprint(&series.labels, self.seed)).collect();
+            series.iter().map(|series| fingerprint(&series.labels, seed)).collect();
         let count = |series: &SeriesWrite| series.samples.len() + series.histograms.len();
         let mut samples = Vec::with_capacity(series.iter().map(count).sum());
         let mut pushed = Vec::with_capacity(series.len());
@@ -56,7 +59,7 @@ impl PushedSeriesPlaces {
         drop(remembered);
         for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
             let SeriesWrite { labels, samples: floats, histograms, starts, exemplars: own } = series;
-            match KnownPlace::handle(known, labels) {
+            match KnownPlace::handle(known, labels, recoveries) {
                 Ok(handle) => {
                     push_samples(&mut samples, &handle, floats, histograms, &starts);
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
@@ -111,5 +114,39 @@ fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)
         if let Ok(at) = starts.binary_search_by_key(&sample.time_ms, |(time_ms, _)| *time_ms) {
             sample.wide.get_or_insert_default().start_ms = starts[at].1;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{LabelSet, SeriesRef, ShardId};
+    use storage::SeriesLabels;
+
+    use super::*;
+
+    #[test]
+    fn references_from_before_a_recovery_are_not_used() {
+        let places = PushedSeriesPlaces::default();
+        let push = |recoveries| {
+            let series = SeriesWrite {
+                labels: SeriesLabels::Set(LabelSet::from_pairs([("__name__", "up")])),
+                samples: vec![(TimestampMs(1), 1.0)],
+                histograms: Vec::new(),
+                starts: Vec::new(),
+                exemplars: Vec::new(),
+            };
+            let request = WriteRequest { series: vec![series], metadata: Vec::new() };
+            places.resolve(request, recoveries, &mut AppendOutcome::default()).1
+        };
+        let place = Some((ShardId(1), SeriesRef(7)));
+        let first = push(1);
+        first[0].handle.set_place(place);
+        places.learn(&first);
+        assert_eq!(push(2)[0].handle.place(), None);
+        let handle = push(1).remove(0).handle;
+        handle.forget_lost_place(1);
+        assert_eq!(handle.place(), place);
+        handle.forget_lost_place(2);
+        assert_eq!(handle.place(), None);
     }
 }

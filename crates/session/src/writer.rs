@@ -83,8 +83,8 @@ pub struct ShardWriter {
 pub enum ShardAppend {
     /// The shard stored or refused each sample.
     Appended(AppendOutcome),
-    /// The shard stored nothing, since some samples belong to a newer shard. This process knows that one now: divide the data
-    /// again.
+    /// The shard stored nothing, since some samples belong to a newer shard, or the cluster was restored meanwhile. This
+    /// process knows the new shards now: divide the data again.
     Misplaced,
 }
 
@@ -172,13 +172,15 @@ impl ShardWriter {
         let mut exemplars: Vec<&HandleExemplar> =
             parts.iter().flat_map(|part| &part.data.exemplars).collect();
         let mut metadata: Vec<&MetricMetadata> = parts.iter().flat_map(|part| &part.data.metadata).collect();
-        self.declare_moved(shard, newest, &samples, deadline).await?;
+        let recoveries = self.recoveries();
+        samples.iter().for_each(|sample| sample.series.forget_lost_place(recoveries));
+        self.declare_moved(shard, newest, recoveries, &samples, deadline).await?;
         let mut total = AppendOutcome::default();
         // The second round sends labels for references that the shard had dropped; a third round would mean a bug in
         // the shard.
         for _round in 0..3 {
             let (bytes, declared) = encode(shard, &samples, &exemplars, &metadata);
-            let (outcome, refusals) = match self.send(shard, newest, bytes, deadline).await? {
+            let (outcome, refusals) = match self.send(shard, newest, recoveries, bytes, deadline).await? {
                 BatchAnswer::Taken(outcome, refusals) => (outcome, refusals),
                 BatchAnswer::Misplaced(known) => {
                     self.metrics.retries.inc();
@@ -210,6 +212,7 @@ impl ShardWriter {
         &self,
         shard: ShardId,
         newest: ShardId,
+        recoveries: u32,
         samples: &[&HandleSample],
         deadline: Instant,
     ) -> Result<(), StorageError> {
@@ -227,7 +230,7 @@ impl ShardWriter {
         }
         let batch = builder.finish();
         // A batch without samples is never misplaced.
-        if let BatchAnswer::Taken(outcome, _) = self.send(shard, newest, batch, deadline).await? {
+        if let BatchAnswer::Taken(outcome, _) = self.send(shard, newest, recoveries, batch, deadline).await? {
             set_places(shard, &moved, &outcome);
         }
         Ok(())
@@ -244,11 +247,16 @@ impl ShardWriter {
         Err(StorageError::new(ErrorKind::Unavailable, text))
     }
 
-    /// Sends a batch until a leader responds or the deadline passes.
+    fn recoveries(&self) -> u32 {
+        self.session.state().recoveries()
+    }
+
+    /// Sends a batch until a leader responds or the deadline passes. Its references hold for `recoveries`.
     async fn send(
         &self,
         shard: ShardId,
         newest: ShardId,
+        recoveries: u32,
         batch: bytes::Bytes,
         deadline: Instant,
     ) -> Result<BatchAnswer, StorageError> {
@@ -259,6 +267,9 @@ impl ShardWriter {
         let attempt = |address: String| {
             let batch = batch.clone();
             async move {
+                if self.recoveries() != recoveries {
+                    return LeaderAnswer::Done(BatchAnswer::Misplaced(shard));
+                }
                 let answer = tokio::select! {
                     answer = self.attempt(&address, shard, newest, batch) => answer,
                     leader = self.successor(shard, &address) => LeaderAnswer::Redirect(leader),
@@ -385,7 +396,7 @@ impl ShardWriter {
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         let mut outcome = AppendOutcome::default();
-        let (data, pushed) = self.pushes.resolve(request, &mut outcome);
+        let (data, pushed) = self.pushes.resolve(request, self.recoveries(), &mut outcome);
         let appended = self.append_everywhere(data).await;
         // Even a failed append may have stored some series and returned their locations.
         self.pushes.learn(&pushed);

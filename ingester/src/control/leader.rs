@@ -156,7 +156,8 @@ impl ControlLeader {
             BucketState::Nothing => {
                 self.propose(ControlCommand::Establish { settings: self.settings.clone(), ingesters }).await;
             }
-            BucketState::Lost { state, approved: true } => {
+            BucketState::Lost { mut state, approved: true } => {
+                Arc::make_mut(&mut state.catalogue).forget_log_indexes();
                 warn!(version = state.version, "founding the cluster on the blocks of the lost one");
                 self.propose(ControlCommand::Restore { state, uuid: self.settings.uuid.clone(), ingesters })
                     .await;

@@ -158,7 +158,12 @@ async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
         start_ms: TimestampMs(0),
         end_ms: TimestampMs(1),
     };
-    let taken = |shard| ShardDelete { shard: ShardId(shard), index: 11, frozen_until_ms: None };
+    let taken = |shard| ShardDelete {
+        shard: ShardId(shard),
+        index: 11,
+        frozen_until_ms: None,
+        published_until_ms: None,
+    };
     cluster.control.apply(ControlCommand::RequestDelete {
         order,
         shards: vec![taken(1), taken(2)],

@@ -195,7 +195,12 @@ impl World {
             end_ms: TimestampMs(end_ms),
         };
         let index = self.changes as u64;
-        let taken = |shard: &u32| ShardDelete { shard: ShardId(*shard), index, frozen_until_ms: None };
+        let taken = |shard: &u32| ShardDelete {
+            shard: ShardId(*shard),
+            index,
+            frozen_until_ms: None,
+            published_until_ms: None,
+        };
         let shards = self.heads.keys().map(taken).collect();
         self.cluster.control.apply(ControlCommand::RequestDelete { order, shards, at_ms: TimestampMs(0) });
     }

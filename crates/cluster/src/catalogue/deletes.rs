@@ -41,6 +41,13 @@ impl Catalogue {
         self.deleted_until_index.get(&shard).copied().unwrap_or(0)
     }
 
+    /// Drops the positions of deletes in the shards' logs, before a cluster with new logs is restored from this catalogue.
+    pub fn forget_log_indexes(&mut self) {
+        self.deleted_until_index.clear();
+        self.deletes.values_mut().for_each(|request| request.awaits.clear());
+        self.prune_deletes();
+    }
+
     /// Accepts a request; repeating it changes nothing.
     ///
     /// # Errors
@@ -63,7 +70,7 @@ impl Catalogue {
         }
         let cut_before = |meta: &BlockMeta| {
             let of_shard = shards.iter().find(|taken| taken.shard == meta.shard);
-            of_shard.is_none_or(|taken| meta.cut_index < taken.index)
+            of_shard.is_none_or(|taken| taken.follows(meta))
         };
         let concerned =
             |entry: &&Arc<BlockEntry>| entry.meta.range.overlaps(&order.range()) && cut_before(&entry.meta);

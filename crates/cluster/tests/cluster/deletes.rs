@@ -38,7 +38,12 @@ fn order(id: u128, start_ms: i64, end_ms: i64) -> DeleteOrder {
 }
 
 fn at(shard: u32, index: u64, frozen_until_ms: Option<i64>) -> ShardDelete {
-    ShardDelete { shard: ShardId(shard), index, frozen_until_ms: frozen_until_ms.map(TimestampMs) }
+    ShardDelete {
+        shard: ShardId(shard),
+        index,
+        frozen_until_ms: frozen_until_ms.map(TimestampMs),
+        published_until_ms: None,
+    }
 }
 
 impl DeletesBench {
@@ -281,4 +286,23 @@ fn orders_that_cannot_be_are_refused() {
     assert!(bench.state.catalogue.deletes().all(|request| !request.clean));
     bench.state.apply(ControlCommand::CleanDeletes { at_ms: TimestampMs(1) });
     assert!(bench.state.catalogue.deletes().all(|request| request.clean));
+}
+
+#[test]
+fn a_delete_after_a_recovery_reaches_the_blocks_of_the_lost_log() {
+    let mut bench = DeletesBench::new();
+    let shards = [at(1, 33, Some(3000)), at(2, 33, None)];
+    assert_eq!(bench.delete(order(1, 2000, 9000), shards), ControlResponse::Done);
+    let mut lost = std::mem::take(&mut bench.state);
+    std::sync::Arc::make_mut(&mut lost.catalogue).forget_log_indexes();
+    let restore =
+        ControlCommand::Restore { state: Box::new(lost), uuid: "01".to_owned(), ingesters: Vec::new() };
+    assert_eq!(bench.state.apply(restore), ControlResponse::Done);
+    assert_eq!(bench.state.recoveries(), 1);
+    assert_eq!(bench.state.catalogue.deleted_until_index(ShardId(1)), 0);
+    // Cut from the new log, after both deletes.
+    bench.publish(12, 1, 2, 5);
+    let taken = |shard| ShardDelete { published_until_ms: Some(TimestampMs(2000)), ..at(shard, 3, None) };
+    assert_eq!(bench.delete(order(2, 0, 9000), [taken(1), taken(2)]), ControlResponse::Done);
+    assert_eq!(bench.noted(), [(10, vec![2]), (11, vec![2]), (20, vec![2]), (21, vec![2])]);
 }
