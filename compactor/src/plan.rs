@@ -1,6 +1,8 @@
 //! Planners for merges, retention and garbage collection: pure functions of the catalogue and the time.
 
 mod downsample;
+#[cfg(test)]
+mod history_tests;
 mod merge;
 mod retention;
 mod rewrite;
@@ -114,7 +116,7 @@ mod tests {
         (node, epoch)
     }
 
-    fn lease(state: &mut ControlState) -> LeaseFence {
+    pub(super) fn lease(state: &mut ControlState) -> LeaseFence {
         let (node, member_epoch) = join(state, "c");
         let leased = state.apply(ControlCommand::AcquireLease { lease: "l".into(), node, member_epoch });
         let ControlResponse::Leased { epoch } = leased else { panic!("{leased:?}") };
@@ -326,7 +328,9 @@ mod tests {
         check(&all, rules(0, 5, 1), &[100], &[]);
         // Blocks stay until the coarser resolution that is kept longer exists.
         check(&all[..1], rules(3, 0, 0), &[0, 1, 2, 3, 4], &[5, 6]);
-        check(&all[1..2], rules(8, 9, 9), &[], &[0, 1]);
+        check(&all[1..2], rules(8, 10, 9), &[], &[0, 1]);
+        // No resolution keeps the first day, so nothing would ever downsample it.
+        check(&all[1..2], rules(8, 9, 9), &[0], &[1]);
         check(&all[..2], rules(8, 8, 0), &[0, 1], &[]);
         check(&all[..2], rules(8, 5, 0), &[0, 1], &[100]);
         check(&[], rules(8, 8, 0), &[], &[0, 1]);
@@ -345,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_waits_for_slots_of_all_its_series_unless_it_can_never_become_slots() {
+    fn a_block_waits_for_slots_of_all_its_series_whatever_its_borders() {
         let rules = RetentionRules { raw_ms: Some(DAY_MS), ..RetentionRules::default() };
         let low =
             model::SortRange { start: None, end: Some(model::SortKey { metric: "m".to_owned(), hash: 0 }) };
@@ -355,7 +359,7 @@ mod tests {
         let uneven =
             catalogue(&[(1, 0, 300_000, None), (2, 300_000, 300_001, None), (3, 0, DAY_MS * 2, None)]);
         let expired = expired(&uneven.catalogue, TimestampMs::MAX, rules);
-        assert_eq!((expired.by_time, expired.awaited), (vec![(BlockId(2), DAY_MS)], ids(&[1])));
+        assert_eq!((expired.by_time, expired.awaited), (Vec::new(), ids(&[1, 2])));
     }
 
     #[test]

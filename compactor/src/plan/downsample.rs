@@ -5,14 +5,15 @@
 //! 2. Each part of a block that no coarser block covers is one job. Small outputs are merged like raw blocks.
 //! 3. Times with samples in several blocks wait until these are merged, since slots need all samples.
 //! 4. No slots are made that retention would delete at once.
-//!
-//! Blocks that start or end within a slot are skipped: if the block duration does not divide an hour or is not
-//! a multiple of one, there is no downsampling.
+//! 5. A block may start or end within a slot, as imported ones do. Its windows are widened to whole slots, and a slot that
+//!    it shares with other blocks is a job that reads all of them.
+//! 6. A late block is downsampled whole, although its time has slots; the merge of overlaps then joins old and new slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::job::JOB_INPUTS_MAX;
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, SharedSort as _, TimeRange, TimeRanges, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, SharedSort as _, TimeRanges, TimestampMs};
 
 use super::RetentionRules;
 
@@ -43,15 +44,9 @@ pub fn downsamplings(
     retention: RetentionRules,
     taken: &BTreeSet<BlockId>,
 ) -> Vec<JobOrder> {
-    let busy: BTreeSet<BlockId> =
-        catalogue.jobs().flat_map(|(_, job)| job.order.inputs.iter().copied()).collect();
-    let is_free = |entry: &BlockEntry| {
-        let id = entry.meta.id;
-        entry.state == BlockState::Active
-            && entry.set_aside.is_none()
-            && !busy.contains(&id)
-            && !taken.contains(&id)
-    };
+    let busy = catalogue.jobs().flat_map(|(_, job)| job.order.inputs.iter().copied());
+    let mut busy: BTreeSet<BlockId> = busy.chain(taken.iter().copied()).collect();
+    let is_intact = |entry: &BlockEntry| entry.state == BlockState::Active && entry.set_aside.is_none();
     let steps =
         [(0, FIVE_MINUTES_MS, rules.five_minutes_after_ms), (FIVE_MINUTES_MS, HOUR_MS, rules.hour_after_ms)];
     let newest_ms = catalogue.iter().map(|entry| entry.meta.range.end).max().unwrap_or(TimestampMs::MIN);
@@ -61,24 +56,38 @@ pub fn downsamplings(
     };
     let shards = ShardBlocks::all(catalogue);
     let mut found: Vec<(BlockRange, JobOrder)> = Vec::new();
-    for entry in catalogue.iter().filter(|entry| is_free(entry)) {
+    for entry in catalogue.iter().filter(|entry| is_intact(entry)) {
         let meta = &entry.meta;
         let Some((_, resolution_ms, Some(after_ms))) = steps.iter().find(|step| step.0 == meta.resolution_ms)
         else {
             continue;
         };
-        let is_old = meta.range.end.saturating_add(*after_ms) <= catalogue.published_until_ms(meta.shard);
-        let shard = &shards[&meta.shard];
-        // Slots that retention deletes at once are still made if slots of an hour need them.
-        let is_wanted = is_kept(meta, *resolution_ms)
-            || is_kept(meta, HOUR_MS) && first_left(shard, entry, HOUR_MS).is_some();
-        if !is_old || !is_wanted {
+        let resolution_ms = *resolution_ms;
+        let end_ms = in_whole_slots(meta.range, resolution_ms).end;
+        let is_old = end_ms.saturating_add(*after_ms) <= catalogue.published_until_ms(meta.shard);
+        if !is_old || busy.contains(&meta.id) {
             continue;
         }
-        if let Some(window) = first_left(shard, entry, *resolution_ms) {
-            let downsample = Some(DownsamplingOrder { resolution_ms: *resolution_ms, window });
-            let level = meta.level.max(1);
-            found.push((window, JobOrder { inputs: vec![meta.id], level, outputs: 1, downsample }));
+        let shard = &shards[&meta.shard];
+        let Some(window) = next_window(shard, entry, resolution_ms) else { continue };
+        // Slots that retention deletes at once are still made if slots of an hour need them.
+        let is_wanted = is_kept(meta, resolution_ms)
+            || is_kept(meta, HOUR_MS) && catalogue.is_unreduced_in(meta.id, window);
+        // Slots of an hour would hide raw samples beside the block that have no slots of five minutes yet.
+        let is_widened = window.start < meta.range.start || meta.range.end < window.end;
+        let is_pending = |other: &BlockMeta| {
+            other.resolution_ms < meta.resolution_ms && catalogue.is_unreduced_in(other.id, window)
+        };
+        if !is_wanted || is_widened && shard.overlapping(window).any(is_pending) {
+            continue;
+        }
+        let inputs = shard.inputs(window, meta);
+        let is_free =
+            |id: &BlockId| !busy.contains(id) && catalogue.get(*id).is_some_and(|entry| is_intact(entry));
+        if inputs.len() <= JOB_INPUTS_MAX && inputs.iter().all(is_free) {
+            busy.extend(&inputs);
+            let downsample = Some(DownsamplingOrder { resolution_ms, window });
+            found.push((window, JobOrder { inputs, level: meta.level.max(1), outputs: 1, downsample }));
         }
     }
     found.sort_shared_by_key(|(window, order)| (*window, order.inputs[0]));
@@ -111,44 +120,70 @@ impl<'a> ShardBlocks<'a> {
         let later = self.blocks[from..].iter().take_while(move |meta| meta.range.start < range.end);
         later.copied().filter(move |meta| meta.range.overlaps(&range.closed()))
     }
+
+    /// Returns the blocks that a downsampling of one block's window must read, ascending: the output spans the series of
+    /// all inputs, so it needs every block of that resolution with samples there.
+    fn inputs(&self, window: BlockRange, meta: &BlockMeta) -> Vec<BlockId> {
+        let mut series = meta.sort_range.clone();
+        loop {
+            let is_input = |other: &&BlockMeta| {
+                other.resolution_ms == meta.resolution_ms && other.sort_range.overlaps(&series)
+            };
+            let inputs: Vec<&BlockMeta> = self.overlapping(window).filter(is_input).collect();
+            let hull = inputs.iter().fold(series.clone(), |all, input| all.hull(&input.sort_range));
+            if hull == series {
+                let ids: BTreeSet<BlockId> = inputs.iter().map(|input| input.id).collect();
+                return ids.into_iter().collect();
+            }
+            series = hull;
+        }
+    }
 }
 
-/// Returns whether the range of a block allows the next coarser resolution.
-pub(super) fn can_be_reduced(meta: &BlockMeta) -> bool {
-    let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().find(|coarser| *coarser > meta.resolution_ms);
-    coarser.is_some_and(|resolution_ms| is_aligned(meta.range, resolution_ms))
+/// Widens a range to whole slots.
+fn in_whole_slots(range: BlockRange, resolution_ms: i64) -> BlockRange {
+    let end_ms = range.end.saturating_add(resolution_ms - 1).align_down(resolution_ms);
+    BlockRange::new(range.start.align_down(resolution_ms), end_ms)
 }
 
-fn is_aligned(range: BlockRange, resolution_ms: i64) -> bool {
-    [range.start, range.end].iter().all(|bound| bound.0.rem_euclid(resolution_ms) == 0)
+/// Returns the window of a block that is downsampled next.
+fn next_window(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
+    if entry.is_late {
+        return Some(in_whole_slots(entry.meta.range, resolution_ms));
+    }
+    first_left(shard, entry, resolution_ms).or_else(|| cut_slot(shard, entry, resolution_ms))
+}
+
+/// Returns a slot in which a block starts or ends, and which is not made yet.
+fn cut_slot(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
+    let borders = [entry.meta.range.start, entry.meta.range.end].into_iter();
+    let cutting = borders.filter(|border_ms| border_ms.phase_ms(resolution_ms) != 0);
+    cutting.map(|border_ms| BlockRange::window_of(border_ms, resolution_ms)).find(|slot| {
+        !shard.overlapping(*slot).any(|other| other.resolution_ms == resolution_ms)
+            && !entry.without_samples.iter().any(|empty| empty.overlaps(&slot.closed()))
+    })
 }
 
 /// Returns the first part of a block, in whole slots, that no slots cover and no other block has samples in. A part
 /// that is covered for some series counts as covered: no slot may be made twice.
 fn first_left(shard: &ShardBlocks<'_>, entry: &BlockEntry, resolution_ms: i64) -> Option<BlockRange> {
     let meta = &entry.meta;
-    if !is_aligned(meta.range, resolution_ms) {
-        return None;
-    }
+    let whole = in_whole_slots(meta.range, resolution_ms);
     let is_there = |other: &&BlockMeta| {
         let is_like = other.resolution_ms == meta.resolution_ms && other.id != meta.id;
         (other.resolution_ms == resolution_ms || is_like) && other.sort_range.overlaps(&meta.sort_range)
     };
-    let there = shard.overlapping(meta.range).filter(is_there).map(|other| other.range);
-    let whole_slots = |range: BlockRange| {
-        let end_ms = range.end.saturating_add(resolution_ms - 1).align_down(resolution_ms);
-        let start_ms = range.start.align_down(resolution_ms);
-        TimeRange::new(start_ms, end_ms - 1)
-    };
+    let there = shard.overlapping(whole).filter(is_there).map(|other| other.range);
+    let whole_slots = |range: BlockRange| in_whole_slots(range, resolution_ms).closed();
     let held: TimeRanges = there.chain(entry.without_samples.iter().copied()).map(whole_slots).collect();
-    let mut start_ms = meta.range.start;
+    let mut start_ms = whole.start;
     for range in held.as_slice() {
         if start_ms < range.start {
             return Some(BlockRange::new(start_ms, range.start));
         }
         start_ms = start_ms.max(range.end.saturating_add(1));
     }
-    (start_ms < meta.range.end).then(|| BlockRange::new(start_ms, meta.range.end))
+    (start_ms < whole.end).then(|| BlockRange::new(start_ms, whole.end))
 }
 
 #[cfg(test)]
@@ -242,15 +277,39 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_cut_slots_are_left_alone() {
+    fn blocks_that_cut_slots_are_reduced_to_whole_ones() {
         let mut state = empty_state();
-        for (id, end_ms) in [(1, HOUR_MS + 1), (2, 90 * HOUR_MS)] {
-            let meta = block(id, if id == 1 { 0 } else { HOUR_MS + 1 }, end_ms);
-            state.apply(ControlCommand::PublishBlock {
-                meta: Box::new(BlockMeta { shard: ShardId(1), ..meta }),
-            });
+        let border_ms = HOUR_MS + FIVE_MINUTES_MS + 1;
+        for (id, start_ms, end_ms) in
+            [(1, 137, border_ms), (2, border_ms, 3 * HOUR_MS - 1), (3, 89 * HOUR_MS, 90 * HOUR_MS)]
+        {
+            let meta =
+                Box::new(BlockMeta { shard: ShardId(1), samples: 1000, ..block(id, start_ms, end_ms) });
+            assert_eq!(state.apply(ControlCommand::PublishBlock { meta }), ControlResponse::Done);
         }
-        assert_eq!(planned(&state, RULES), []);
+        let mut made = Vec::new();
+        while let Some(order) = all(&state, RULES).into_iter().next() {
+            let DownsamplingOrder { resolution_ms, window } = order.downsample.expect("a downsampling");
+            made.push((
+                resolution_ms / 60_000,
+                window.start.0 / 60_000,
+                window.end.0 / 60_000,
+                order.inputs.len(),
+            ));
+            run(&mut state, &order);
+            assert!(made.len() < 10, "{made:?}");
+        }
+        made.sort_unstable();
+        // Resolution and window in minutes, and the number of inputs.
+        let expected = [
+            (5, 0, 65, 1),
+            (5, 65, 70, 2),
+            (5, 70, 180, 1),
+            (60, 0, 60, 1),
+            (60, 60, 120, 3),
+            (60, 120, 180, 1),
+        ];
+        assert_eq!(made, expected);
     }
 
     #[test]

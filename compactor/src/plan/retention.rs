@@ -1,9 +1,9 @@
 //! Plans retention: selects blocks to delete, as a pure function of the catalogue and the time.
 
 use cluster::{BlockEntry, BlockState, Catalogue};
-use model::{BlockId, SharedSort as _, TimestampMs};
+use model::{BlockId, BlockRange, SharedSort as _, TimestampMs};
 
-use super::downsample::{FIVE_MINUTES_MS, HOUR_MS, can_be_reduced};
+use super::downsample::{FIVE_MINUTES_MS, HOUR_MS};
 
 /// Limits on the age and size of blocks. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct ExpiredBlocks {
     /// Blocks above the size limit, oldest first.
     pub by_size: Vec<BlockId>,
     /// Blocks older than their retention that are kept until coarser slots with a longer retention cover all their
-    /// samples. Blocks that can never be downsampled do not wait. The size limit may delete waiting blocks.
+    /// samples. The size limit may delete waiting blocks.
     pub awaited: Vec<BlockId>,
 }
 
@@ -46,11 +46,10 @@ impl RetentionRules {
         }
     }
 
-    /// Returns whether blocks must be downsampled before they are deleted, since a coarser resolution is kept longer.
-    fn is_reduced_first(&self, resolution_ms: i64) -> bool {
-        let Some(own_ms) = self.of_resolution(resolution_ms) else { return false };
-        let is_longer = |coarser: i64| self.of_resolution(coarser).is_none_or(|kept_ms| kept_ms > own_ms);
-        [FIVE_MINUTES_MS, HOUR_MS].into_iter().any(|coarser| coarser > resolution_ms && is_longer(coarser))
+    /// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
+    fn of_coarser(&self, resolution_ms: i64) -> Option<i64> {
+        let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
+        coarser.map(|coarser| self.of_resolution(coarser).unwrap_or(i64::MAX)).max()
     }
 }
 
@@ -75,9 +74,9 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         let retention_ms = rules.of_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
         let is_awaited = || {
-            rules.is_reduced_first(meta.resolution_ms)
-                && can_be_reduced(meta)
-                && !catalogue.unreduced(entry).is_empty()
+            let kept_ms = rules.of_coarser(meta.resolution_ms).filter(|ms| !is_old(*ms));
+            let kept = kept_ms.map(|ms| BlockRange::new(until_ms.saturating_sub(ms), meta.range.end));
+            kept.is_some_and(|kept| catalogue.is_unreduced_in(meta.id, kept))
         };
         match retention_ms.filter(|ms| is_old(*ms)) {
             Some(ms) if !is_awaited() => expired.by_time.push((meta.id, ms)),

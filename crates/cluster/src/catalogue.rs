@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::delete::{DeleteId, DeleteRequest};
 use crate::import::ImportState;
 use crate::job::{BadBlock, CompactionJob, JobId, JobOrder};
+use crate::level::ClusterLevel;
 
 mod deletes;
 mod imports;
@@ -52,13 +53,17 @@ pub struct BlockEntry {
     /// Windows in which a downsampling found no samples in the block, so that no slots are made for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without_samples: Vec<BlockRange>,
+    /// Whether coarser blocks of its time may lack its samples. It is then downsampled whole, and the new slots are merged
+    /// with the old ones. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_late: bool,
 }
 
 impl BlockEntry {
     fn active(meta: BlockMeta) -> Self {
         let deletes = BTreeMap::new();
         let without_samples = Vec::new();
-        Self { meta, state: BlockState::Active, set_aside: None, deletes, without_samples }
+        Self { meta, state: BlockState::Active, set_aside: None, deletes, without_samples, is_late: false }
     }
 }
 

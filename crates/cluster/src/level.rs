@@ -43,6 +43,8 @@ impl ClusterLevel {
     pub const OWN_RULE_SCOPE: Self = Self(4);
     /// Since this level a delete names the blocks that it concerns by time too, so that it reaches those of a lost log.
     pub const DELETES_BY_TIME: Self = Self(4);
+    /// Since this level the catalogue notes blocks that came after the slots of their time.
+    pub const LATE_BLOCKS: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -227,7 +227,8 @@ impl ControlState {
             }
             ControlCommand::ClaimJob { order, node, member_epoch } => self.claim(order, node, member_epoch),
             ControlCommand::CommitJob { job, epoch, outputs, at_ms } => {
-                self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version))
+                let level = self.level;
+                self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version, level))
             }
             ControlCommand::AbortJob { job, epoch, bad } => {
                 self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
@@ -428,7 +429,8 @@ impl ControlState {
         at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         self.check_imported(&imported)?;
-        self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version))
+        let level = self.level;
+        self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version, level))
     }
 
     /// Checks that blocks can belong to this cluster: its shards, its external labels, not cut from a head.

@@ -75,6 +75,7 @@ impl Catalogue {
         blocks: Vec<BlockMeta>,
         at_ms: TimestampMs,
         version: u64,
+        level: ClusterLevel,
     ) -> Result<(), StateError> {
         let minted = match self.import(unit) {
             Some(ImportState::Done) => return Ok(()),
@@ -96,9 +97,9 @@ impl Catalogue {
         self.orphans.extend(unused.map(|id| (id, None)));
         self.imports.insert(unit.to_string(), ImportState::Done);
         for meta in blocks {
-            self.outdate_slots(&meta, at_ms, version);
+            let is_late = self.outdate_slots(&meta, at_ms, version, level);
             // Earlier deletes concern only what existed then.
-            self.blocks.insert(meta.id, Arc::new(BlockEntry::active(meta)));
+            self.blocks.insert(meta.id, Arc::new(BlockEntry { is_late, ..BlockEntry::active(meta) }));
         }
         Ok(())
     }

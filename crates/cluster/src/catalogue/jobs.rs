@@ -84,6 +84,7 @@ impl Catalogue {
         outputs: Vec<BlockMeta>,
         at_ms: TimestampMs,
         version: u64,
+        level: ClusterLevel,
     ) -> Result<(), StateError> {
         let is_known = |output: &BlockMeta| self.get(output.id).is_some_and(|entry| entry.meta == *output);
         if !self.jobs.contains_key(&id) && !outputs.is_empty() && outputs.iter().all(is_known) {
@@ -93,6 +94,7 @@ impl Catalogue {
         self.check_outputs(job, &outputs).map_err(StateError::Conflict)?;
         let since = self.deletes_since(job).map_err(StateError::Conflict)?;
         let job = self.jobs.remove(&id).expect("it is held");
+        let is_late = level >= ClusterLevel::LATE_BLOCKS && self.pass_late(&job.order, &outputs);
         if job.order.downsample.is_none() {
             self.tombstone(&job.order.inputs, at_ms, &format!("merged by job {id}"), version);
         } else if outputs.is_empty() {
@@ -105,7 +107,7 @@ impl Catalogue {
             let concerning =
                 since.iter().filter(|id| range_of(id).is_some_and(|range| meta.range.overlaps(&range)));
             let deletes = concerning.map(|id| (*id, None)).insert_all();
-            let entry = BlockEntry { deletes, ..BlockEntry::active(meta) };
+            let entry = BlockEntry { deletes, is_late, ..BlockEntry::active(meta) };
             self.blocks.insert(entry.meta.id, Arc::new(entry));
         }
         self.prune_deletes();
@@ -155,7 +157,7 @@ impl Catalogue {
     }
 
     /// Returns why an order does not fit its inputs, if so: all must have one shard and resolution, and no slot may be
-    /// made twice, or looked for again where there were no samples.
+    /// made twice, or looked for again where there were no samples, except for a late block.
     fn check_inputs(&self, order: &JobOrder, inputs: &[&BlockMeta]) -> Result<(), String> {
         let first = inputs[0];
         if let Some(other) = inputs.iter().find(|input| input.shard != first.shard) {
@@ -169,7 +171,8 @@ impl Catalogue {
         let Some(DownsamplingOrder { resolution_ms, window }) = order.downsample else { return Ok(()) };
         let is_bare =
             |id: &BlockId| self.get(*id).is_some_and(|entry| entry.without_samples.contains(&window));
-        if order.inputs.iter().all(is_bare) {
+        let has_late = order.inputs.iter().any(|id| self.is_late(*id));
+        if !has_late && order.inputs.iter().all(is_bare) {
             return Err("the window is known to have no samples".to_owned());
         }
         let of = first.resolution_ms;
@@ -182,7 +185,7 @@ impl Catalogue {
                 && meta.range.overlaps(&window.closed())
                 && inputs.iter().any(|input| input.sort_range.overlaps(&meta.sort_range))
         };
-        match self.active().find(is_there) {
+        match self.active().find(is_there).filter(|_| !has_late) {
             Some(there) => Err(format!("block {} already has slots for this window", there.id)),
             None => Ok(()),
         }

@@ -1,11 +1,12 @@
 //! Keeps slots complete: readers use slots instead of finer blocks, and retention deletes finer blocks that have slots.
 //!
 //! Invariant: if a finer block and a block of slots are active for the same series and shard, the slots cover all
-//! samples of the finer block in their range. So
+//! samples of the finer block in their range, unless it is marked as late. So
 //! - a downsampling reads all active blocks of its window (`check_whole`);
 //! - slots are not merged across a gap that is not downsampled yet (`hides`);
 //! - new samples in the time of slots end these slots, so that they are made again (`outdate_slots`). If the finer
-//!   samples behind them are gone, the slots stay and do not include the new samples.
+//!   samples behind them are gone, the slots stay and the new block is late;
+//! - the mark passes to the outputs of merges, and to coarser blocks, until all resolutions have the samples (`pass_late`).
 
 use model::{SortRange, TimeRanges, TimestampMs, uncovered};
 
@@ -16,6 +17,9 @@ impl Catalogue {
     /// Returns the times of a block's samples that coarser blocks do not cover. Damaged blocks cover nothing.
     pub fn unreduced(&self, entry: &BlockEntry) -> TimeRanges {
         let meta = &entry.meta;
+        if entry.is_late {
+            return std::iter::once(meta.range.closed()).collect();
+        }
         let is_whole = |id: BlockId| self.get(id).is_some_and(|other| other.set_aside.is_none());
         let is_coarser = |other: &&BlockMeta| other.resolution_ms > meta.resolution_ms && is_whole(other.id);
         let held = self.meeting(meta.range, meta).filter(is_coarser);
@@ -25,6 +29,12 @@ impl Catalogue {
             &meta.sort_range,
             &held.chain(without_samples(entry)).collect::<Vec<_>>(),
         )
+    }
+
+    /// Returns whether a block has samples in a window that coarser blocks do not cover.
+    pub fn is_unreduced_in(&self, id: BlockId, window: BlockRange) -> bool {
+        self.get(id)
+            .is_some_and(|entry| self.unreduced(entry).as_slice().iter().any(|left| window.overlaps(left)))
     }
 
     /// Returns a finer block that the merged slots would seem to cover although they do not.
@@ -76,13 +86,64 @@ impl Catalogue {
         }
     }
 
-    /// Ends the slots that lack samples of a new raw block, if they can be made again.
-    pub(super) fn outdate_slots(&mut self, raw: &BlockMeta, at_ms: TimestampMs, version: u64) {
+    /// Ends the slots that lack samples of a new raw block, if they can be made again. Returns whether the block is late.
+    pub(super) fn outdate_slots(
+        &mut self,
+        raw: &BlockMeta,
+        at_ms: TimestampMs,
+        version: u64,
+        level: ClusterLevel,
+    ) -> bool {
+        let notes_late = level >= ClusterLevel::LATE_BLOCKS;
         let retired_ms = self.retired_until_ms(raw.shard);
+        // Without such slots, the older ones of their time would seem to cover the samples behind them.
+        let has_late_samples = |slots: &BlockMeta| {
+            let is_like =
+                |other: &BlockMeta| other.resolution_ms == slots.resolution_ms && other.id != slots.id;
+            self.is_late(slots.id) || self.meeting(slots.range, slots).any(is_like)
+        };
         let outdated = self.meeting(raw.range, raw);
         let outdated = outdated.filter(|meta| meta.resolution_ms > 0 && meta.range.start >= retired_ms);
+        let outdated = outdated.filter(|meta| !(notes_late && has_late_samples(meta)));
         let ids: Vec<BlockId> = outdated.map(|meta| meta.id).collect();
         self.tombstone(&ids, at_ms, &format!("samples came with block {}", raw.id), version);
+        notes_late && self.has_coarser(raw)
+    }
+
+    /// Updates the marks of late blocks for a job that is being committed; returns whether its outputs are late.
+    pub(super) fn pass_late(&mut self, order: &JobOrder, outputs: &[BlockMeta]) -> bool {
+        let has_late_input = order.inputs.iter().any(|id| self.is_late(*id));
+        let Some(DownsamplingOrder { window, .. }) = order.downsample else { return has_late_input };
+        let inputs = || order.inputs.iter().filter_map(|id| self.get(*id)).map(|entry| &entry.meta);
+        let is_read_whole =
+            |meta: &&BlockMeta| window.start <= meta.range.start && meta.range.end <= window.end;
+        let done: Vec<BlockId> = inputs().filter(is_read_whole).map(|meta| meta.id).collect();
+        // A window of whole slots may reach beyond its inputs, over finer samples that they lack.
+        let finer = inputs().flat_map(|input| {
+            self.meeting(window, input).filter(move |other| other.resolution_ms < input.resolution_ms)
+        });
+        let hidden: Vec<BlockId> =
+            finer.map(|meta| meta.id).filter(|id| self.is_unreduced_in(*id, window)).collect();
+        self.set_late(&done, false);
+        self.set_late(&hidden, true);
+        has_late_input && outputs.iter().any(|output| self.has_coarser(output))
+    }
+
+    pub(super) fn is_late(&self, id: BlockId) -> bool {
+        self.get(id).is_some_and(|entry| entry.is_late)
+    }
+
+    pub(super) fn set_late(&mut self, ids: &[BlockId], is_late: bool) {
+        for id in ids {
+            if let Some(entry) = self.blocks.get_mut(id).filter(|entry| entry.is_late != is_late) {
+                Arc::make_mut(entry).is_late = is_late;
+            }
+        }
+    }
+
+    /// Returns whether an active block of a coarser resolution overlaps a block.
+    pub(super) fn has_coarser(&self, meta: &BlockMeta) -> bool {
+        self.meeting(meta.range, meta).any(|other| other.resolution_ms > meta.resolution_ms)
     }
 
     /// Returns the active blocks of the same shard that overlap a range and some series of a block.

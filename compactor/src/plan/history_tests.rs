@@ -1,0 +1,129 @@
+//! All planners together, on the real catalogue: no imported sample leaves before the longest retention.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use block::SplitLimits;
+use cluster::{
+    ClusterLevel, ControlCommand, ControlResponse, ControlState, ImportUnit, JobOrder, LeaseFence, ShardMap,
+};
+use model::{BlockRange, Epoch, NodeId};
+
+use super::tests::{block, empty_state, join, lease};
+use super::*;
+
+const DAY_MS: i64 = 24 * HOUR_MS;
+const NOW_MS: TimestampMs = TimestampMs(100 * DAY_MS);
+const RAW_FOR_A_WEEK: RetentionRules =
+    RetentionRules { raw_ms: Some(7 * DAY_MS), five_minutes_ms: None, hour_ms: None, size_bytes: None };
+
+/// A catalogue, and the samples of its blocks: each is the name of an import and a time.
+struct HistoryBench {
+    state: ControlState,
+    worker: (NodeId, Epoch),
+    fence: LeaseFence,
+    samples: BTreeMap<BlockId, BTreeSet<(&'static str, i64)>>,
+    imported: BTreeSet<(&'static str, i64)>,
+}
+
+impl HistoryBench {
+    fn new() -> Self {
+        let mut state = empty_state();
+        state.level = ClusterLevel::NEWEST;
+        state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]]) });
+        let meta = Box::new(block(1, NOW_MS.0 - HOUR_MS, NOW_MS.0));
+        assert_eq!(state.apply(ControlCommand::PublishBlock { meta }), ControlResponse::Done);
+        let worker = join(&mut state, "worker");
+        let fence = lease(&mut state);
+        let samples = BTreeMap::from([(BlockId(1), BTreeSet::new())]);
+        Self { state, worker, fence, samples, imported: BTreeSet::new() }
+    }
+
+    fn apply(&mut self, command: ControlCommand) {
+        assert_eq!(self.state.apply(command), ControlResponse::Done);
+    }
+
+    /// Imports a sample of each minute.
+    fn import(&mut self, source: &'static str, start_ms: i64, end_ms: i64) {
+        let unit = ImportUnit { source: source.to_owned(), range: BlockRange::from_ms(start_ms, end_ms) };
+        let (node, member_epoch) = self.worker;
+        let claim = ControlCommand::ClaimImport { unit: unit.clone(), outputs: 1, node, member_epoch };
+        let claimed = self.state.apply(claim);
+        let ControlResponse::ImportClaimed { epoch, outputs } = claimed else { panic!("{claimed:?}") };
+        let blocks = vec![BlockMeta { id: outputs[0], cut_index: 0, ..block(1, start_ms, end_ms) }];
+        self.apply(ControlCommand::CommitImport { unit, epoch, blocks, at_ms: NOW_MS });
+        let samples: BTreeSet<_> = (start_ms..end_ms).step_by(60_000).map(|ms| (source, ms)).collect();
+        self.imported.extend(&samples);
+        self.samples.insert(outputs[0], samples);
+    }
+
+    fn run(&mut self, order: &JobOrder) {
+        let (node, member_epoch) = self.worker;
+        let claimed = self.state.apply(ControlCommand::ClaimJob { order: order.clone(), node, member_epoch });
+        let ControlResponse::Claimed { job, epoch, outputs, .. } = claimed else { panic!("{claimed:?}") };
+        let input = |id: &BlockId| self.state.catalogue.get(*id).expect("an input").meta.clone();
+        let inputs: Vec<BlockMeta> = order.inputs.iter().map(input).collect();
+        let hull = |a: BlockRange, b: BlockRange| BlockRange::new(a.start.min(b.start), a.end.max(b.end));
+        let merged = inputs.iter().map(|input| input.range).reduce(hull).expect("there are inputs");
+        let (range, resolution_ms) =
+            order.downsample.map_or((merged, inputs[0].resolution_ms), |to| (to.window, to.resolution_ms));
+        let read = order.inputs.iter().flat_map(|id| &self.samples[id]).copied();
+        let read = read.filter(|(_, ms)| range.contains(TimestampMs(*ms))).collect();
+        self.samples.insert(outputs[0], read);
+        let meta = BlockMeta { id: outputs[0], range, resolution_ms, level: order.level, ..block(1, 0, 1) };
+        self.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: NOW_MS });
+    }
+
+    /// Applies retention, then runs one job. Returns whether anything changed.
+    fn step(&mut self, retention: RetentionRules) -> bool {
+        let before = self.state.catalogue.clone();
+        let expired = expired(&before, NOW_MS, retention);
+        let ids = expired.by_time.iter().map(|(id, _)| *id).collect();
+        let fence = self.fence.clone();
+        self.apply(ControlCommand::TombstoneBlocks { ids, at_ms: NOW_MS, reason: String::new(), fence });
+        let catalogue = &self.state.catalogue;
+        let rules = MergeRules { block_duration_ms: 2 * HOUR_MS, retention, split: SplitLimits::DEFAULT };
+        let downsamplings = downsamplings(catalogue, DownsampleRules::DEFAULT, retention, &BTreeSet::new());
+        if let Some(order) = merges(catalogue, rules).into_iter().chain(downsamplings).next() {
+            self.run(&order);
+        }
+        self.state.catalogue != before
+    }
+
+    fn settle(&mut self, retention: RetentionRules) {
+        assert!((0..200).any(|_| !self.step(retention)), "the planners never come to rest");
+    }
+
+    /// Returns how many imported samples the active blocks of a resolution lack.
+    fn missing(&self, resolution_ms: i64) -> usize {
+        let blocks = self.state.catalogue.active().filter(|meta| meta.resolution_ms == resolution_ms);
+        let held: BTreeSet<_> = blocks.flat_map(|meta| &self.samples[&meta.id]).copied().collect();
+        self.imported.difference(&held).count()
+    }
+}
+
+#[test]
+fn imports_reach_the_slots_whenever_they_come() {
+    let hours_only = RetentionRules { five_minutes_ms: Some(14 * DAY_MS), ..RAW_FOR_A_WEEK };
+    for rules in [RAW_FOR_A_WEEK, hours_only] {
+        for steps in 0..12 {
+            let mut bench = HistoryBench::new();
+            bench.import("eu", 137, 2 * HOUR_MS);
+            bench.import("eu", 2 * HOUR_MS + 20 * 60_000, 4 * HOUR_MS - 90_000);
+            for (source, start_ms, end_ms) in [
+                ("us", 246, 5 * HOUR_MS),
+                ("asia", 4 * HOUR_MS + 1, 6 * HOUR_MS + 600_001),
+                ("africa", 6 * HOUR_MS + 600_001, 6 * HOUR_MS + 1_800_000),
+            ] {
+                for _ in 0..steps {
+                    bench.step(rules);
+                }
+                bench.import(source, start_ms, end_ms);
+            }
+            bench.settle(rules);
+            let all = bench.imported.len();
+            let five_minutes = if rules == hours_only { all } else { 0 };
+            let missing = [0, FIVE_MINUTES_MS, HOUR_MS].map(|resolution_ms| bench.missing(resolution_ms));
+            assert_eq!(missing, [all, five_minutes, 0], "{steps} steps between imports, {rules:?}");
+        }
+    }
+}
