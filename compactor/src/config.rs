@@ -18,8 +18,7 @@ pub struct CompactorConfig {
     /// How long samples are kept.
     pub retention: RetentionRules,
     /// Minimum time between the tombstone of a block and the deletion of its objects; blocks that running queries may
-    /// read are kept longer. Protects queries of a querier that lost its membership, and lets an operator recover
-    /// blocks.
+    /// read are kept longer. Protects queries of a querier that lost its membership.
     pub deletion_delay: Duration,
     /// Pause between retention rounds, and before a failed merge is retried.
     pub interval: Duration,

@@ -11,11 +11,12 @@
 //! `compactor/retention`. The others stand by. A round is:
 //! 1. confirm the lease, whose epoch every commit of the round names;
 //! 2. plan from the local copy of the catalogue, with pure functions ([`plan`]);
-//! 3. tombstone expired blocks; from that commit on new queries do not read them;
-//! 4. delete the objects of blocks that were tombstoned longer ago than the deletion delay, and of reserved names that
+//! 3. retire expired blocks; from that commit on new queries do not read them. Revive retired blocks that the retention
+//!    keeps now, and tombstone the others for good after 48 hours;
+//! 4. delete the objects of blocks that were tombstoned for good, longer ago than the deletion delay, and of reserved names that
 //!    jobs did not use; then purge them.
 //!
-//! Invariants: nothing is deleted before its tombstone is committed and old enough; a tombstone is never removed, so
+//! Invariants: nothing is deleted before its tombstone is final and old enough; a final tombstone is never removed, so
 //! deleting twice, late, or under a lost lease does no harm; a block whose objects cannot be deleted stays tombstoned
 //! and is retried in the next round, without delaying others. An unreadable block is set aside without delaying others;
 //! once its objects are intact again, it is merged again.

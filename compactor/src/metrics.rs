@@ -19,6 +19,10 @@ service::metrics! {
         pub(crate) last_success: Gauge<i64> = "last_success_timestamp_seconds",
         /// Blocks tombstoned by this compactor
         pub(crate) tombstoned: Counter = "blocks_tombstoned_by_retention",
+        /// Blocks that retention had removed and this compactor brought back
+        pub(crate) revived: Counter = "blocks_revived",
+        /// Blocks that retention removed and that a longer retention would bring back
+        pub(crate) blocks_retired: Gauge = "catalogue_blocks_retired",
         /// Blocks whose objects were deleted
         pub(crate) deleted: Counter = "blocks_deleted",
         /// Bytes of deleted objects

@@ -9,7 +9,7 @@ mod rewrite;
 
 pub use downsample::{DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
 pub use merge::{MergeRules, merges};
-pub use retention::{ExpiredBlocks, RetentionRules, expired};
+pub use retention::{ExpiredBlocks, RetentionRules, discarded, expired};
 pub use rewrite::rewrites;
 
 use cluster::{BlockState, Catalogue};
@@ -18,7 +18,7 @@ use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
 ///
-/// A deletable block was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
+/// A deletable block is not retired, was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
 /// it was active. `oldest_read` is the oldest version that any query may read, `None` if unknown.
 pub fn deletable(
     catalogue: &Catalogue,
@@ -26,10 +26,11 @@ pub fn deletable(
     delay_ms: i64,
     oldest_read: Option<u64>,
 ) -> (Vec<BlockMeta>, usize) {
-    let tombstoned = catalogue.iter().filter_map(|entry| match &entry.state {
-        BlockState::Active => None,
-        BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
-    });
+    let tombstoned =
+        catalogue.iter().filter(|entry| !entry.is_retired).filter_map(|entry| match &entry.state {
+            BlockState::Active => None,
+            BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
+        });
     let is_due = |(at_ms, _, _): &(TimestampMs, u64, _)| at_ms.saturating_add(delay_ms) <= now_ms;
     let is_unread =
         |(_, version, _): &(TimestampMs, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, Catalogue, ControlCommand, LeaseFence};
+use cluster::{BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, LeaseFence};
 use futures::{FutureExt, StreamExt, stream};
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::{ClusterSession, SessionError};
@@ -83,7 +83,7 @@ impl RetentionWorker {
         let state = self.session.state();
         self.metrics.rounds.inc();
         self.note(&state.catalogue);
-        self.retain(&state.catalogue, now_ms, fence).await?;
+        self.retain(&state, now_ms, fence).await?;
         self.collect(&state.catalogue, now_ms, fence).await
     }
 
@@ -91,17 +91,29 @@ impl RetentionWorker {
         let active = catalogue.iter().filter(|entry| entry.state == BlockState::Active).count();
         self.metrics.blocks_active.set(active as i64);
         self.metrics.blocks_tombstoned.set((catalogue.iter().count() - active) as i64);
+        self.metrics.blocks_retired.set(catalogue.iter().filter(|entry| entry.is_retired).count() as i64);
     }
 
-    /// Tombstones expired blocks.
+    /// Revives the retired blocks that are kept now, discards those whose time is up, and retires expired ones.
     async fn retain(
         &self,
-        catalogue: &Catalogue,
+        state: &ControlState,
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
-        let expired = plan::expired(catalogue, now_ms, self.config.retention);
+        let expired = plan::expired(&state.catalogue, now_ms, self.config.retention);
         self.metrics.blocks_awaiting.set(expired.awaited.len() as i64);
+        for ids in expired.revived.chunks(COMMAND_BLOCKS_MAX) {
+            let command = ControlCommand::ReviveBlocks { ids: ids.to_vec(), fence: fence.clone() };
+            self.commit("reviving blocks", &command).await?;
+            self.metrics.revived.inc_by(ids.len() as u64);
+            info!(blocks = ids.len(), first = %ids[0], "revived blocks that retention keeps now");
+        }
+        if expired.revived.is_empty() {
+            let delay_ms = millis(self.config.deletion_delay);
+            let ids = plan::discarded(&state.catalogue, now_ms, self.config.retention, delay_ms);
+            self.discard(&ids, "retired for too long", now_ms, fence).await?;
+        }
         let mut by_reason: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         for (id, retention_ms) in expired.by_time {
             let length = model::time::format_duration_ms(retention_ms.max(0) as u64);
@@ -111,21 +123,38 @@ impl RetentionWorker {
             by_reason.insert(format!("beyond the {bytes} bytes that blocks may take"), expired.by_size);
         }
         for (reason, ids) in by_reason {
-            for ids in ids.chunks(COMMAND_BLOCKS_MAX) {
-                let ids = ids.to_vec();
-                let reason = reason.clone();
-                let count = ids.len();
-                let first = ids[0];
-                let command = ControlCommand::TombstoneBlocks {
-                    ids,
-                    at_ms: now_ms,
-                    reason: reason.clone(),
-                    fence: fence.clone(),
-                };
-                self.commit("tombstoning blocks", &command).await?;
-                self.metrics.tombstoned.inc_by(count as u64);
-                info!(blocks = count, %first, reason, "tombstoned blocks");
+            if state.level >= ClusterLevel::RETIRED_BLOCKS {
+                for ids in ids.chunks(COMMAND_BLOCKS_MAX) {
+                    let command = ControlCommand::RetireBlocks {
+                        ids: ids.to_vec(),
+                        at_ms: now_ms,
+                        reason: reason.clone(),
+                        fence: fence.clone(),
+                    };
+                    self.commit("retiring blocks", &command).await?;
+                }
+            } else {
+                self.discard(&ids, &reason, now_ms, fence).await?;
             }
+            self.metrics.tombstoned.inc_by(ids.len() as u64);
+            info!(blocks = ids.len(), first = %ids[0], reason, "tombstoned blocks");
+        }
+        Ok(())
+    }
+
+    /// Tombstones blocks or orphans for good. A retired block keeps the time and reason of its tombstone.
+    async fn discard(
+        &self,
+        ids: &[BlockId],
+        reason: &str,
+        at_ms: TimestampMs,
+        fence: &LeaseFence,
+    ) -> Result<(), CompactorError> {
+        for ids in ids.chunks(COMMAND_BLOCKS_MAX) {
+            let reason = reason.to_owned();
+            let command =
+                ControlCommand::TombstoneBlocks { ids: ids.to_vec(), at_ms, reason, fence: fence.clone() };
+            self.commit("tombstoning blocks", &command).await?;
         }
         Ok(())
     }
@@ -137,16 +166,7 @@ impl RetentionWorker {
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
-        for ids in plan::unnoted_orphans(catalogue).chunks(COMMAND_BLOCKS_MAX) {
-            let reason = "its job ended without it".to_owned();
-            let command = ControlCommand::TombstoneBlocks {
-                ids: ids.to_vec(),
-                at_ms: now_ms,
-                reason,
-                fence: fence.clone(),
-            };
-            self.commit("noting orphans", &command).await?;
-        }
+        self.discard(&plan::unnoted_orphans(catalogue), "its job ended without it", now_ms, fence).await?;
         let delay_ms = millis(self.config.deletion_delay);
         let (blocks, waiting) =
             plan::deletable(catalogue, now_ms, delay_ms, self.session.oldest_version_read());

@@ -151,6 +151,22 @@ async fn old_blocks_are_tombstoned_and_keep_their_objects_for_the_delay() {
 }
 
 #[tokio::test]
+async fn a_corrected_retention_revives_blocks() {
+    let bench = RetentionBench::new();
+    bench.control.raise_level();
+    let old = bench.publish(1, 3 * HOUR);
+    bench.publish(2, Duration::ZERO);
+    let typo = CompactorConfig { deletion_delay: Duration::ZERO, ..bench.config(Some(HOUR)) };
+    let context = bench.start("c-0", typo).await;
+    bench.control.wait(|state| blocks(state) == [(1, false), (2, true)]).await;
+    stop(context).await;
+    let context = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
+    bench.control.wait(|state| blocks(state) == [(1, true), (2, true)]).await;
+    assert_eq!(bench.has_objects(&old), [true, true]);
+    stop(context).await;
+}
+
+#[tokio::test]
 async fn objects_of_old_tombstones_are_deleted_and_purged() {
     let bench = RetentionBench::new();
     let gone = bench.publish(1, HOUR);

@@ -78,8 +78,9 @@ impl HistoryBench {
         let before = self.state.catalogue.clone();
         let expired = expired(&before, NOW_MS, retention);
         let ids = expired.by_time.iter().map(|(id, _)| *id).collect();
+        self.apply(ControlCommand::ReviveBlocks { ids: expired.revived, fence: self.fence.clone() });
         let fence = self.fence.clone();
-        self.apply(ControlCommand::TombstoneBlocks { ids, at_ms: NOW_MS, reason: String::new(), fence });
+        self.apply(ControlCommand::RetireBlocks { ids, at_ms: NOW_MS, reason: String::new(), fence });
         let catalogue = &self.state.catalogue;
         let rules = MergeRules { block_duration_ms: 2 * HOUR_MS, retention, split: SplitLimits::DEFAULT };
         let downsamplings = downsamplings(catalogue, DownsampleRules::DEFAULT, retention, &BTreeSet::new());
@@ -126,4 +127,53 @@ fn imports_reach_the_slots_whenever_they_come() {
             assert_eq!(missing, [all, five_minutes, 0], "{steps} steps between imports, {rules:?}");
         }
     }
+}
+
+#[test]
+fn a_longer_retention_brings_back_what_a_shorter_one_removed() {
+    let for_ever = RetentionRules::default();
+    let typo = RetentionRules::of_time(Some(6 * 60_000));
+    for steps in 0..4 {
+        let mut bench = HistoryBench::new();
+        bench.import("eu", 137, 2 * HOUR_MS);
+        for _ in 0..steps {
+            bench.step(for_ever);
+        }
+        bench.settle(typo);
+        assert_eq!(bench.missing(0), bench.imported.len());
+        bench.import("us", 0, 2 * HOUR_MS);
+        bench.settle(for_ever);
+        let missing = [0, FIVE_MINUTES_MS, HOUR_MS].map(|resolution_ms| bench.missing(resolution_ms));
+        assert_eq!(missing, [0; 3], "after {steps} steps");
+    }
+}
+
+#[test]
+fn retired_blocks_stay_for_two_days_if_the_size_limit_has_room() {
+    let rules = RetentionRules::of_time(Some(DAY_MS));
+    let mut bench = HistoryBench::new();
+    bench.import("eu", 0, HOUR_MS);
+    bench.settle(rules);
+    let given_up = |hours: i64, size_bytes| {
+        let rules = RetentionRules { size_bytes, ..rules };
+        discarded(&bench.state.catalogue, NOW_MS + hours * HOUR_MS, rules, HOUR_MS)
+    };
+    // Each of the two blocks has two bytes.
+    for (hours, size_bytes, count) in
+        [(47, None, 0), (48, None, 1), (47, Some(4), 0), (0, Some(3), 0), (1, Some(3), 1)]
+    {
+        assert_eq!(given_up(hours, size_bytes).len(), count, "{hours} h, {size_bytes:?}");
+    }
+    let ids = given_up(48, None);
+    let due = |bench: &HistoryBench| deletable(&bench.state.catalogue, TimestampMs::MAX, 0, Some(u64::MAX)).0;
+    assert_eq!(due(&bench), []);
+    let fence = bench.fence.clone();
+    bench.apply(ControlCommand::TombstoneBlocks {
+        ids: ids.clone(),
+        at_ms: NOW_MS,
+        reason: String::new(),
+        fence,
+    });
+    bench.apply(ControlCommand::ReviveBlocks { ids: ids.clone(), fence: bench.fence.clone() });
+    assert_eq!(due(&bench).iter().map(|meta| meta.id).collect::<Vec<_>>(), ids, "a discarded block stays so");
 }

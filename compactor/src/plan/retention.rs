@@ -1,9 +1,12 @@
-//! Plans retention: selects blocks to delete, as a pure function of the catalogue and the time.
+//! Plans retention: selects blocks to retire, revive and discard, as a pure function of the catalogue and the time.
 
 use cluster::{BlockEntry, BlockState, Catalogue};
-use model::{BlockId, BlockRange, SharedSort as _, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, SharedSort as _, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS};
+
+/// How long a retired block can be revived: two days, so that a mistake on one day can be corrected on the next.
+const RETIRED_MS: i64 = 48 * HOUR_MS;
 
 /// Limits on the age and size of blocks. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub struct ExpiredBlocks {
     /// Blocks older than their retention that are kept until coarser slots with a longer retention cover all their
     /// samples. The size limit may delete waiting blocks.
     pub awaited: Vec<BlockId>,
+    /// Retired blocks that these rules keep, coarsest first.
+    pub revived: Vec<BlockId>,
 }
 
 impl RetentionRules {
@@ -53,7 +58,7 @@ impl RetentionRules {
     }
 }
 
-/// Returns the active blocks to delete.
+/// Returns the active blocks to retire, and the retired ones to revive: both are judged alike.
 ///
 /// By time: blocks that end at or before `now_ms` minus the retention; if the newest block ends earlier, its end
 /// replaces `now_ms`. As in Prometheus (`tsdb/db.go`, `BeyondTimeRetention`), age is thus measured against the data: a
@@ -64,12 +69,9 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         return ExpiredBlocks::default();
     };
     let until_ms = now_ms.min(newest_ms);
-    let is_active = |entry: &&BlockEntry| entry.state == BlockState::Active;
-    let mut blocks: Vec<&BlockEntry> = catalogue.iter().map(AsRef::as_ref).filter(is_active).collect();
-    blocks.sort_shared_by_key(|entry| (entry.meta.range.end, entry.meta.id));
     let mut expired = ExpiredBlocks::default();
     let mut kept = Vec::new();
-    for entry in blocks {
+    for entry in stored(catalogue) {
         let meta = &entry.meta;
         let retention_ms = rules.of_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
@@ -89,12 +91,52 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
     }
     let mut left = rules.size_bytes.unwrap_or(u64::MAX);
     for meta in kept.iter().rev() {
-        let bytes = meta.series_object.size_bytes + meta.chunks_object.size_bytes;
-        match left.checked_sub(bytes) {
+        match left.checked_sub(size_bytes(meta)) {
             Some(less) if expired.by_size.is_empty() => left = less,
             _ => expired.by_size.push(meta.id),
         }
     }
+    kept.drain(..expired.by_size.len());
+    kept.sort_shared_by_key(|meta| (-meta.resolution_ms, meta.id));
+    let is_retired = |id: &BlockId| catalogue.get(*id).is_some_and(|entry| entry.is_retired);
+    expired.revived = kept.iter().map(|meta| meta.id).filter(is_retired).collect();
+    expired.by_time.retain(|(id, _)| !is_retired(id));
+    expired.by_size.retain(|id| !is_retired(id));
+    expired.awaited.retain(|id| !is_retired(id));
     expired.by_size.reverse();
     expired
+}
+
+/// Returns the retired blocks to give up, oldest first: those retired for 48 hours, and after `delay_ms` those for which
+/// the size limit has no room, since it may protect a disk.
+pub fn discarded(
+    catalogue: &Catalogue,
+    now_ms: TimestampMs,
+    rules: RetentionRules,
+    delay_ms: i64,
+) -> Vec<BlockId> {
+    let blocks = stored(catalogue);
+    let mut bytes = blocks.iter().map(|entry| size_bytes(&entry.meta)).fold(0, u64::saturating_add);
+    let mut ids = Vec::new();
+    for entry in blocks {
+        let BlockState::Tombstoned { at_ms, .. } = entry.state else { continue };
+        let has_room = rules.size_bytes.is_none_or(|limit| bytes <= limit);
+        if at_ms.saturating_add(if has_room { RETIRED_MS } else { delay_ms }) <= now_ms {
+            bytes = bytes.saturating_sub(size_bytes(&entry.meta));
+            ids.push(entry.meta.id);
+        }
+    }
+    ids
+}
+
+/// Returns the active and the retired blocks, oldest first.
+fn stored(catalogue: &Catalogue) -> Vec<&BlockEntry> {
+    let is_stored = |entry: &&BlockEntry| entry.state == BlockState::Active || entry.is_retired;
+    let mut blocks: Vec<&BlockEntry> = catalogue.iter().map(AsRef::as_ref).filter(is_stored).collect();
+    blocks.sort_shared_by_key(|entry| (entry.meta.range.end, entry.meta.id));
+    blocks
+}
+
+fn size_bytes(meta: &BlockMeta) -> u64 {
+    meta.series_object.size_bytes + meta.chunks_object.size_bytes
 }

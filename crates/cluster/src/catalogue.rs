@@ -14,6 +14,7 @@ use crate::level::ClusterLevel;
 mod deletes;
 mod imports;
 mod jobs;
+mod retention;
 mod slots;
 
 /// Whether a block may be read.
@@ -57,13 +58,24 @@ pub struct BlockEntry {
     /// with the old ones. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_late: bool,
+    /// Whether its tombstone can still be taken back; its objects are not deleted meanwhile. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retired: bool,
 }
 
 impl BlockEntry {
     fn active(meta: BlockMeta) -> Self {
         let deletes = BTreeMap::new();
         let without_samples = Vec::new();
-        Self { meta, state: BlockState::Active, set_aside: None, deletes, without_samples, is_late: false }
+        Self {
+            meta,
+            state: BlockState::Active,
+            set_aside: None,
+            deletes,
+            without_samples,
+            is_late: false,
+            is_retired: false,
+        }
     }
 }
 
@@ -175,17 +187,6 @@ impl Catalogue {
                 Arc::make_mut(entry).state = state;
             }
         }
-    }
-
-    /// Tombstones blocks whose retention ended, and marks orphans; see `tombstone`.
-    pub(crate) fn retire(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
-        for meta in ids.iter().filter_map(|id| self.blocks.get(id)).map(|entry| &entry.meta) {
-            if meta.resolution_ms == 0 {
-                let until_ms = self.retired_until_ms.entry(meta.shard).or_insert(TimestampMs::MIN);
-                *until_ms = meta.range.end.max(*until_ms);
-            }
-        }
-        self.tombstone(ids, at_ms, reason, version);
     }
 
     /// Allows jobs to merge blocks again that were set aside; ignores others.

@@ -148,7 +148,7 @@ pub enum ControlCommand {
         /// Description of the block.
         meta: Box<BlockMeta>,
     },
-    /// Tombstones blocks, so that new queries do not read them.
+    /// Tombstones active or retired blocks for good: new queries do not read them, and their objects may be deleted.
     TombstoneBlocks {
         /// Blocks to tombstone.
         ids: Vec<BlockId>,
@@ -304,6 +304,24 @@ pub enum ControlCommand {
         /// Lease of the proposer.
         fence: LeaseFence,
     },
+    /// Tombstones blocks whose retention ended, but keeps their objects until [`ControlCommand::TombstoneBlocks`]. Level 4.
+    RetireBlocks {
+        /// Blocks to retire.
+        ids: Vec<BlockId>,
+        /// Wall clock of the proposer, ms.
+        at_ms: TimestampMs,
+        /// The reason, for operators.
+        reason: String,
+        /// Lease of the proposer.
+        fence: LeaseFence,
+    },
+    /// Makes retired blocks active again. Level 4.
+    ReviveBlocks {
+        /// Blocks that retention keeps now.
+        ids: Vec<BlockId>,
+        /// Lease of the proposer.
+        fence: LeaseFence,
+    },
 }
 
 /// Result of applying a command.
@@ -387,6 +405,7 @@ impl ControlCommand {
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),
+            Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => (ClusterLevel::RETIRED_BLOCKS, ""),
             _ => (ClusterLevel::FIRST, ""),
         }
     }

@@ -45,6 +45,8 @@ impl ClusterLevel {
     pub const DELETES_BY_TIME: Self = Self(4);
     /// Since this level the catalogue notes blocks that came after the slots of their time.
     pub const LATE_BLOCKS: Self = Self(4);
+    /// Since this level blocks that retention removed can be revived.
+    pub const RETIRED_BLOCKS: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

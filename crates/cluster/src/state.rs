@@ -214,17 +214,16 @@ impl ControlState {
             }
             ControlCommand::PublishBlock { meta } => self.publish(*meta),
             ControlCommand::TombstoneBlocks { ids, at_ms, reason, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, version| blocks.retire(&ids, at_ms, &reason, version))
+                self.edit_under(&fence, |blocks, version| blocks.discard(&ids, at_ms, &reason, version))
             }
+            ControlCommand::RetireBlocks { ids, at_ms, reason, fence } => {
+                self.edit_under(&fence, |blocks, version| blocks.retire(&ids, at_ms, &reason, version))
+            }
+            ControlCommand::ReviveBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.revive(&ids)),
             ControlCommand::TakeBackBlocks { ids, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, _| blocks.take_back(&ids))
+                self.edit_under(&fence, |all, _| all.take_back(&ids))
             }
-            ControlCommand::PurgeBlocks { ids, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, _| blocks.purge(&ids))
-            }
+            ControlCommand::PurgeBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.purge(&ids)),
             ControlCommand::ClaimJob { order, node, member_epoch } => self.claim(order, node, member_epoch),
             ControlCommand::CommitJob { job, epoch, outputs, at_ms } => {
                 let level = self.level;
@@ -259,6 +258,16 @@ impl ControlState {
     fn edit(&mut self, change: impl FnOnce(&mut Catalogue, u64)) -> Result<ControlResponse, StateError> {
         change(Arc::make_mut(&mut self.catalogue), self.version);
         Ok(ControlResponse::Done)
+    }
+
+    /// Like [`ControlState::edit`], for a change that needs a lease.
+    fn edit_under(
+        &mut self,
+        fence: &LeaseFence,
+        change: impl FnOnce(&mut Catalogue, u64),
+    ) -> Result<ControlResponse, StateError> {
+        self.check(fence)?;
+        self.edit(change)
     }
 
     /// Like [`ControlState::edit`], for a change that may be refused.

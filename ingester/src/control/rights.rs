@@ -52,6 +52,8 @@ pub(crate) fn check_command(
         | ControlCommand::ClaimImport { .. }
         | ControlCommand::CommitImport { .. }
         | ControlCommand::TombstoneBlocks { .. }
+        | ControlCommand::RetireBlocks { .. }
+        | ControlCommand::ReviveBlocks { .. }
         | ControlCommand::PurgeBlocks { .. }
         | ControlCommand::TakeBackBlocks { .. }
         | ControlCommand::AssessDeletes { .. } => check_role(caller, MemberRole::Compactor),

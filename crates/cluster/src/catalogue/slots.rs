@@ -147,7 +147,11 @@ impl Catalogue {
     }
 
     /// Returns the active blocks of the same shard that overlap a range and some series of a block.
-    fn meeting<'a>(&'a self, range: BlockRange, meta: &'a BlockMeta) -> impl Iterator<Item = &'a BlockMeta> {
+    pub(super) fn meeting<'a>(
+        &'a self,
+        range: BlockRange,
+        meta: &'a BlockMeta,
+    ) -> impl Iterator<Item = &'a BlockMeta> {
         let meets =
             |other: &&BlockMeta| other.shard == meta.shard && other.sort_range.overlaps(&meta.sort_range);
         self.active_in(range.closed()).filter(meets)

@@ -87,12 +87,12 @@ pub(crate) struct StorageFlags {
 /// How long samples are kept: for compactors.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RetentionFlags {
-    /// How long samples are kept [default: 15d]
+    /// How long samples are kept, 0d for ever [default: 15d]
     #[arg(
         long = "storage.tsdb.retention.time",
         aliases = ["retention.resolution-raw", "storage.tsdb.retention"],
         value_name = "DURATION",
-        value_parser = duration
+        value_parser = duration_or_zero
     )]
     pub(crate) time: Option<Duration>,
     /// How much room all blocks may take, replicas and heads not counted; the oldest go first [default: no limit]

@@ -13,7 +13,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let RetentionSettings { time_ms, five_minutes_ms, hour_ms, size_bytes } = builder.settings.retention;
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let retention = RetentionRules {
-        raw_ms: Some(signed(time_ms)),
+        raw_ms: time_ms.map(signed),
         five_minutes_ms: five_minutes_ms.map(signed),
         hour_ms: hour_ms.map(signed),
         size_bytes,

@@ -115,9 +115,11 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
             port: port.filter(|_| scrapes),
             origins: settings.cors_origin.clone(),
         },
-        storage_retention: match settings.retention.size_bytes {
-            Some(bytes) => format!("{} or {bytes}B", format_duration_ms(settings.retention.time_ms)),
-            None => format_duration_ms(settings.retention.time_ms),
+        storage_retention: match (settings.retention.time_ms, settings.retention.size_bytes) {
+            (Some(ms), Some(bytes)) => format!("{} or {bytes}B", format_duration_ms(ms)),
+            (Some(ms), None) => format_duration_ms(ms),
+            (None, Some(bytes)) => format!("{bytes}B"),
+            (None, None) => "0d".to_owned(),
         },
         ..ProcessStatus::default()
     }

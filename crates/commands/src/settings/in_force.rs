@@ -35,7 +35,7 @@ impl ProcessSettings {
             ("storage.block-duration", duration(Some(self.cluster.block_duration_ms))),
             ("storage.tsdb.path", data_dir),
             ("storage.tsdb.retention.size", format!("{}B", self.retention.size_bytes.unwrap_or_default())),
-            ("storage.tsdb.retention.time", duration(Some(self.retention.time_ms))),
+            ("storage.tsdb.retention.time", or_zero(self.retention.time_ms)),
             ("web.external-url", self.external_url.clone()),
             ("web.listen-address", self.node.http.address.clone()),
             ("web.max-request-memory-bytes", self.request_memory_bytes_max.to_string()),

@@ -16,8 +16,8 @@ const DOWNSAMPLE_1H_AFTER_MS: u64 = 10 * 86_400_000;
 /// How long samples are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionSettings {
-    /// Retention of raw samples.
-    pub(crate) time_ms: u64,
+    /// Retention of raw samples; `None` for ever.
+    pub(crate) time_ms: Option<u64>,
     /// Retention at a resolution of five minutes; `None` for ever.
     pub(crate) five_minutes_ms: Option<u64>,
     /// Retention at a resolution of an hour; `None` for ever.
@@ -41,7 +41,7 @@ impl RetentionSettings {
         // By default nothing is kept longer than raw samples; zero means for ever, as in Thanos.
         let reduced = |given: Option<u64>| Some(given.unwrap_or(time_ms)).filter(|ms| *ms > 0);
         Self {
-            time_ms,
+            time_ms: Some(time_ms).filter(|ms| *ms > 0),
             five_minutes_ms: reduced(ms(flags.five_minutes).or(storage.retention_5m_ms)),
             hour_ms: reduced(ms(flags.hour).or(storage.retention_1h_ms)),
             size_bytes: flags
