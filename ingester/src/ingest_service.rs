@@ -114,6 +114,11 @@ impl IngestService {
 
     /// Checks a request and queues its batch, in the order of the stream.
     async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<BatchAnswer>, Failure> {
+        // Its series references would name other series here. The writer encodes the batch again once it has caught up.
+        if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
+            let text = "the batch was made before the cluster was restored from its bucket".to_owned();
+            return Err(failure(ErrorKind::Unavailable, text));
+        }
         let node = NodeId(request.node);
         let epoch = Epoch(request.epoch);
         if self.is_deposed(node, epoch) {

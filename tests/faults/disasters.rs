@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use proto::ingest::AppendRequest;
+
 use crate::harness::{
     CONTROL, ClusterOptions, FaultsCluster, INGESTERS, PROCESSES, ProcessHost, RemoteWriter, SHARDS, now_ms,
     series, tell, until,
@@ -90,6 +92,10 @@ async fn the_bucket_alone_is_enough_to_go_on() {
     for index in 0..INGESTERS {
         cluster.ready(index).await;
     }
+    // A writer that has not heard of the recovery would send references of the lost heads.
+    let stale = AppendRequest { shard: 1, recoveries: Some(0), ..AppendRequest::default() };
+    let answer = format!("{:?}", cluster.append(0, stale).await);
+    assert!(answer.contains("before the cluster was restored"), "{answer}");
     // Querier and gateway were not restarted, and still know the lost cluster.
     find(&cluster, &times_ms).await;
     times_ms.push(now_ms());

@@ -271,7 +271,7 @@ impl ShardWriter {
                     return LeaderAnswer::Done(BatchAnswer::Misplaced(shard));
                 }
                 let answer = tokio::select! {
-                    answer = self.attempt(&address, shard, newest, batch) => answer,
+                    answer = self.attempt(&address, shard, newest, recoveries, batch) => answer,
                     leader = self.successor(shard, &address) => LeaderAnswer::Redirect(leader),
                 };
                 if matches!(answer, LeaderAnswer::Redirect(_) | LeaderAnswer::Retry(_)) {
@@ -297,6 +297,7 @@ impl ShardWriter {
         address: &str,
         shard: ShardId,
         newest: ShardId,
+        recoveries: u32,
         batch: bytes::Bytes,
     ) -> SendAttempt {
         let membership = self.session.membership();
@@ -312,6 +313,7 @@ impl ShardWriter {
             batch,
             newest_shard: newest.0,
             is_packed,
+            recoveries: Some(recoveries),
         };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,
@@ -359,7 +361,7 @@ impl ShardWriter {
         let ask = |replica: String| {
             let nothing = nothing.clone();
             async move {
-                match self.attempt(&replica, shard, newest, nothing).await {
+                match self.attempt(&replica, shard, newest, self.recoveries(), nothing).await {
                     LeaderAnswer::Done(_) => Some(replica),
                     LeaderAnswer::Redirect(leader) => Some(leader),
                     LeaderAnswer::Retry(_) | LeaderAnswer::Final(_) => None,

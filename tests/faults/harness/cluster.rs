@@ -5,9 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient;
 use proto::control::{GroupStatus, StatusRequest, StatusResponse};
+use proto::ingest::ingest_client::IngestClient;
+use proto::ingest::{AppendRequest, AppendResponse};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::harness::shim::{FaultSwitch, FaultSwitches};
@@ -271,6 +274,14 @@ impl FaultsCluster {
             best.map(|(_, index)| index).ok_or_else(|| format!("nobody leads group {group}"))
         })
         .await
+    }
+
+    /// Sends one request to an ingester, as a writer does.
+    pub(crate) async fn append(&self, index: usize, request: AppendRequest) -> AppendResponse {
+        let channel = self.connector.channel(&self.nodes[index].host.grpc).expect("a valid address");
+        let requests = futures::stream::iter([request]).chain(futures::stream::pending());
+        let mut answers = IngestClient::new(channel).append(requests).await.expect("it runs").into_inner();
+        answers.message().await.expect("it runs").expect("each request is answered")
     }
 
     /// Writes the configuration file of one process.
