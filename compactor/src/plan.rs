@@ -1,13 +1,15 @@
 //! Planners for merges, retention and garbage collection: pure functions of the catalogue and the time.
 
 mod downsample;
+#[cfg(test)]
+mod history_tests;
 mod merge;
 mod retention;
 mod rewrite;
 
 pub use downsample::{DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
 pub use merge::{MergeRules, merges};
-pub use retention::{ExpiredBlocks, RetentionRules, expired};
+pub use retention::{ExpiredBlocks, RetentionRules, discarded, expired};
 pub use rewrite::rewrites;
 
 use cluster::{BlockState, Catalogue};
@@ -16,7 +18,7 @@ use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
 ///
-/// A deletable block was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
+/// A deletable block is not retired, was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
 /// it was active. `oldest_read` is the oldest version that any query may read, `None` if unknown.
 pub fn deletable(
     catalogue: &Catalogue,
@@ -24,10 +26,11 @@ pub fn deletable(
     delay_ms: i64,
     oldest_read: Option<u64>,
 ) -> (Vec<BlockMeta>, usize) {
-    let tombstoned = catalogue.iter().filter_map(|entry| match &entry.state {
-        BlockState::Active => None,
-        BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
-    });
+    let tombstoned =
+        catalogue.iter().filter(|entry| !entry.is_retired).filter_map(|entry| match &entry.state {
+            BlockState::Active => None,
+            BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
+        });
     let is_due = |(at_ms, _, _): &(TimestampMs, u64, _)| at_ms.saturating_add(delay_ms) <= now_ms;
     let is_unread =
         |(_, version, _): &(TimestampMs, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);
@@ -114,7 +117,7 @@ mod tests {
         (node, epoch)
     }
 
-    fn lease(state: &mut ControlState) -> LeaseFence {
+    pub(super) fn lease(state: &mut ControlState) -> LeaseFence {
         let (node, member_epoch) = join(state, "c");
         let leased = state.apply(ControlCommand::AcquireLease { lease: "l".into(), node, member_epoch });
         let ControlResponse::Leased { epoch } = leased else { panic!("{leased:?}") };
@@ -326,7 +329,9 @@ mod tests {
         check(&all, rules(0, 5, 1), &[100], &[]);
         // Blocks stay until the coarser resolution that is kept longer exists.
         check(&all[..1], rules(3, 0, 0), &[0, 1, 2, 3, 4], &[5, 6]);
-        check(&all[1..2], rules(8, 9, 9), &[], &[0, 1]);
+        check(&all[1..2], rules(8, 10, 9), &[], &[0, 1]);
+        // No resolution keeps the first day, so nothing would ever downsample it.
+        check(&all[1..2], rules(8, 9, 9), &[0], &[1]);
         check(&all[..2], rules(8, 8, 0), &[0, 1], &[]);
         check(&all[..2], rules(8, 5, 0), &[0, 1], &[100]);
         check(&[], rules(8, 8, 0), &[], &[0, 1]);
@@ -345,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_waits_for_slots_of_all_its_series_unless_it_can_never_become_slots() {
+    fn a_block_waits_for_slots_of_all_its_series_whatever_its_borders() {
         let rules = RetentionRules { raw_ms: Some(DAY_MS), ..RetentionRules::default() };
         let low =
             model::SortRange { start: None, end: Some(model::SortKey { metric: "m".to_owned(), hash: 0 }) };
@@ -355,7 +360,7 @@ mod tests {
         let uneven =
             catalogue(&[(1, 0, 300_000, None), (2, 300_000, 300_001, None), (3, 0, DAY_MS * 2, None)]);
         let expired = expired(&uneven.catalogue, TimestampMs::MAX, rules);
-        assert_eq!((expired.by_time, expired.awaited), (vec![(BlockId(2), DAY_MS)], ids(&[1])));
+        assert_eq!((expired.by_time, expired.awaited), (Vec::new(), ids(&[1, 2])));
     }
 
     #[test]

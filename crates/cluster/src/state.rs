@@ -165,6 +165,12 @@ impl ControlState {
         self.shard_map.shards.keys().copied().filter(|shard| self.shard_map.begun_ms(*shard).is_some())
     }
 
+    /// Returns how often the cluster was restored from its bucket. Each time all logs begin again, so log indexes and
+    /// series references from before mean nothing.
+    pub fn recoveries(&self) -> u32 {
+        (self.version / RECOVERY_LEAP) as u32
+    }
+
     /// Encodes the state as JSON.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are text or numbers, and no serializer fails")
@@ -207,20 +213,20 @@ impl ControlState {
             }
             ControlCommand::PublishBlock { meta } => self.publish(*meta),
             ControlCommand::TombstoneBlocks { ids, at_ms, reason, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, version| blocks.retire(&ids, at_ms, &reason, version))
+                self.edit_under(&fence, |blocks, version| blocks.discard(&ids, at_ms, &reason, version))
             }
+            ControlCommand::RetireBlocks { ids, at_ms, reason, fence } => {
+                self.edit_under(&fence, |blocks, version| blocks.retire(&ids, at_ms, &reason, version))
+            }
+            ControlCommand::ReviveBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.revive(&ids)),
             ControlCommand::TakeBackBlocks { ids, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, _| blocks.take_back(&ids))
+                self.edit_under(&fence, |all, _| all.take_back(&ids))
             }
-            ControlCommand::PurgeBlocks { ids, fence } => {
-                self.check(&fence)?;
-                self.edit(|blocks, _| blocks.purge(&ids))
-            }
+            ControlCommand::PurgeBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.purge(&ids)),
             ControlCommand::ClaimJob { order, node, member_epoch } => self.claim(order, node, member_epoch),
             ControlCommand::CommitJob { job, epoch, outputs, at_ms } => {
-                self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version))
+                let level = self.level;
+                self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version, level))
             }
             ControlCommand::AbortJob { job, epoch, bad } => {
                 self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
@@ -251,6 +257,16 @@ impl ControlState {
     fn edit(&mut self, change: impl FnOnce(&mut Catalogue, u64)) -> Result<ControlResponse, StateError> {
         change(Arc::make_mut(&mut self.catalogue), self.version);
         Ok(ControlResponse::Done)
+    }
+
+    /// Like [`ControlState::edit`], for a change that needs a lease.
+    fn edit_under(
+        &mut self,
+        fence: &LeaseFence,
+        change: impl FnOnce(&mut Catalogue, u64),
+    ) -> Result<ControlResponse, StateError> {
+        self.check(fence)?;
+        self.edit(change)
     }
 
     /// Like [`ControlState::edit`], for a change that may be refused.
@@ -403,7 +419,8 @@ impl ControlState {
         at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         self.check_imported(&imported)?;
-        self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version))
+        let level = self.level;
+        self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version, level))
     }
 
     /// Checks that blocks can belong to this cluster: its shards, its external labels, not cut from a head.

@@ -77,11 +77,7 @@ fn attributes(sns: &SnsConfig, letter: &ReceiverInput<'_>) -> BTreeMap<String, S
 }
 
 /// Returns the message, which is never empty. If it had to be shortened, an attribute is added that says so.
-fn message(
-    sns: &SnsConfig,
-    letter: &ReceiverInput<'_>,
-    attributes: &mut BTreeMap<String, String>,
-) -> String {
+fn message(sns: &SnsConfig, letter: &ReceiverInput<'_>, attributes: &mut BTreeMap<String, String>) -> String {
     let room_bytes = |attributes: &BTreeMap<String, String>| {
         let sizes = attributes.iter().map(|(name, value)| name.len() + STRING.len() + value.len());
         let rest = MESSAGE_BYTES_MAX.saturating_sub(sizes.sum());
@@ -94,13 +90,6 @@ fn message(
     if message.len() > room_bytes(attributes) {
         attributes.insert(TRUNCATED.0.to_owned(), TRUNCATED.1.to_owned());
         message = letter.body(template, SnsConfig::MESSAGE, SizeLimit::Bytes(room_bytes(attributes)));
-    }
-    Ok(message) if !message.trim().is_empty() => message,
-        _ => letter.text(SnsConfig::MESSAGE)?,
-    };
-    if message.len() > room_bytes(attributes) {
-        attributes.insert(TRUNCATED.0.to_owned(), TRUNCATED.1.to_owned());
-        message.truncate(message.floor_char_boundary(room_bytes(attributes)));
     }
     message
 }
