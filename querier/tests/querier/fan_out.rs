@@ -371,15 +371,8 @@ async fn other_roles_query_over_grpc() {
         .iter()
         .map(|s| (model::LabelSet::from_bytes(&s.labels).unwrap().to_string(), s.time_ms, s.value))
         .collect();
-    assert_eq!(
-        shown,
-        [("up{job=\"a\"}".to_owned(), 110_000, 4.0), ("up{job=\"b\"}".to_owned(), 110_000, 6.0)]
-    );
-    assert_eq!(
-        ask("sum by (cluster) (up)").await.unwrap()[0].labels.len(),
-        0,
-        "external labels are kept once"
-    );
+    let expected = |job: &str, value| (format!("up{{cluster=\"eu\", job=\"{job}\"}}"), 110_000, value);
+    assert_eq!(shown, [expected("a", 4.0), expected("b", 6.0)], "templates need the external labels");
     assert_eq!(ask("1 + 1").await.unwrap()[0].value, 2.0);
     assert_eq!(ask("up[5m]").await.unwrap_err().code(), tonic::Code::InvalidArgument);
     assert_eq!(ask("up{").await.unwrap_err().code(), tonic::Code::InvalidArgument);

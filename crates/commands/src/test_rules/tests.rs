@@ -156,7 +156,9 @@ async fn faults_of_rule_files_fail_each_test() {
     let tests = format!("rule_files: [{}]\ntests: [{{}}, {{}}]\n", rules.display());
     check(&tests, &["--ignore-unknown-fields"], &[]).await;
     let fault = format!(
-        "{}: groups[0].team: unknown key, expected one of name, interval, query_offset, limit, labels, rules (line 1, column 20)",
+        "{}: groups[0].team: unknown key, expected one of name, interval, query_offset, limit, labels, rules, scope, \
+         partial_response_strategy, evaluation_delay, eval_delay, type, params, align_evaluation_time_on_interval, concurrency, \
+         eval_alignment, eval_offset, headers, notifier_headers, source_tenants, tenant (line 1, column 20)",
         rules.display()
     );
     check(&tests, &[], &[&fault, &fault]).await;

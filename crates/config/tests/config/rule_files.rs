@@ -81,7 +81,7 @@ fn an_unknown_key_names_its_place() {
         .expect_err("refused");
     assert_eq!(
         error.to_string(),
-        "groups[0].rules[0].expression: unknown key, expected one of record, alert, expr, for, keep_firing_for, labels, annotations (line 6, column 5)"
+        "groups[0].rules[0].expression: unknown key, expected one of record, alert, expr, for, keep_firing_for, labels, annotations, debug, update_entries_limit (line 6, column 5)"
     );
     assert!(parse("").expect("empty is valid").groups.is_empty());
 }
