@@ -23,8 +23,8 @@ pub(crate) use remote::{RemoteWriter, WrittenSeries, request, series};
 pub(crate) use target::ScrapeTarget;
 pub(crate) use wait::until;
 
-/// The ports that these tests listen on. The tests of faults have others, so that both can run at once.
-const PORTS: std::ops::Range<u16> = 10_000..26_000;
+/// The ports that these tests listen on. The tests of faults and the fleet have others, so that all can run at once.
+const PORTS: std::ops::Range<u16> = 10_000..25_500;
 
 /// Returns the wall clock in milliseconds, rounded down to a second.
 pub(crate) fn now_ms() -> i64 {

@@ -1,0 +1,252 @@
+//! The files and command lines of all processes. Files are written as JSON, which is YAML too.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tests::pki::TestAuthority;
+
+use crate::fault::{BUCKET, PROMETHEUS_PAIR, ROLES, Site};
+use crate::harness::free_ports;
+
+/// The Prometheus that gives the reference answers at the end.
+pub(crate) const REFERENCE: &str = "reference";
+/// Queries that a querier runs at once. Fewer than by default, so that few panels fill them.
+pub(crate) const QUERY_PLACES: usize = 4;
+const BUCKET_USER: &str = "fleet";
+const BUCKET_PASSWORD: &str = "fleet-test-password";
+
+pub(crate) struct Programs {
+    pub(crate) norn: PathBuf,
+    pub(crate) minio: PathBuf,
+    pub(crate) prometheus: PathBuf,
+    /// The directory into which Debian's package was unpacked.
+    pub(crate) alertmanager: PathBuf,
+}
+
+/// Where a process listens.
+pub(crate) struct Listeners {
+    pub(crate) http: String,
+    grpc: String,
+    /// A querier's port for the other cluster, or an ingester's for OTLP.
+    pub(crate) external: String,
+}
+
+/// The addresses of the test's own servers, as one cluster uses them.
+pub(crate) struct SiteAddresses {
+    pub(crate) bucket: String,
+    pub(crate) remote_queriers: Vec<String>,
+    pub(crate) receivers: String,
+    pub(crate) target: String,
+    pub(crate) write: String,
+}
+
+/// Writes the files of processes, and makes their commands.
+pub(crate) struct Configuration<'a> {
+    pub(crate) dir: &'a Path,
+    pub(crate) programs: &'a Programs,
+    pub(crate) listeners: &'a BTreeMap<String, Listeners>,
+}
+
+/// Reserves ports for every process, by its name.
+pub(crate) fn listeners() -> BTreeMap<String, Listeners> {
+    let mut names: Vec<String> =
+        [BUCKET, REFERENCE].into_iter().chain(PROMETHEUS_PAIR).map(str::to_owned).collect();
+    names.extend(Site::BOTH.iter().flat_map(|site| ROLES.iter().flat_map(|role| site.processes(role))));
+    let first = free_ports(3 * names.len() as u16);
+    let listeners = (first..).step_by(3).map(|port| {
+        let [http, grpc, external] = [port, port + 1, port + 2].map(|port| format!("127.0.0.1:{port}"));
+        Listeners { http, grpc, external }
+    });
+    names.into_iter().zip(listeners).collect()
+}
+
+impl Configuration<'_> {
+    /// Returns the command of every process, by its name. They run in the test's directory.
+    pub(crate) fn commands(&self, addresses: [&SiteAddresses; 2]) -> BTreeMap<String, Command> {
+        let mut commands = BTreeMap::from([(BUCKET.to_owned(), self.minio())]);
+        let reference = json!({"storage": {"tsdb": {"out_of_order_time_window": "1w"}}});
+        let mut reference = self.prometheus(REFERENCE, &reference);
+        reference.arg("--web.enable-remote-write-receiver");
+        commands.insert(REFERENCE.to_owned(), reference);
+        for name in PROMETHEUS_PAIR {
+            commands.insert(name.to_owned(), self.prometheus(name, &replica_file(name, addresses)));
+        }
+        let authority = TestAuthority::default();
+        for (site, addresses) in Site::BOTH.into_iter().zip(addresses) {
+            let dir = self.dir.join(site.name());
+            fs::create_dir_all(&dir).expect("a directory");
+            authority.write(&dir.join("ca.pem"));
+            self.write(&format!("{site}/rules.yml"), &rule_file());
+            self.write(&format!("{site}/alertmanager.yml"), &alertmanager_file(&addresses.receivers));
+            for role in ROLES {
+                authority.issue(&dir, role, &[&format!("{site}.norn"), &format!("{role}.{site}.norn")]);
+                for name in site.processes(role) {
+                    let command = if site.runs_norn_as(role) {
+                        self.norn(site, role, &name, addresses)
+                    } else {
+                        self.alertmanager(site, &name)
+                    };
+                    commands.insert(name, command);
+                }
+            }
+        }
+        commands
+    }
+
+    fn minio(&self) -> Command {
+        for site in Site::BOTH {
+            fs::create_dir_all(self.dir.join(format!("{BUCKET}/norn-{site}"))).expect("a directory");
+        }
+        let mut command = Command::new(&self.programs.minio);
+        command.args([
+            "server",
+            BUCKET,
+            "--certs-dir=bucket-certs",
+            "--address",
+            &self.listeners[BUCKET].http,
+        ]);
+        command.envs([
+            ("MINIO_ROOT_USER", BUCKET_USER),
+            ("MINIO_ROOT_PASSWORD", BUCKET_PASSWORD),
+            ("MINIO_BROWSER", "off"),
+            ("MINIO_UPDATE", "off"),
+        ]);
+        command
+    }
+
+    fn prometheus(&self, name: &str, file: &Value) -> Command {
+        self.write(&format!("{name}.yml"), file);
+        let mut command = Command::new(&self.programs.prometheus);
+        command.args([
+            format!("--config.file={name}.yml"),
+            format!("--storage.tsdb.path={name}"),
+            format!("--web.listen-address={}", self.listeners[name].http),
+        ]);
+        command
+    }
+
+    fn alertmanager(&self, site: Site, name: &str) -> Command {
+        // Debian's build reads its templates from /usr/share, so it gets a mount namespace of its own.
+        let start =
+            r#"mount --bind "$0/usr/share" /usr/share && exec "$0/usr/bin/prometheus-alertmanager" "$@""#;
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-c", start]).arg(&self.programs.alertmanager);
+        command.args([
+            format!("--config.file={site}/alertmanager.yml"),
+            format!("--storage.path={name}"),
+            format!("--web.listen-address={}", self.listeners[name].http),
+            "--cluster.listen-address=".to_owned(),
+        ]);
+        command
+    }
+
+    fn norn(&self, site: Site, role: &str, name: &str, addresses: &SiteAddresses) -> Command {
+        let mut file = json!({
+            "global": {"external_labels": {"cluster": site.name()}, "evaluation_interval": "5s"},
+            "rule_files": ["rules.yml"],
+            "norn": self.norn_section(site, role, name, addresses),
+        });
+        if !site.runs_norn_as("alertmanager") {
+            let address = &self.listeners[&site.processes("alertmanager")[0]].http;
+            file["alerting"] = json!({"alertmanagers": [{"static_configs": [{"targets": [address]}]}]});
+        }
+        self.write(&format!("{name}.yml"), &file);
+        let mut command = Command::new(&self.programs.norn);
+        command.arg(role).arg(format!("--config.file={}/{name}.yml", self.dir.display()));
+        command.arg(format!("--query.max-concurrency={QUERY_PLACES}"));
+        command
+    }
+
+    fn norn_section(&self, site: Site, role: &str, name: &str, addresses: &SiteAddresses) -> Value {
+        let node_name = |name: &str| name.replace('/', "-");
+        let ingester = |name: &String| json!({"name": node_name(name), "address": self.listeners[name].grpc});
+        let ingesters: Vec<Value> = site.processes("ingester").iter().map(ingester).collect();
+        let Listeners { http, grpc, external } = &self.listeners[name];
+        let mut tls = json!({"cert_file": format!("{role}.pem"), "key_file": format!("{role}.key"), "ca_file": "ca.pem"});
+        let mut section = json!({
+            "cluster": {"name": site.name(), "shards": 2, "ingesters": ingesters, "tls": tls},
+            "node": {"name": node_name(name), "http_listen_address": http, "grpc_listen_address": grpc},
+            "storage": {"path": self.dir.join(name)},
+            "objstore": {"type": "S3", "config": {
+                "bucket": format!("norn-{site}"), "endpoint": addresses.bucket, "region": "us-east-1",
+                "insecure": true, "access_key": BUCKET_USER, "secret_key": BUCKET_PASSWORD,
+            }},
+        });
+        match role {
+            "ingester" => section["node"]["otlp_listen_address"] = json!(external),
+            // Too small for any block, so that every panel over history needs the bucket.
+            "gateway" => section["gateway"] = json!({"cache_size": "1B", "cache_memory": "1B"}),
+            "alertmanager" => section["alertmanager"] = json!({"config_file": "alertmanager.yml"}),
+            "querier" => {
+                let other = site.other();
+                tls["server_name"] = json!(format!("querier.{other}.norn"));
+                section["global"] = json!({
+                    "listen_address": external,
+                    "tls": {"cert_file": "querier.pem", "key_file": "querier.key", "client_ca_file": "ca.pem"},
+                    "clusters": [{"name": other.name(), "addresses": addresses.remote_queriers, "tls": tls}],
+                });
+            }
+            _ => {}
+        }
+        section
+    }
+
+    fn write(&self, name: &str, content: &Value) {
+        fs::write(self.dir.join(name), format!("{content:#}\n")).expect("a file");
+    }
+}
+
+/// One pair serves both clusters, with a job and a queue for each.
+fn replica_file(name: &str, addresses: [&SiteAddresses; 2]) -> Value {
+    let mut jobs = Vec::new();
+    let mut queues = Vec::new();
+    for (site, addresses) in Site::BOTH.map(Site::name).into_iter().zip(addresses) {
+        jobs.push(json!({"job_name": site, "static_configs": [{"targets": [addresses.target]}]}));
+        queues.push(json!({
+            "url": format!("http://{}/api/v1/write", addresses.write),
+            "write_relabel_configs": [
+                {"source_labels": ["job", "__name__"], "regex": format!("{site};fleet_.*"), "action": "keep"},
+                {"target_label": "cluster", "replacement": site},
+            ],
+            "queue_config": {"batch_send_deadline": "1s", "min_backoff": "500ms", "max_shards": 1},
+            "metadata_config": {"send": false},
+        }));
+    }
+    json!({
+        "global": {"scrape_interval": "3s", "external_labels": {"__replica__": name}},
+        "scrape_configs": jobs,
+        "remote_write": queues,
+    })
+}
+
+/// No rule names a cluster. Each has a group of its own, so that both rulers get some.
+fn rule_file() -> Value {
+    let rules = [
+        json!({"alert": "Watchdog", "expr": "vector(1)"}),
+        json!({"alert": "SteadyErrors", "expr": "rate(fleet_errors_total[2m]) > 0"}),
+        json!({"alert": "Probe", "expr": "fleet_probe"}),
+        json!({"alert": "Crowd", "expr": "last_over_time(fleet_crowd[20s])"}),
+        json!({"record": "fleet:weight", "expr": "sum(fleet_weight)"}),
+    ];
+    let group = |(index, rule)| json!({"name": format!("group-{index}"), "rules": [rule]});
+    json!({"groups": rules.into_iter().enumerate().map(group).collect::<Vec<Value>>()})
+}
+
+fn alertmanager_file(receivers: &str) -> Value {
+    json!({
+        "route": {
+            "receiver": "chat", "group_by": ["..."], "group_wait": "1s",
+            "routes": [
+                {"matchers": ["alertname=Watchdog"], "receiver": "pager", "group_interval": "5s", "repeat_interval": "5s"},
+                {"matchers": ["alertname!=Crowd"], "receiver": "pager", "group_interval": "5s"},
+            ],
+        },
+        "receivers": [
+            {"name": "chat", "webhook_configs": [{"url": format!("http://{receivers}/chat"), "send_resolved": false}]},
+            {"name": "pager", "webhook_configs": [{"url": format!("http://{receivers}/pager")}]},
+        ],
+    })
+}

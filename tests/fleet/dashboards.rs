@@ -1,0 +1,160 @@
+//! Dashboard load on the queriers of one cluster. A panel may fail or wait during a fault, but never show a wrong answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::configuration::QUERY_PLACES;
+use crate::fault::Site;
+use crate::harness::{ApiClient, clock, now_ms};
+use crate::history::History;
+
+/// Panels of each kind over history, for each querier. Either kind alone is more than it runs at once.
+const HISTORY_PANELS: usize = QUERY_PLACES + 2;
+const HISTORY_REFRESH: Duration = Duration::from_secs(60);
+/// Also the pause after an error.
+const RECENT_REFRESH: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PanelKind {
+    /// Needs only the cluster's ingesters.
+    Recent,
+    /// Needs the bucket.
+    OwnHistory,
+    /// Needs the bucket and the other cluster.
+    GlobalHistory,
+}
+
+#[derive(Default)]
+pub(crate) struct Dashboards {
+    results: Arc<Mutex<PanelResults>>,
+    reload: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct PanelResults {
+    panels: Vec<PanelState>,
+    wrong_answers: Vec<String>,
+}
+
+struct PanelState {
+    kind: PanelKind,
+    /// When the latest query that got an answer was sent.
+    answered_ms: i64,
+    /// Why the latest query failed, if it did.
+    error: Option<String>,
+    is_waiting: bool,
+}
+
+struct Panel {
+    index: usize,
+    kind: PanelKind,
+    site: Site,
+    querier: ApiClient,
+    history: History,
+    results: Arc<Mutex<PanelResults>>,
+}
+
+impl Dashboards {
+    /// Starts the panels; they end when this is dropped.
+    pub(crate) fn open(&self, site: Site, queriers: &[ApiClient], history: History) {
+        let mut kinds = [PanelKind::OwnHistory, PanelKind::GlobalHistory].repeat(HISTORY_PANELS);
+        kinds.push(PanelKind::Recent);
+        let panels = &mut self.results.lock().panels;
+        for querier in queriers {
+            for &kind in &kinds {
+                let results = Arc::clone(&self.results);
+                let panel =
+                    Panel { index: panels.len(), kind, site, querier: querier.clone(), history, results };
+                panels.push(PanelState { kind, answered_ms: 0, error: None, is_waiting: true });
+                tokio::spawn(panel.run(self.reload.subscribe()));
+            }
+        }
+    }
+
+    /// Reloads all panels at once, as people do when something breaks.
+    pub(crate) fn reload(&self) {
+        self.reload.send_replace(());
+    }
+
+    /// Returns an error unless every panel of a kind got an answer to a query that it sent since then.
+    pub(crate) fn all_answered(&self, kind: PanelKind, since_ms: i64) -> Result<(), String> {
+        let results = self.results.lock();
+        match results.panels.iter().find(|panel| panel.kind == kind && panel.answered_ms < since_ms) {
+            Some(panel) => Err(format!("a {kind:?} panel has no answer; error: {:?}", panel.error)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an error if a panel still waits, or shows an error.
+    pub(crate) fn all_work(&self) -> Result<(), String> {
+        match self.results.lock().panels.iter().find(|panel| panel.is_waiting || panel.error.is_some()) {
+            Some(panel) => Err(format!("a {:?} panel has no answer; error: {:?}", panel.kind, panel.error)),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn any_answered(&self, kind: PanelKind, since_ms: i64) -> bool {
+        self.results.lock().panels.iter().any(|panel| panel.kind == kind && panel.answered_ms > since_ms)
+    }
+
+    pub(crate) fn take_wrong_answers(&self) -> Vec<String> {
+        std::mem::take(&mut self.results.lock().wrong_answers)
+    }
+}
+
+impl PanelState {
+    fn finish(&mut self, asked_ms: i64, answer: Result<(), String>) {
+        if answer.is_ok() {
+            self.answered_ms = asked_ms;
+        }
+        self.error = answer.err();
+        self.is_waiting = false;
+    }
+}
+
+impl Panel {
+    async fn run(self, mut reload: watch::Receiver<()>) {
+        loop {
+            let asked_ms = now_ms();
+            self.results.lock().panels[self.index].is_waiting = true;
+            let answer = self.ask(asked_ms).await;
+            let is_slow = answer.is_ok() && self.kind != PanelKind::Recent;
+            let pause = if is_slow { HISTORY_REFRESH } else { RECENT_REFRESH };
+            self.results.lock().panels[self.index].finish(asked_ms, answer);
+            if let Ok(Err(_dropped)) = tokio::time::timeout(pause, reload.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Sends the panel's query. An answer with a warning counts as an error.
+    async fn ask(&self, asked_ms: i64) -> Result<(), String> {
+        let site = self.site;
+        let (selector, sums) = match self.kind {
+            PanelKind::Recent => {
+                // The range outlasts the longest fault, and stays within the hour that heads keep.
+                let selector = format!("last_over_time(fleet_weight{{cluster=\"{site}\"}}[30m])");
+                (selector, vec![(asked_ms / 1000 * 1000, site.weight())])
+            }
+            PanelKind::OwnHistory => {
+                (format!("fleet_history{{cluster=\"{site}\"}}"), self.history.sums(&[site]))
+            }
+            PanelKind::GlobalHistory => ("fleet_history".to_owned(), self.history.sums(&Site::BOTH)),
+        };
+        // No two queries are the same, so that the result cache cannot answer.
+        let offset = asked_ms * 100 + self.index as i64;
+        let query = format!("sum({selector}) + {offset} - {offset}");
+        let start_ms = sums[0].0;
+        let end_ms = sums[sums.len() - 1].0;
+        let step_ms = sums.get(1).map_or(1000, |(time_ms, _)| time_ms - start_ms);
+        let answer = self.querier.range(&query, start_ms, end_ms, step_ms).await?;
+        if !matches!(answer.as_slice(), [(_, samples)] if *samples == sums) {
+            let wrong = format!("at {} {query} gave {answer:?}, not {sums:?}", clock(asked_ms));
+            self.results.lock().wrong_answers.push(wrong);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! The running fleet: its processes, the test's servers around each cluster, and how faults are injected and healed.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::configuration::{self, Configuration, Listeners, Programs, REFERENCE, SiteAddresses};
+use crate::dashboards::Dashboards;
+use crate::fault::{Action, BUCKET, Fault, PROMETHEUS_PAIR, Part, Site};
+use crate::harness::{ApiClient, LinkQuality, NetworkRelay, NornProcess, api_at, now_ms, until};
+use crate::history::History;
+use crate::ledger::WriteLedger;
+use crate::receivers::Receivers;
+use crate::target::Target;
+
+/// All processes end when it is dropped.
+pub(crate) struct Fleet {
+    dir: PathBuf,
+    listeners: BTreeMap<String, Listeners>,
+    commands: BTreeMap<String, Command>,
+    running: BTreeMap<String, NornProcess>,
+    sites: [Surroundings; 2],
+    pub(crate) history: History,
+    pub(crate) started_ms: i64,
+}
+
+/// What the test runs for one cluster.
+pub(crate) struct Surroundings {
+    pub(crate) queriers: Vec<ApiClient>,
+    pub(crate) target: Target,
+    pub(crate) ledger: WriteLedger,
+    pub(crate) receivers: Receivers,
+    pub(crate) dashboards: Dashboards,
+    bucket_link: NetworkRelay,
+    remote_links: Vec<NetworkRelay>,
+}
+
+impl Fleet {
+    /// Starts everything, fills the bucket, and begins the load.
+    pub(crate) async fn start(dir: &Path, programs: &Programs) -> Self {
+        let listeners = configuration::listeners();
+        let sites = [
+            Surroundings::start(Site::Eu, &listeners).await,
+            Surroundings::start(Site::Us, &listeners).await,
+        ];
+        let addresses = sites.each_ref().map(Surroundings::addresses);
+        let commands = Configuration { dir, programs, listeners: &listeners }.commands(addresses.each_ref());
+        let started_ms = now_ms();
+        let history = History::until(started_ms);
+        let running = BTreeMap::new();
+        let mut fleet =
+            Self { dir: dir.to_owned(), listeners, commands, running, sites, history, started_ms };
+
+        fleet.start_and_wait(&[BUCKET]).await;
+        let clusters: Vec<String> =
+            fleet.commands.keys().filter(|name| name.contains('/')).cloned().collect();
+        fleet.start_and_wait(&clusters).await;
+        // Before any live sample, which would make the history too old to be accepted.
+        for site in Site::BOTH {
+            history.write(site, &fleet.site(site).ledger).await;
+        }
+        fleet.start_and_wait(&PROMETHEUS_PAIR).await;
+        for site in Site::BOTH {
+            let querier = &fleet.site(site).queriers[0];
+            history.wait_until_published(querier).await;
+            until("a sample from Prometheus", async || {
+                let found = querier.instant(&format!("fleet_weight{{cluster=\"{site}\"}}"), None).await?;
+                if found.is_empty() { Err("none yet".to_owned()) } else { Ok(()) }
+            })
+            .await;
+        }
+        for site in Site::BOTH {
+            fleet.site(site).dashboards.open(site, &fleet.site(site).queriers, history);
+        }
+        fleet
+    }
+
+    pub(crate) fn site(&self, site: Site) -> &Surroundings {
+        &self.sites[site as usize]
+    }
+
+    /// Starts the reference Prometheus, which is empty, and returns its address.
+    pub(crate) async fn start_reference(&mut self) -> String {
+        self.start_and_wait(&[REFERENCE]).await;
+        self.listeners[REFERENCE].http.clone()
+    }
+
+    pub(crate) fn inject(&mut self, fault: &Fault) {
+        let quality = match fault.action {
+            Action::Break => LinkQuality::Cut,
+            Action::Freeze => LinkQuality::Stalled,
+        };
+        self.links(&fault.part).iter().for_each(|link| link.set(quality));
+        for name in fault.processes() {
+            match fault.action {
+                Action::Break => drop(self.running.remove(name)),
+                Action::Freeze => self.running[name].signal("STOP"),
+            }
+        }
+        if let Part::Chat(site) = fault.part {
+            self.site(site).receivers.set_chat_fault(Some(fault.action));
+            self.site(site).target.start_crowd();
+        }
+    }
+
+    pub(crate) fn heal(&mut self, fault: &Fault) {
+        self.links(&fault.part).iter().for_each(|link| link.set(LinkQuality::Open(Duration::ZERO)));
+        for name in fault.processes() {
+            match fault.action {
+                Action::Break => self.spawn(name),
+                Action::Freeze => self.running[name].signal("CONT"),
+            }
+        }
+        if let Part::Chat(site) = fault.part {
+            self.site(site).receivers.set_chat_fault(None);
+            self.site(site).target.stop_crowd();
+        }
+    }
+
+    /// Returns the first process that has exited or is not ready.
+    pub(crate) async fn ready(&mut self) -> Result<(), String> {
+        for (name, process) in &mut self.running {
+            if !process.runs() {
+                return Err(format!("{name} has exited"));
+            }
+            let path = if name == BUCKET { "/minio/health/cluster" } else { "/-/ready" };
+            match api_at(&process.address).get(path).await {
+                Ok((200, _)) => {}
+                answer => return Err(format!("{name} is not ready: {answer:?}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn links(&self, part: &Part) -> &[NetworkRelay] {
+        match part {
+            Part::Remote(site) => &self.site(*site).remote_links,
+            Part::BucketLink(site) => std::slice::from_ref(&self.site(*site).bucket_link),
+            Part::Processes(_) | Part::Chat(_) => &[],
+        }
+    }
+
+    async fn start_and_wait(&mut self, names: &[impl AsRef<str>]) {
+        for name in names {
+            self.spawn(name.as_ref());
+        }
+        until("the start of the fleet", async || {
+            for (name, process) in &mut self.running {
+                assert!(process.runs(), "{name} has exited: {}", process.log_text());
+            }
+            self.ready().await
+        })
+        .await;
+    }
+
+    fn spawn(&mut self, name: &str) {
+        let template = &self.commands[name];
+        let mut command = Command::new(template.get_program());
+        command.args(template.get_args());
+        command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let process = NornProcess::spawn(&self.dir, name, &self.listeners[name].http, command);
+        self.running.insert(name.to_owned(), process);
+    }
+}
+
+impl Surroundings {
+    async fn start(site: Site, listeners: &BTreeMap<String, Listeners>) -> Self {
+        let http = |role| -> Vec<&str> {
+            site.processes(role).iter().map(|name| listeners[name].http.as_str()).collect()
+        };
+        let mut remote_links = Vec::new();
+        for name in site.other().processes("querier") {
+            remote_links.push(NetworkRelay::start(&listeners[&name].external).await);
+        }
+        Self {
+            queriers: http("querier").into_iter().map(api_at).collect(),
+            target: Target::start(site).await,
+            ledger: WriteLedger::start(site, &http("ingester")).await,
+            receivers: Receivers::start().await,
+            dashboards: Dashboards::default(),
+            bucket_link: NetworkRelay::start(&listeners[BUCKET].http).await,
+            remote_links,
+        }
+    }
+
+    fn addresses(&self) -> SiteAddresses {
+        SiteAddresses {
+            bucket: self.bucket_link.address.clone(),
+            remote_queriers: self.remote_links.iter().map(|link| link.address.clone()).collect(),
+            receivers: self.receivers.address.clone(),
+            target: self.target.address.clone(),
+            write: self.ledger.address.clone(),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Some hours of samples before the run, whose first window is read from the bucket alone.
+
+use crate::fault::Site;
+use crate::harness::{ApiClient, ResultSample, series, until, writer_to};
+use crate::ledger::WriteLedger;
+
+const MINUTE_MS: i64 = 60_000;
+/// The default length of a block.
+const WINDOW_MS: i64 = 120 * MINUTE_MS;
+/// Enough for every shard to have some.
+const SERIES: usize = 8;
+
+/// A sample each minute. Its value is the minutes since the start, times the cluster's weight.
+#[derive(Clone, Copy)]
+pub(crate) struct History {
+    pub(crate) start_ms: i64,
+    end_ms: i64,
+}
+
+impl History {
+    pub(crate) fn until(end_ms: i64) -> Self {
+        Self { start_ms: (end_ms / WINDOW_MS - 2) * WINDOW_MS, end_ms }
+    }
+
+    pub(crate) async fn write(self, site: Site, ledger: &WriteLedger) {
+        let writer = writer_to(&ledger.address);
+        let minutes = 0..(self.end_ms - self.start_ms) / MINUTE_MS;
+        let samples: Vec<ResultSample> = minutes.map(|minute| self.sample(minute, site.weight())).collect();
+        // Less than the out-of-order window at a time, so that a retry is accepted.
+        for samples in samples.chunks(20) {
+            let one = |id: usize| series("fleet_history", &[("id", &id.to_string())], samples.to_vec());
+            let request: Vec<_> = (0..SERIES).map(one).collect();
+            until("a write of history", async || writer.write(&request).await).await;
+        }
+    }
+
+    pub(crate) async fn wait_until_published(self, querier: &ApiClient) {
+        until("history in the bucket", async || {
+            let status = querier.data("/api/v1/status/cluster", &[]).await?;
+            let shards = status["shards"].as_array().ok_or("no shards")?;
+            let is_published = |shard: &serde_json::Value| {
+                shard["publishedUntil"].as_i64().is_some_and(|until_ms| until_ms > self.start_ms)
+            };
+            if shards.iter().all(is_published) { Ok(()) } else { Err(format!("{shards:?}")) }
+        })
+        .await;
+    }
+
+    /// Returns `sum(fleet_history)` over these clusters, at some evenly spaced times that no head keeps.
+    pub(crate) fn sums(self, sites: &[Site]) -> Vec<ResultSample> {
+        let weight: f64 = sites.iter().map(|site| site.weight() * SERIES as f64).sum();
+        (1..=4).map(|step| self.sample(step * 10, weight)).collect()
+    }
+
+    fn sample(self, minute: i64, weight: f64) -> ResultSample {
+        (self.start_ms + minute * MINUTE_MS, minute as f64 * weight)
+    }
+}

@@ -1,0 +1,137 @@
+//! The steps of a run, drawn from a seed or read from text, and what each means for a cluster.
+
+#[path = "../end_to_end/differential/random.rs"]
+#[allow(dead_code, reason = "the differential tests draw more kinds of values")]
+mod random;
+
+use std::fmt;
+
+use self::random::RandomNumbers;
+use crate::fault::{BUCKET, Fault, PROMETHEUS_PAIR, Part, Site, catalogue};
+
+/// Every drawn schedule begins with the faults that must not touch alerts at all.
+const FIRST_STEPS: &str = "kill:us/all,freeze:bucket,freeze:eu/chat";
+/// What a step usually takes, recovery included. Only the number of steps depends on these.
+const SHORT_STEP_SECONDS: u64 = 40;
+const LONG_STEP_SECONDS: u64 = 320;
+/// Every so many steps one is long, so that long steps take about half of a run.
+const LONG_STEP_PERIOD: usize = 8;
+
+/// Faults that are injected together and healed together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) faults: Vec<Fault>,
+    /// Whether it lasts until the alarm must have come and Watchdog must have stopped.
+    pub(crate) is_long: bool,
+}
+
+/// What a step does to the alerting of one cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Impact {
+    /// Nothing that rules over recent data and the pager need is touched.
+    Unaffected,
+    /// Another process has to take over.
+    Degraded,
+    /// Rules cannot be evaluated, or notifications cannot be sent.
+    Outage,
+}
+
+impl Step {
+    pub(crate) fn impact(&self, site: Site) -> Impact {
+        let roles = ["ingester", "querier", "ruler", "alertmanager"];
+        if self.down(site, "ingester") >= 2 || roles.iter().any(|role| !self.survives(site, role)) {
+            Impact::Outage
+        } else if roles.iter().any(|role| self.down(site, role) > 0)
+            || PROMETHEUS_PAIR.iter().any(|name| self.stops(name))
+        {
+            Impact::Degraded
+        } else {
+            Impact::Unaffected
+        }
+    }
+
+    /// Returns whether at least one process of a role keeps running.
+    pub(crate) fn survives(&self, site: Site, role: &str) -> bool {
+        self.down(site, role) < site.processes(role).len()
+    }
+
+    /// Returns whether a process is left that can raise an alarm, and one that can deliver it.
+    pub(crate) fn can_raise_alarm(&self, site: Site) -> bool {
+        self.survives(site, "alertmanager")
+            && (site.runs_norn_as("alertmanager") || self.survives(site, "ruler"))
+    }
+
+    pub(crate) fn blocks_bucket(&self, site: Site) -> bool {
+        self.stops(BUCKET) || self.faults.iter().any(|fault| fault.part == Part::BucketLink(site))
+    }
+
+    fn down(&self, site: Site, role: &str) -> usize {
+        site.processes(role).iter().filter(|name| self.stops(name)).count()
+    }
+
+    fn stops(&self, process: &str) -> bool {
+        self.faults.iter().flat_map(Fault::processes).any(|name| name == process)
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<&str> = self.faults.iter().map(|fault| fault.name.as_str()).collect();
+        write!(formatter, "{}{}", names.join("+"), if self.is_long { "@long" } else { "" })
+    }
+}
+
+/// Reads steps as they are displayed, separated by commas.
+pub(crate) fn parse(text: &str) -> Result<Vec<Step>, String> {
+    let catalogue = catalogue();
+    let step = |text: &str| {
+        let mut faults: Vec<Fault> = Vec::new();
+        for name in text.trim_end_matches("@long").split('+') {
+            let fault = catalogue.iter().find(|fault| fault.name == name);
+            let fault = fault.ok_or_else(|| format!("unknown fault {name:?}: see docs/fleet-test.md"))?;
+            if let Some(other) = faults.iter().find(|other| !other.goes_with(fault)) {
+                return Err(format!("{} and {name} cannot be combined: use two steps", other.name));
+            }
+            faults.push(fault.clone());
+        }
+        Ok(Step { faults, is_long: text.ends_with("@long") })
+    };
+    text.split(',').map(str::trim).map(step).collect()
+}
+
+/// Draws steps for about this many minutes. A longer run begins with the steps of a shorter one.
+pub(crate) fn draw(seed: u64, minutes: u64) -> Vec<Step> {
+    let mut random = RandomNumbers::new(seed);
+    let catalogue = catalogue();
+    let mut steps = parse(FIRST_STEPS).expect("names of the catalogue");
+    let mut seconds = steps.len() as u64 * SHORT_STEP_SECONDS;
+    loop {
+        let is_long = (steps.len() + 1).is_multiple_of(LONG_STEP_PERIOD);
+        seconds += if is_long { LONG_STEP_SECONDS } else { SHORT_STEP_SECONDS };
+        if seconds > minutes * 60 {
+            return steps;
+        }
+        let firsts: Vec<&Fault> = catalogue.iter().filter(|fault| !is_long || is_outage(fault)).collect();
+        let mut faults = vec![random.pick(&firsts).clone()];
+        if random.percent(if is_long { 80 } else { 40 }) {
+            let seconds: Vec<&Fault> = catalogue.iter().filter(|fault| fault.goes_with(&faults[0])).collect();
+            faults.push(random.pick(&seconds).clone());
+        }
+        steps.push(Step { faults, is_long });
+    }
+}
+
+fn is_outage(fault: &Fault) -> bool {
+    let alone = Step { faults: vec![fault.clone()], is_long: false };
+    Site::BOTH.iter().any(|site| alone.impact(*site) == Impact::Outage)
+}
+
+#[test]
+fn a_printed_schedule_reproduces_the_run() {
+    for seed in 0..20 {
+        let steps = draw(seed, 60);
+        let names: Vec<String> = steps.iter().map(Step::to_string).collect();
+        assert_eq!(parse(&names.join(",")).as_ref(), Ok(&steps));
+        assert!(steps.starts_with(&draw(seed, 4)) && steps.iter().any(|step| step.is_long));
+    }
+}
