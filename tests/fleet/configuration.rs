@@ -211,7 +211,8 @@ fn replica_file(name: &str, addresses: [&SiteAddresses; 2]) -> Value {
                 {"source_labels": ["job", "__name__"], "regex": format!("{site};fleet_.*"), "action": "keep"},
                 {"target_label": "cluster", "replacement": site},
             ],
-            "queue_config": {"batch_send_deadline": "1s", "min_backoff": "500ms", "max_shards": 1},
+            // After an outage, rules should be back before the samples are: that is when alerts resolve falsely.
+            "queue_config": {"batch_send_deadline": "1s", "min_backoff": "500ms", "max_backoff": "30s", "max_shards": 1},
             "metadata_config": {"send": false},
         }));
     }

@@ -137,7 +137,7 @@ impl Panel {
             PanelKind::Recent => {
                 // The range outlasts the longest fault, and stays within the hour that heads keep.
                 let selector = format!("last_over_time(fleet_weight{{cluster=\"{site}\"}}[30m])");
-                (selector, vec![(asked_ms / 1000 * 1000, site.weight())])
+                (selector, vec![(asked_ms, site.weight())])
             }
             PanelKind::OwnHistory => {
                 (format!("fleet_history{{cluster=\"{site}\"}}"), self.history.sums(&[site]))
