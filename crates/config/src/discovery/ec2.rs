@@ -17,7 +17,7 @@ pub struct Ec2Discovery {
     /// An endpoint to use instead of the region's own.
     pub endpoint: Option<HttpUrl>,
     /// Region and credentials.
-    pub sigv4: Sigv4Config,
+    pub sigv4: Box<Sigv4Config>,
     /// The port of all targets.
     pub port: u16,
     /// Conditions that instances must satisfy.
@@ -70,7 +70,7 @@ pub(super) fn build(
     };
     Ec2Discovery {
         endpoint: faults.convert(&place.key("endpoint"), endpoint.as_ref(), parse),
-        sigv4,
+        sigv4: Box::new(sigv4),
         port: raw.port.unwrap_or(PORT),
         filters,
         refresh_interval_ms: super::refresh_interval_ms(

@@ -52,7 +52,7 @@ async fn instances_come_page_by_page() {
     let server = tokio::spawn(async move { axum::serve(listener, router).await.expect("it serves") });
     let mut finder = Ec2Finder::new(&Ec2Discovery {
         endpoint: Some(endpoint.expect("a URL")),
-        sigv4: Sigv4Config {
+        sigv4: Box::new(Sigv4Config {
             service: "ec2".to_owned(),
             region: Some("eu-west-2".to_owned()),
             keys: Some(("AK".to_owned(), Secret::new("SK"))),
@@ -60,7 +60,7 @@ async fn instances_come_page_by_page() {
             role: None,
             uses_fips_sts: false,
             sts_http: HttpClient::default(),
-        },
+        }),
         port: 9100,
         filters: vec![Ec2Filter {
             name: "tag:Name".to_owned(),
