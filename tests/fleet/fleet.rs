@@ -1,6 +1,7 @@
 //! The running fleet: its processes, the test's servers around each cluster, and how faults are injected and healed.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -109,7 +110,7 @@ impl Fleet {
         for name in fault.processes() {
             match fault.action {
                 Action::Break => self.spawn(name),
-                Action::Freeze => self.running[name].signal("CONT"),
+                Action::Freeze => self.thaw(name),
             }
         }
         if let Part::Chat(site) = fault.part {
@@ -131,6 +132,14 @@ impl Fleet {
             }
         }
         Ok(())
+    }
+
+    fn thaw(&self, name: &str) {
+        let process = &self.running[name];
+        // The kernel continues stopped processes when the shell that started the test in the background exits.
+        let status = fs::read_to_string(format!("/proc/{}/status", process.pid())).expect("a child's status");
+        assert!(status.contains("(stopped)"), "{name} did not stay frozen: run the test in the foreground");
+        process.signal("CONT");
     }
 
     fn links(&self, part: &Part) -> &[NetworkRelay] {
