@@ -101,7 +101,13 @@ impl WindowCutter {
                 None => self.maybe_cut(&mut quiet).await,
             };
             let step = step.map_err(|error| service::chain(&error));
-            check.report(step.as_ref().err().map(|error| format!("shard {}: {error}", self.replica.shard)));
+            // Without a frozen window no block is due: the shard has no majority, which has other alarms.
+            check.report(
+                step.as_ref()
+                    .err()
+                    .filter(|_| frozen.is_some())
+                    .map(|error| format!("shard {}: {error}", self.replica.shard)),
+            );
             match step {
                 Ok(()) => pause = RETRY_PAUSE_MIN,
                 Err(error) => {
