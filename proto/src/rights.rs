@@ -7,7 +7,7 @@ pub(crate) const ROLES: [&str; 7] =
 const INGESTER: &str = "ingester";
 
 /// Roles, and the methods they may call.
-const RIGHTS: [(&[&str], &[&str]); 6] = [
+const RIGHTS: [(&[&str], &[&str]); 7] = [
     (
         &ROLES,
         &[
@@ -26,7 +26,6 @@ const RIGHTS: [(&[&str], &[&str]); 6] = [
             "/norn.ingest.v1.Ingest/Delete",
             "/norn.query.v1.Query/Reach",
             "/norn.rules.v1.Rules/Alertmanagers",
-            "/norn.rules.v1.Rules/Groups",
             "/norn.scrape.v1.Scrape/Metadata",
             "/norn.scrape.v1.Scrape/RelabelSteps",
             "/norn.scrape.v1.Scrape/Targets",
@@ -50,8 +49,11 @@ const RIGHTS: [(&[&str], &[&str]); 6] = [
             "/norn.query.v1.Query/Instant",
         ],
     ),
+    // A ruler that has lost the control group asks the others whether they have too.
+    (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups"]),
     (
-        &["alertmanager"],
+        // The ingester decides which changes a ruler may make.
+        &["alertmanager", "ruler"],
         &["/norn.notifications.v1.Notifications/Change", "/norn.notifications.v1.Notifications/Follow"],
     ),
     (
@@ -96,6 +98,8 @@ mod tests {
             ("querier", "/norn.ingest.v1.Ingest/Delete", true),
             ("querier", "/norn.ingest.v1.Ingest/Append", false),
             ("querier", "/unknown", false),
+            ("ruler", "/norn.notifications.v1.Notifications/Change", true),
+            ("scraper", "/norn.notifications.v1.Notifications/Change", false),
             ("", "/norn.control.v1.Control/Status", false),
         ] {
             assert_eq!(may_call(role, path), may, "{role} {path}");

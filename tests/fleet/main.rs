@@ -19,10 +19,11 @@ mod schedule;
 mod step;
 mod target;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use crate::configuration::Programs;
+use crate::fault::Site;
 use crate::fleet::Fleet;
 use crate::harness::{clock, now_ms, tell};
 use crate::schedule::Step;
@@ -50,7 +51,8 @@ async fn the_fleet_keeps_its_promises() {
     tell(&run);
 
     let mut fleet = Fleet::start(&dir, &programs).await;
-    let violations = run_steps(&mut fleet, &steps).await;
+    let mut violations = run_steps(&mut fleet, &steps).await;
+    violations.extend(refused_calls(&dir));
     // Before the assertion, or each process would print the end of its log.
     drop(fleet);
     assert!(violations.is_empty(), "{run}\n{}", violations.join("\n"));
@@ -84,6 +86,24 @@ async fn run_steps(fleet: &mut Fleet, steps: &[Step]) -> Vec<String> {
     let found = reference::compare(fleet).await;
     report(now_ms(), "at the end", found);
     violations
+}
+
+/// Returns from each log the first call that a role's certificate did not allow. The harm of one may show only much later.
+fn refused_calls(dir: &Path) -> Vec<String> {
+    let files = Site::BOTH
+        .into_iter()
+        .flat_map(|site| fs::read_dir(dir.join(site.name())).expect("the cluster's directory"));
+    let logs = files
+        .map(|entry| entry.expect("an entry").path())
+        .filter(|path| path.extension().is_some_and(|ending| ending == "log"));
+    let first_refusal = |path: PathBuf| {
+        let text = fs::read_to_string(&path).expect("a log");
+        let line = text
+            .lines()
+            .find(|line| line.contains("may not call") || line.contains("the certificate is that of"))?;
+        Some(format!("{}: {line}", path.display()))
+    };
+    logs.filter_map(first_refusal).collect()
 }
 
 fn program(variable: &str, default: Option<&str>) -> PathBuf {

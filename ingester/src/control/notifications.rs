@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use model::ErrorKind;
 use proto::error::status;
+use proto::guard::GrpcCaller;
 use proto::notifications::notifications_server::Notifications;
 use proto::notifications::{ChangeRequest, ChangeResponse, FollowEvent, FollowRequest};
 use tokio::sync::{broadcast, mpsc};
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::alert_feed::{AlertFeed, FeedUpdate};
 use super::alerts::AlertProposer;
+use super::rights::check_notifications;
 
 /// How many events may wait for a slow follower.
 const QUEUE_MAX: usize = 4;
@@ -25,7 +27,7 @@ const EVENT_BYTES: usize = 1 << 20;
 /// How often an idle stream sends a keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// gRPC service for notifiers.
+/// gRPC service for notifiers and rulers.
 pub(crate) struct NotificationsService {
     pub(crate) proposer: Arc<AlertProposer>,
     pub(crate) alerts: Arc<AlertFeed>,
@@ -34,13 +36,17 @@ pub(crate) struct NotificationsService {
 
 impl Notifications for NotificationsService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
+        let caller = GrpcCaller::of(&request);
         let command = request.into_inner().command;
         if command.len() > COMMAND_BYTES_MAX {
             let message = format!("a command has {} bytes, the most are {COMMAND_BYTES_MAX}", command.len());
             return Err(status(ErrorKind::Invalid, message));
         }
-        AlertmanagerCommand::decode(&command)
-            .map_err(|fault| status(ErrorKind::Invalid, fault.to_string()))?;
+        let decoded = AlertmanagerCommand::decode(&command);
+        check_notifications(
+            caller,
+            &decoded.map_err(|fault| status(ErrorKind::Invalid, fault.to_string()))?,
+        )?;
         let applied = self.proposer.propose(command).await?;
         Ok(Response::new(ChangeResponse { index: applied.index, response: applied.response }))
     }

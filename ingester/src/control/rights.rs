@@ -1,5 +1,6 @@
 //! Which commands a member may propose, when members present certificates: those of its role, and leases only for itself.
 
+use alertmanager::AlertmanagerCommand;
 use cluster::{ControlCommand, ControlState, LeaseFence, MemberRole};
 use model::NodeId;
 use proto::guard::GrpcCaller;
@@ -61,6 +62,19 @@ pub(crate) fn check_command(
     }
 }
 
+/// Checks that a caller may change the notifiers' state. Rulers store the ends of alerts there, and must not touch silences.
+///
+/// # Errors
+/// When the command does not belong to the caller's role.
+pub(crate) fn check_notifications(caller: GrpcCaller, command: &AlertmanagerCommand) -> Result<(), Status> {
+    let is_about_alerts =
+        matches!(command, AlertmanagerCommand::PutAlerts(_) | AlertmanagerCommand::Prune { .. });
+    if is_about_alerts && check_role(caller, MemberRole::Ruler).is_ok() {
+        return Ok(());
+    }
+    check_role(caller, MemberRole::Alertmanager)
+}
+
 /// Returns the role that owns a lease; the lease's name begins with the role.
 fn role_of_lease(lease: &str) -> MemberRole {
     let role = lease.split('/').next().and_then(|role| role.parse().ok());
@@ -72,6 +86,17 @@ mod tests {
     use model::{Epoch, TimestampMs};
 
     use super::*;
+
+    #[test]
+    fn a_ruler_may_store_the_ends_of_alerts_and_nothing_else_of_the_notifiers() {
+        let may = |role, command| {
+            check_notifications(GrpcCaller { has_key: true, role: Some(role) }, &command).is_ok()
+        };
+        assert!(may("ruler", AlertmanagerCommand::PutAlerts(Vec::new())));
+        assert!(may("ruler", AlertmanagerCommand::Prune { at: TimestampMs(0) }));
+        assert!(!may("ruler", AlertmanagerCommand::Log(Vec::new())));
+        assert!(may("alertmanager", AlertmanagerCommand::Log(Vec::new())));
+    }
 
     #[test]
     fn commands_belong_to_roles() {
