@@ -116,6 +116,7 @@ impl GroupAlerts {
             self.clear_gone();
             return Ok(Vec::new());
         }
+        self.gaps.inherit(&self.session).await;
         let mut left = LeftAlerts { epoch: Some(epoch), ..LeftAlerts::default() };
         if !self.rules.is_empty() && self.has_book() {
             self.take_book(epoch).await?;

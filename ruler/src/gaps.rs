@@ -4,13 +4,21 @@ use std::sync::Arc;
 
 use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
+use session::ClusterSession;
+use tokio::sync::OnceCell;
+
+use crate::peers::ask_others;
 
 /// About how long it takes to notice that the control group or a member is gone.
 const NOTICED_AFTER_MS: i64 = 8_000;
 
 /// The latest gap; clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DataGaps(Arc<Mutex<LatestGap>>);
+pub(crate) struct DataGaps {
+    seen: Arc<Mutex<LatestGap>>,
+    /// The latest one that other rulers had seen when this one started.
+    inherited: Arc<OnceCell<Option<TimeRange>>>,
+}
 
 #[derive(Debug, Default)]
 struct LatestGap {
@@ -21,7 +29,7 @@ struct LatestGap {
 impl DataGaps {
     /// Records whether samples can arrive now.
     pub(crate) fn note(&self, is_gap: bool, now_ms: TimestampMs) {
-        let mut latest = self.0.lock();
+        let mut latest = self.seen.lock();
         if is_gap {
             let open = latest.range.filter(|_| latest.is_open);
             latest.range =
@@ -30,8 +38,21 @@ impl DataGaps {
         latest.is_open = is_gap;
     }
 
+    /// Asks the other rulers, once. An outage may have killed this one, which then takes its groups back from those that saw it.
+    pub(crate) async fn inherit(&self, session: &ClusterSession) {
+        let latest = async || {
+            let gaps = ask_others(session).await.into_iter().filter_map(|answer| answer.last_gap);
+            gaps.map(|gap| TimeRange::from_ms(gap.start_ms, gap.end_ms)).max_by_key(|gap| gap.end)
+        };
+        self.inherited.get_or_init(latest).await;
+    }
+
     /// Returns the latest gap, which may still grow.
     pub(crate) fn last(&self) -> Option<TimeRange> {
-        self.0.lock().range
+        let inherited = self.inherited.get().copied().flatten();
+        let Some(seen) = self.seen.lock().range else { return inherited };
+        // A ruler that starts during an outage sees only its end.
+        let same = inherited.filter(|inherited| inherited.end >= seen.start);
+        Some(TimeRange::new(same.map_or(seen.start, |same| same.start.min(seen.start)), seen.end))
     }
 }

@@ -32,6 +32,7 @@ mod load;
 mod metrics;
 mod notices;
 mod outage;
+mod peers;
 mod query;
 mod record;
 mod rehearsal;

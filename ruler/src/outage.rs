@@ -9,18 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerts::{Alarm, AlertBookState};
-use cluster::{ClusterMember, MemberRole};
-use futures::future::join_all;
 use model::TimestampMs;
-use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::AlarmCause;
-use proto::rules::GroupsRequest;
-use proto::rules::rules_client::RulesClient;
 use session::{ClusterAlarms, ClusterSession, KnownAlerts};
 use tokio::sync::watch;
 
 use crate::alerting::rule_ids;
 use crate::groups::GroupWorkers;
+use crate::peers::ask_others;
 use crate::senders::SendRight;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,8 +25,6 @@ const RESEND_AFTER: Duration = Duration::from_secs(5);
 /// How often they are sent again, and for how long they are valid.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
 const VALID_MS: i64 = 300_000;
-/// How long another ruler may take to say whether it evaluates rules.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An outage of the control group, as this ruler sees it.
 struct ControlOutage {
@@ -126,16 +120,5 @@ async fn resend(groups: &GroupWorkers, book: &AlertBookState) {
 
 /// Returns whether another ruler holds a group, which it can only while it reaches the control group.
 async fn another_evaluates(session: &ClusterSession) -> bool {
-    let state = session.state();
-    let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
-    let asked: Vec<_> = others.map(|ruler| holds_a_group(session, ruler)).collect();
-    join_all(asked).await.contains(&true)
-}
-
-async fn holds_a_group(session: &ClusterSession, ruler: &ClusterMember) -> bool {
-    let Ok(channel) = session.connector().channel(&ruler.grpc_address) else { return false };
-    let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let answer =
-        tokio::time::timeout(PEER_TIMEOUT, client.groups(GroupsRequest { without_alerts: true })).await;
-    matches!(answer, Ok(Ok(answer)) if answer.get_ref().groups.iter().any(|group| group.held))
+    ask_others(session).await.iter().flat_map(|answer| &answer.groups).any(|group| group.held)
 }

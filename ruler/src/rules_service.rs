@@ -7,8 +7,8 @@ use config::rules::RuleConfig;
 use model::LabelSet;
 use proto::rules::rules_server::Rules;
 use proto::rules::{
-    Alert as WireAlert, AlertmanagersRequest, AlertmanagersResponse, Group as WireGroup, GroupsRequest,
-    GroupsResponse, Rule as WireRule,
+    Alert as WireAlert, AlertmanagersRequest, AlertmanagersResponse, DataGap, Group as WireGroup,
+    GroupsRequest, GroupsResponse, Rule as WireRule,
 };
 use tonic::{Request, Response, Status};
 
@@ -28,7 +28,9 @@ impl Rules for RulesService {
         if request.into_inner().without_alerts {
             groups.iter_mut().flat_map(|group| &mut group.rules).for_each(|rule| rule.alerts.clear());
         }
-        Ok(Response::new(GroupsResponse { groups }))
+        let last_gap =
+            self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
+        Ok(Response::new(GroupsResponse { groups, last_gap }))
     }
 
     async fn alertmanagers(

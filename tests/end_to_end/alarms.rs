@@ -162,6 +162,8 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
     receivers.assert_errors_fire();
     receivers.assert_watchdog_has_ended();
 
+    // The ruler takes its group back, and has not seen the outage.
+    cluster.begin_again(ruler);
     cluster.begin_again("ingester-0");
     cluster.start_again("ingester-1").await;
     receivers.until_notified("NornControlGroupUnavailable", "resolved").await;

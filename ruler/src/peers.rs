@@ -1,0 +1,29 @@
+//! Asks the other rulers for their status.
+
+use std::time::Duration;
+
+use cluster::{ClusterMember, MemberRole};
+use futures::future::join_all;
+use proto::connect::MESSAGE_BYTES_MAX;
+use proto::rules::rules_client::RulesClient;
+use proto::rules::{GroupsRequest, GroupsResponse};
+use session::ClusterSession;
+
+/// How long another ruler may take to answer.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the answers of those that answer in time.
+pub(crate) async fn ask_others(session: &ClusterSession) -> Vec<GroupsResponse> {
+    let state = session.state();
+    let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
+    let asked: Vec<_> = others.map(|ruler| ask(session, ruler)).collect();
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+async fn ask(session: &ClusterSession, ruler: &ClusterMember) -> Option<GroupsResponse> {
+    let channel = session.connector().channel(&ruler.grpc_address).ok()?;
+    let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let answer =
+        tokio::time::timeout(PEER_TIMEOUT, client.groups(GroupsRequest { without_alerts: true })).await;
+    Some(answer.ok()?.ok()?.into_inner())
+}
