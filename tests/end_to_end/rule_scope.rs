@@ -37,10 +37,19 @@ async fn write(norn: &NornProcess, name: &str, at_ms: i64, value: f64) {
     until("an acknowledgement", async || RemoteWriter::new(&norn.address).write(&written).await).await;
 }
 
-async fn recorded(api: &ApiClient, name: &str, expected: f64) {
-    until(&format!("{name} to be {expected}"), async || match api.instant(name, None).await?.as_slice() {
-        [(_, value)] if *value == expected => Ok(()),
-        other => Err(format!("{other:?}")),
+async fn recorded(api: &ApiClient, query: &str, expected: f64) {
+    recorded_in(api, &[], query, expected).await;
+}
+
+/// Waits until a query with more parameters has one series, of this value.
+async fn recorded_in(api: &ApiClient, parameters: &[(&str, &str)], query: &str, expected: f64) {
+    let parameters = [parameters, &[("query", query)]].concat();
+    until(&format!("{query} to be {expected}"), async || {
+        let data = api.data("/api/v1/query", &parameters).await?;
+        match data["result"].as_array().map(Vec::as_slice) {
+            Some([series]) if series["value"][1].as_str() == Some(&expected.to_string()) => Ok(()),
+            _ => Err(data.to_string()),
+        }
     })
     .await;
 }
@@ -81,10 +90,12 @@ async fn rules_read_their_own_cluster_unless_they_ask_for_more() {
 
     us.kill();
     write(&eu, "up", now_ms(), 0.0).await;
-    recorded(&api, r#"ALERTS{alertstate="firing", team="ops-eu", cluster="eu"}"#, 1.0).await;
-    recorded(&api, r#"partial:cores{cluster="eu"}"#, 10.0).await;
+    // A matcher would not do: us may have died before it announced that none of its series has cluster="eu".
+    let only_eu = [("clusters", "eu")];
+    recorded_in(&api, &only_eu, r#"ALERTS{alertstate="firing", team="ops-eu"}"#, 1.0).await;
+    recorded_in(&api, &only_eu, "partial:cores", 10.0).await;
     until("the rules that need us to fail", async || {
-        let rules = api.data("/api/v1/rules", &[("clusters", "eu")]).await?;
+        let rules = api.data("/api/v1/rules", &only_eu).await?;
         let groups = rules["groups"].as_array().ok_or("no groups")?;
         let failing = groups.iter().filter(|group| group["rules"][0]["health"] == "err");
         let failing: Vec<&Value> = failing.map(|group| &group["name"]).collect();
