@@ -16,6 +16,7 @@ mod config;
 mod control;
 mod data_dir;
 mod digest_service;
+mod disk_reserve;
 mod error;
 mod evaluate;
 mod ingest_service;

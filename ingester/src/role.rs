@@ -40,6 +40,7 @@ use crate::control::notifications::NotificationsService;
 use crate::control::pod_watch::PodWatch;
 use crate::control::service::ControlService;
 use crate::digest_service::DigestService;
+use crate::disk_reserve::{DiskMetrics, DiskReserve};
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
 use crate::limits::series_use::SeriesUse;
@@ -307,6 +308,20 @@ impl IngesterRole {
         };
         self.context.spawn("memory of heads", heads_memory.run(shutdown()));
         self.context.spawn("use of limits", self.series_use.clone().run(shutdown()));
+        // A log on a disk of its own is not on the one that is measured.
+        if self.config.log.disk.is_none() {
+            let metrics = DiskMetrics::default();
+            self.context.metrics().register(|registry| metrics.register(registry));
+            let reserve = DiskReserve {
+                dir: self.chunks_dir.clone(),
+                host: self.host.clone(),
+                control: self.control.clone(),
+                shards: self.shards.clone(),
+                feed: self.feed.clone(),
+                metrics,
+            };
+            self.context.spawn("disk reserve", reserve.run(shutdown()));
+        }
     }
 
     /// Returns once the cluster says that this node left it for good; its disk is then a fresh one at the next start.

@@ -13,6 +13,7 @@ mod alerts;
 mod crashes;
 mod disasters;
 mod disks;
+mod full_disks;
 mod kills;
 mod membership;
 mod network;

@@ -237,7 +237,7 @@ pub struct FollowerStatus {
     pub matched_index: Option<u64>,
     /// Time since the leader sent the last message that was answered; `None` before the first answer.
     pub silence: Option<Duration>,
-    /// Whether the follower refuses entries because its disk is full.
+    /// Whether the follower's disk is full.
     pub disk_is_full: bool,
 }
 
@@ -260,7 +260,7 @@ pub struct GroupStatus {
     pub voters: Vec<NodeId>,
     /// Other members; empty unless this node leads.
     pub followers: BTreeMap<NodeId, FollowerStatus>,
-    /// Whether this node refuses entries because its disk is full.
+    /// Whether this node's disk is full.
     pub disk_is_full: bool,
     /// Time since this node last heard from a leader; `None` if it never did.
     pub leader_silence: Option<Duration>,

@@ -43,7 +43,7 @@ pub(crate) struct FollowerReport {
     pub(crate) clock: FollowerClock,
     /// Wall clock in milliseconds since the epoch.
     pub(crate) wall_ms: TimestampMs,
-    /// Whether the follower refuses entries because its disk is full.
+    /// Whether the follower's disk is full.
     pub(crate) disk_is_full: bool,
 }
 
@@ -159,6 +159,11 @@ impl FollowerReports {
     /// Returns whether the last report of a node said that its disk is full.
     pub(crate) fn disk_is_full(&self, node: u64) -> bool {
         self.newest.lock().get(&node).is_some_and(|(report, _)| report.disk_is_full)
+    }
+
+    /// Returns whether the last report of any node said that its disk is full.
+    pub(crate) fn any_disk_is_full(&self) -> bool {
+        self.newest.lock().values().any(|(report, _)| report.disk_is_full)
     }
 
     /// Returns the report for the next message to a node.

@@ -49,8 +49,8 @@ pub enum ConsensusError {
         /// Maximum size of a command.
         bytes_max: usize,
     },
-    /// The disk of the log is full. Nothing was proposed.
-    #[error("the disk of the log is full")]
+    /// The disk of the log is full, here or at too many followers. Nothing was proposed.
+    #[error("the disk of the log is full; it is freed when blocks reach the bucket")]
     DiskFull,
     /// A majority of the voters cannot be reached.
     #[error("group {group}: a majority of the voters cannot be reached")]

@@ -162,6 +162,11 @@ impl HeldFiles {
         &self.names
     }
 
+    /// Returns the size of all files together.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.names.iter().map(|name| name.bytes).sum()
+    }
+
     /// Opens one of the files.
     pub(crate) fn open(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
         self.files.directory.open(&name.text())

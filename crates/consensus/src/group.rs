@@ -17,7 +17,7 @@ use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
-use wal::{GroupId, GroupLog, Wal, WalHealth};
+use wal::{GroupId, GroupLog, Wal};
 
 use crate::api::{
     AppliedCommand, FollowerStatus, GroupLeader, GroupState, GroupStatus, NewerFormat, RaftTransport,
@@ -25,6 +25,7 @@ use crate::api::{
 use crate::commits::CommitNotices;
 use crate::contact::{FollowerReports, LeaderContact};
 use crate::error::ConsensusError;
+use crate::full_disk::TakenWhileFull;
 use crate::machine::{MachineAdapter, MachineHandle};
 use crate::promises::VotePromises;
 use crate::quorum_guard::QuorumGuard;
@@ -45,7 +46,9 @@ pub(crate) struct RunningGroup {
     pub(crate) raft: Raft<TypeConfig, MachineAdapter>,
     pub(crate) machine: MachineHandle,
     pub(crate) quorum_guard: Arc<QuorumGuard>,
+    pub(crate) wal: Arc<Wal>,
     pub(crate) log: GroupLog,
+    pub(crate) taken_while_full: Arc<TakenWhileFull>,
     /// Votes and entries of a deleted replica of this node, which this one must respect.
     pub(crate) promises: VotePromises,
     pub(crate) contact: Arc<LeaderContact>,
@@ -62,7 +65,6 @@ pub(crate) struct RunningGroup {
 
 pub(crate) struct GroupInner {
     pub(crate) running: RunningGroup,
-    pub(crate) wal: Arc<Wal>,
     pub(crate) leadership: watch::Receiver<GroupLeader>,
     pub(crate) in_flight: Arc<Semaphore>,
     pub(crate) in_flight_bytes_max: u32,
@@ -134,7 +136,8 @@ impl RunningGroup {
     /// Purges the log up to an index covered by a snapshot, except what other replicas still need.
     async fn purge(&self, covered: u64) -> Result<(), ConsensusError> {
         let needed_after = self.snapshot_receivers.log_needed_after().unwrap_or(u64::MAX);
-        let Some(upto) = covered.checked_sub(self.log_entries_kept).map(|upto| upto.min(needed_after)) else {
+        let kept = if self.disk_is_full() { 0 } else { self.log_entries_kept };
+        let Some(upto) = covered.checked_sub(kept).map(|upto| upto.min(needed_after)) else {
             return Ok(());
         };
         self.raft.trigger().purge_log(upto).await.map_err(|fatal| self.stopped(fatal))
@@ -174,16 +177,16 @@ impl RaftGroup {
     /// [`ConsensusError::TooLarge`], [`ConsensusError::Timeout`], [`ConsensusError::OutcomeUnknown`],
     /// [`ConsensusError::Stopped`].
     pub async fn propose(&self, command: Bytes) -> Result<AppliedCommand, ConsensusError> {
-        let GroupInner { running, wal, in_flight, propose_timeout, .. } = &*self.inner;
+        let GroupInner { running, in_flight, propose_timeout, .. } = &*self.inner;
         let group = running.id;
         let bytes = command.len();
-        let entry_bytes_max = usize::try_from(wal.entry_bytes_max()).unwrap_or(usize::MAX) - 1;
+        let entry_bytes_max = usize::try_from(running.wal.entry_bytes_max()).unwrap_or(usize::MAX) - 1;
         let bytes_max =
             entry_bytes_max.min((self.inner.in_flight_bytes_max - PROPOSAL_OVERHEAD_BYTES) as usize);
         if bytes > bytes_max {
             return Err(ConsensusError::TooLarge { group, bytes, bytes_max });
         }
-        if wal.health() == WalHealth::DiskFull {
+        if running.wal.is_out_of_space() {
             return Err(ConsensusError::DiskFull);
         }
         let deadline = tokio::time::Instant::now() + *propose_timeout;
@@ -256,7 +259,7 @@ impl RaftGroup {
             purged_index: metrics.purged.map(|id| id.index),
             voters: metrics.membership_config.membership().voter_ids().map(NodeId).collect(),
             followers: followers_of(&metrics, &self.inner.running.follower_reports),
-            disk_is_full: self.inner.wal.health() == WalHealth::DiskFull,
+            disk_is_full: self.inner.running.disk_is_full(),
             leader_silence: self.inner.running.contact.silence(),
             state,
         }
@@ -269,7 +272,7 @@ impl RaftGroup {
         met.clone().expect("wait_for returned a value")
     }
 
-    /// Takes a snapshot now and purges the log up to it, except for the configured number of entries.
+    /// Takes a snapshot now and purges the log up to it, except for the configured number of entries if the disk has room.
     ///
     /// Commands are applied while the state is written. The purge may follow later, and keeps the entries that a
     /// replica needs while it receives a snapshot.

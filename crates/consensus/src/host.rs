@@ -124,7 +124,6 @@ impl RaftHost {
             let task = tokio::spawn(crate::watch::run(running.clone(), sender, self.config.election_max));
             let inner = GroupInner {
                 running,
-                wal: Arc::clone(&self.wal),
                 leadership,
                 in_flight: Arc::new(Semaphore::new(self.config.in_flight_bytes_max as usize)),
                 in_flight_bytes_max: self.config.in_flight_bytes_max,
@@ -200,7 +199,9 @@ impl RaftHost {
             raft,
             machine,
             quorum_guard,
+            wal: Arc::clone(&self.wal),
             log,
+            taken_while_full: Arc::default(),
             promises,
             snapshot_receivers,
             follower_reports,
@@ -273,12 +274,12 @@ impl RaftHost {
                 message.answer(|request| async move { raft.handle_transfer_leader(request).await }).await
             }
             wire::APPEND => {
-                let request = pipeline::accept(running, &self.wal, &body)?;
+                let request = pipeline::accept(running, &body)?;
                 let answer = raft.append_entries(request).await.map_err(|error| running.stopped(error))?;
                 if answer.is_success() {
                     running.contact.accepted();
                 }
-                Ok(wire::encode(&(answer, running.contact.report(self.wal.health() == WalHealth::DiskFull))))
+                Ok(wire::encode(&(answer, running.contact.report(running.disk_is_full()))))
             }
             wire::READ_INDEX => {
                 let ((), _) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
@@ -308,12 +309,17 @@ impl RaftHost {
     ) -> Result<BoxStream<'static, Result<Bytes, ConsensusError>>, ConsensusError> {
         let hosted = self.groups.lock().get(&group).cloned();
         let hosted = hosted.ok_or(ConsensusError::UnknownGroup { group })?;
-        Ok(pipeline::answer(hosted.group.inner.running.clone(), Arc::clone(&self.wal), messages))
+        Ok(pipeline::answer(hosted.group.inner.running.clone(), messages))
     }
 
     /// Returns the health of the log; after a failure the process should exit.
     pub fn health(&self) -> WalHealth {
         self.wal.health()
+    }
+
+    /// Says how many of the disk's free bytes the log may take: see [`Wal::set_room`].
+    pub fn set_room(&self, bytes: i64) {
+        self.wal.set_room(bytes);
     }
 
     /// Returns statistics of the log.
@@ -420,7 +426,7 @@ impl IncomingMessage<'_> {
 impl HostedGroup {
     /// Stores a part of a snapshot; once complete, installs the snapshot before responding.
     async fn receive(&self, part: SnapshotPart, data: Bytes) -> Result<Bytes, ConsensusError> {
-        let GroupInner { running, wal, .. } = &*self.group.inner;
+        let running = &self.group.inner.running;
         let failed = |source| ConsensusError::Snapshot { group: running.id, action: "receive", source };
         let shared = Arc::clone(&running.machine.shared);
         let vote = part.vote;
@@ -429,8 +435,9 @@ impl HostedGroup {
             Some(newest) => newest,
             None => {
                 let mut incoming = Arc::clone(&self.incoming).lock_owned().await;
+                running.admit_snapshot(incoming.files_bytes_of(part.snapshot))?;
                 let take = move || incoming.receive(&shared.snapshots, &part, &data);
-                match wal.execution().blocking(take).await.flatten().map_err(failed)? {
+                match running.wal.execution().blocking(take).await.flatten().map_err(failed)? {
                     PartOutcome::Wanted(place) => return Ok(wire::encode(&SnapshotReply::Wanted(place))),
                     PartOutcome::Refused => return Ok(wire::encode(&SnapshotReply::Refused)),
                     PartOutcome::Whole(file) => *file,

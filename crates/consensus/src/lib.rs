@@ -23,6 +23,7 @@ mod conformance;
 mod contact;
 mod error;
 mod files;
+mod full_disk;
 pub mod group;
 pub mod host;
 mod machine;

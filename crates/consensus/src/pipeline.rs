@@ -23,7 +23,6 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until};
-use wal::{Wal, WalHealth};
 
 use crate::api::{MessageStream, ResponseStream};
 use crate::error::ConsensusError;
@@ -207,17 +206,16 @@ pub(crate) fn silent() -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string("no quorum; leader pauses messages"))
 }
 
-/// Decodes an append message; fails if it has entries and the disk is full.
+/// Decodes an append message; fails if it has entries for which the disk has no room.
 pub(crate) fn accept(
     running: &RunningGroup,
-    wal: &Wal,
     body: &Bytes,
 ) -> Result<AppendEntriesRequest<TypeConfig>, ConsensusError> {
     let malformed = |reason| ConsensusError::Malformed { group: running.id, kind: wire::APPEND, reason };
     let (request, leader_report) = wire::decode_append(body).map_err(malformed)?;
     running.contact.record_leader_report(leader_report);
-    if !request.entries.is_empty() && wal.health() == WalHealth::DiskFull {
-        return Err(ConsensusError::DiskFull);
+    if !request.entries.is_empty() {
+        running.admit_entries(body.len() as u64)?;
     }
     Ok(request)
 }
@@ -225,16 +223,14 @@ pub(crate) fn accept(
 /// Responds to append messages in order, until one fails or there are no more.
 pub(crate) fn answer(
     running: RunningGroup,
-    wal: Arc<Wal>,
     messages: MessageStream,
 ) -> BoxStream<'static, Result<Bytes, ConsensusError>> {
     let refusal = Arc::new(Mutex::new(None));
     let refused = Arc::clone(&refusal);
     let receiver = running.clone();
-    let health = Arc::clone(&wal);
-    let seed = wal.execution().random(u64::from(running.id.0));
+    let seed = running.wal.execution().random(u64::from(running.id.0));
     let requests = messages.scan((), move |(), body| {
-        let accepted = accept(&receiver, &wal, &body);
+        let accepted = accept(&receiver, &body);
         ready(accepted.map_err(|error| *refused.lock() = Some(error)).ok())
     });
     let raft = running.raft.clone();
@@ -248,7 +244,7 @@ pub(crate) fn answer(
             running.contact.accepted();
         }
         let rest = if running.promises.is_empty() { &[] } else { wire::RECREATED };
-        let report = running.contact.report(health.health() == WalHealth::DiskFull);
+        let report = running.contact.report(running.disk_is_full());
         Ok(wire::encode_with_rest(&(answer, report), rest))
     });
     // A refused message is reported after the responses to all earlier ones.
@@ -263,7 +259,7 @@ mod tests {
     use model::NodeId;
     use openraft::entry::RaftEntry;
     use wal::memory::MemoryDisk;
-    use wal::{ExecutionMode, GroupId, SavedVote, WalConfig};
+    use wal::{ExecutionMode, GroupId, SavedVote, Wal, WalConfig};
 
     use super::*;
     use crate::api::{RaftTransport, TransportError};

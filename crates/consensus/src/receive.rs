@@ -80,6 +80,13 @@ impl SnapshotReceiver {
         self.current = Some(transfer);
         Ok(PartOutcome::Wanted(wanted))
     }
+
+    /// Returns the size of the files that a snapshot references; 0 until its own file has arrived.
+    pub(crate) fn files_bytes_of(&self, snapshot: SnapshotId) -> u64 {
+        let transfer = self.current.as_ref().filter(|transfer| transfer.snapshot == snapshot);
+        let checked = transfer.and_then(|transfer| transfer.checked.as_ref());
+        checked.map_or(0, |checked| checked.files.bytes())
+    }
 }
 
 impl SnapshotTransfer {

@@ -77,6 +77,11 @@ impl SpareSegments {
         self.names.len() >= self.wanted
     }
 
+    /// Returns whether a file is being created.
+    pub(crate) fn is_creating(&self) -> bool {
+        self.creation.is_some()
+    }
+
     fn fresh_name(&mut self) -> String {
         self.next_number += 1;
         format!("{SPARE_PREFIX}{}", self.next_number - 1)
@@ -101,7 +106,7 @@ impl SpareSegments {
         Ok(())
     }
 
-    /// Begins to create one more file in the background, unless one is being created; `done` is called at the end.
+    /// Begins to create one more file in the background, while none is being created; `done` is called at the end.
     ///
     /// Writing zeros for a whole segment takes so long that followers would miss their leader's heartbeats.
     pub(crate) fn begin_creation(
@@ -109,9 +114,6 @@ impl SpareSegments {
         execution: ExecutionMode,
         done: impl FnOnce() + Send + 'static,
     ) -> io::Result<()> {
-        if self.creation.is_some() {
-            return Ok(());
-        }
         let name = self.fresh_name();
         let length = self.segment_bytes;
         let disk = Arc::clone(&self.disk);

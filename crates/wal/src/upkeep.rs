@@ -16,6 +16,7 @@ use crate::mark::MARK_NAME;
 use crate::queue::AppendAdmission;
 use crate::segment::LogSegment;
 use crate::types::LogId;
+use crate::wal::WalHealth;
 use crate::writer::{IDLE_SYNC, LogWriter, PlacedEntry};
 
 /// Returns whether an error says that a disk has no space.
@@ -37,27 +38,41 @@ impl LogWriter {
     fn refill_spares(&mut self) -> Result<(), WalError> {
         match self.spares.finish_creation() {
             Ok(()) => {}
-            Err(error) if is_full(&error) => {
-                if self.full_since.replace(Instant::now()).is_none() {
-                    tracing::error!("WAL disk is full: appends are refused until there is space");
-                }
-            }
+            Err(error) if is_full(&error) => self.full_since = Some(Instant::now()),
             Err(error) => return Err(WalError::io("create", "a spare segment")(error)),
         }
+        let segment_bytes = self.config.segment_bytes.cast_signed();
+        let room = self.room_bytes.load(Ordering::Relaxed);
+        let lacks_spare = !self.spares.enough() && !self.spares.is_creating();
+        let is_short = room < if lacks_spare { segment_bytes } else { 0 };
+        // What others need the room for ends with an entry in the log, so the log's last spares come first.
+        let may_create = !is_short || !self.spares.cover_queue();
         if self.spares.enough() {
-            if self.full_since.take().is_some() {
-                tracing::info!("WAL disk has space again");
-            }
-        } else if self.full_since.is_none_or(|found| found.elapsed() >= IDLE_SYNC) {
+            self.full_since = None;
+        } else if lacks_spare
+            && may_create
+            && self.full_since.is_none_or(|found| found.elapsed() >= IDLE_SYNC)
+        {
             let queue = Arc::clone(&self.queue);
             let begun = self.spares.begin_creation(self.config.execution, move || queue.nudge());
             begun.map_err(WalError::io("create", "a spare segment"))?;
+            self.room_bytes.store(room.saturating_sub(segment_bytes), Ordering::Relaxed);
         }
-        let admission = match (self.spares.cover_queue(), self.full_since) {
-            (true, None) => AppendAdmission::Open,
-            (true, Some(_)) => AppendAdmission::Reserve,
-            (false, None) => AppendAdmission::Preparing,
-            (false, Some(_)) => AppendAdmission::DiskFull,
+        let is_full = is_short || self.full_since.is_some();
+        match (WalHealth::from(self.queue.admission()), is_full) {
+            (WalHealth::Ready, true) => {
+                tracing::error!(
+                    "WAL disk is full: samples are refused until blocks are published or the disk grows"
+                );
+            }
+            (WalHealth::DiskFull, false) => tracing::info!("WAL disk has space again"),
+            _ => {}
+        }
+        let admission = match (self.spares.cover_queue(), is_full) {
+            (true, false) => AppendAdmission::Open,
+            (true, true) => AppendAdmission::Reserve,
+            (false, false) => AppendAdmission::Preparing,
+            (false, true) => AppendAdmission::DiskFull,
         };
         if self.queue.admission() != admission {
             self.queue.set_admission(admission);

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -92,6 +92,7 @@ pub struct Wal {
     queue: Arc<CommandQueue>,
     groups: Arc<GroupTable>,
     stats: Arc<StatCounters>,
+    room_bytes: Arc<AtomicI64>,
     writer: BackgroundWork,
 }
 
@@ -156,6 +157,7 @@ impl Wal {
             Arc::new(GroupTable { map: Mutex::new(groups.collect()), cached_bytes: cached_bytes.clone() });
         let queue = Arc::new(CommandQueue::new(config.queue_bytes_max));
         let stats = Arc::new(StatCounters::default());
+        let room_bytes = Arc::new(AtomicI64::new(i64::MAX));
         let writer = LogWriter {
             config,
             disk,
@@ -180,6 +182,7 @@ impl Wal {
             mark_is_dirty: false,
             mark_synced: Instant::now(),
             full_since: None,
+            room_bytes: Arc::clone(&room_bytes),
         };
         let guard = PanicGuard(Arc::clone(&queue));
         let run = async move {
@@ -188,7 +191,7 @@ impl Wal {
         };
         let writer =
             config.execution.spawn("wal-writer", run).map_err(WalError::io("start", "the writer"))?;
-        Ok(Self { config, queue, groups, stats, writer })
+        Ok(Self { config, queue, groups, stats, room_bytes, writer })
     }
 
     /// Returns the log of a group that exists.
@@ -256,6 +259,21 @@ impl Wal {
     /// Returns which operations the log currently supports.
     pub fn health(&self) -> WalHealth {
         self.queue.admission().into()
+    }
+
+    /// Returns whether appends are refused for lack of space, which begins later than [`WalHealth::DiskFull`].
+    pub fn is_out_of_space(&self) -> bool {
+        self.queue.admission() == AppendAdmission::DiskFull
+    }
+
+    /// Says how many of the disk's free bytes the log may take, since other files need the rest. While that is negative, or
+    /// too little for a missing spare segment, the health is [`WalHealth::DiskFull`].
+    pub fn set_room(&self, bytes: i64) {
+        let before = self.room_bytes.swap(bytes, Ordering::Relaxed);
+        // While the disk is full, the writer looks by itself.
+        if bytes < 0 && before >= 0 {
+            self.queue.nudge();
+        }
     }
 
     /// Returns the configured execution mode.

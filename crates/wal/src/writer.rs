@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -88,6 +88,8 @@ pub(crate) struct LogWriter {
     pub(crate) mark_synced: Instant,
     /// When the disk was last found full.
     pub(crate) full_since: Option<Instant>,
+    /// See [`crate::Wal::set_room`].
+    pub(crate) room_bytes: Arc<AtomicI64>,
 }
 
 /// Makes a spare file the segment of an epoch: its header is durable before it gets its name.

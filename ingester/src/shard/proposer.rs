@@ -89,6 +89,7 @@ impl PendingProposal {
     }
 
     async fn propose(&self, stamp_ms: TimestampMs) -> Result<AppliedCommand, ConsensusError> {
+        self.replica.group.check_room()?;
         self.begin_behind_blocks(stamp_ms).await?;
         let batches = self.gathered.iter().map(|submission| submission.batch.clone()).collect();
         let newest = self.gathered.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -51,6 +52,13 @@ impl NetworkLab {
         if let Err(panic) = thread.expect("a thread").join() {
             std::panic::resume_unwind(panic);
         }
+    }
+
+    /// Gives a host a disk of its own, in memory, as the directory `path`.
+    pub(crate) fn mount_disk(&self, host: usize, path: &Path, mebibytes: u64) {
+        std::fs::create_dir_all(path).expect("a directory");
+        let arguments = format!("-t tmpfs -o size={mebibytes}m tmpfs {}", path.display());
+        self.hosts[host].run("mount", &arguments).expect("root may");
     }
 
     fn new() -> Result<Self, String> {

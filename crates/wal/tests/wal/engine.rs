@@ -125,6 +125,18 @@ fn a_failed_sync_is_final() {
 }
 
 #[test]
+fn a_log_without_room_reports_a_full_disk_and_still_takes_appends() {
+    let wal = open(&MemoryDisk::default()).unwrap();
+    let log = wal.create_group(BUSY).unwrap();
+    wal.set_room(-1);
+    crate::support::until(|| wal.health() == WalHealth::DiskFull);
+    append(&wal, &log, vec![entry(1, 0, "drops a window")]).unwrap();
+    assert!(!wal.is_out_of_space());
+    wal.set_room(1 << 30);
+    crate::support::until(|| wal.health() == WalHealth::Ready);
+}
+
+#[test]
 fn a_full_disk_refuses_appends_and_takes_votes() {
     let disk = MemoryDisk::default();
     let wal = open(&disk).unwrap();

@@ -1,0 +1,106 @@
+//! Keeps the room on the disk that publishing a window needs, so that a disk which filled while the bucket was away frees itself.
+//!
+//! The log is told how much it may take. When that is used up, the disk counts as full and samples are refused.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::{RaftGroup, RaftHost, WalHealth};
+use head::HeadStats;
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::IngesterError;
+use crate::control::feed::ControlFeed;
+use crate::shard::HostedShards;
+
+/// How often the disk is measured.
+const ROUND: Duration = Duration::from_millis(500);
+/// Room for what is written between two rounds, and for the control group's snapshot.
+const MARGIN_BYTES: u64 = 16 << 20;
+/// How often logs are replaced by snapshots while the disk is full.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(30);
+
+service::metrics! {
+    /// The state of an ingester's disk.
+    pub(crate) struct DiskMetrics in "norn_ingester_disk" {
+        /// 1 while samples are refused because only the reserve of the disk is left
+        full: Gauge = "full",
+        /// Space that is kept free for publishing blocks
+        reserve_bytes: Gauge = "reserve_bytes",
+    }
+}
+
+/// Watches the disk of this node.
+pub(crate) struct DiskReserve {
+    /// A directory on the disk.
+    pub(crate) dir: PathBuf,
+    pub(crate) host: Arc<RaftHost>,
+    pub(crate) control: RaftGroup,
+    pub(crate) shards: Arc<HostedShards>,
+    pub(crate) feed: Arc<ControlFeed>,
+    pub(crate) metrics: DiskMetrics,
+}
+
+impl DiskReserve {
+    /// Runs until shutdown.
+    pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), IngesterError> {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = self.watch() => {}
+        }
+        Ok(())
+    }
+
+    async fn watch(&self) {
+        let mut compacted: Option<Instant> = None;
+        loop {
+            self.measure().await;
+            tokio::time::sleep(ROUND).await;
+            let is_full = self.host.health() == WalHealth::DiskFull;
+            self.metrics.full.set(i64::from(is_full));
+            if is_full && compacted.is_none_or(|at| at.elapsed() >= COMPACTION_INTERVAL) {
+                self.compact_logs().await;
+                compacted = Some(Instant::now());
+            }
+        }
+    }
+
+    async fn measure(&self) {
+        let window_ms = self.feed.state().settings.as_ref().map_or(0, |settings| settings.block_duration_ms);
+        let replicas = self.shards.list();
+        // Shards whose blocks do not fit at the same time fail, free their files and try again.
+        let largest =
+            replicas.iter().map(|replica| room_to_publish(&replica.head().stats(), window_ms)).max();
+        let reserve = (largest.unwrap_or(0) + MARGIN_BYTES).cast_signed();
+        self.metrics.reserve_bytes.set(reserve);
+        let dir = self.dir.clone();
+        // A disk that cannot be measured still refuses new segments when it is full.
+        if let Ok(Ok(disk)) = service::blocking(move || rustix::fs::statvfs(&dir)).await
+            && disk.f_blocks > 0
+        {
+            let free = i64::try_from(disk.f_bavail.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
+            self.host.set_room(free - reserve);
+        }
+    }
+
+    /// Takes snapshots of all groups: they share the log's segments, so one group's old entries keep all later ones.
+    async fn compact_logs(&self) {
+        let replicas = self.shards.list();
+        for group in replicas.iter().map(|replica| &replica.group).chain([&self.control]) {
+            if let Err(error) = group.snapshot().await {
+                warn!(group = %group.id(), error = service::chain(&error), "cannot shorten the log on a full disk");
+            }
+        }
+    }
+}
+
+/// Returns the bytes that a head needs to publish its oldest window: the block's values and the block, or a snapshot.
+fn room_to_publish(head: &HeadStats, window_ms: i64) -> u64 {
+    let span_ms = head.min_ms.zip(head.max_ms).map_or(0, |(min, max)| max.0.saturating_sub(min.0));
+    let windows = (span_ms / window_ms.max(1)).max(1).cast_unsigned();
+    2 * (head.bytes + head.spooled_bytes / windows)
+}
