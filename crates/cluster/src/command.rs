@@ -7,6 +7,7 @@ use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
+use crate::ha_pair::{ElectedReplica, HaReport};
 use crate::import::ImportUnit;
 use crate::job::{BadBlock, JobId, JobOrder};
 use crate::level::ClusterLevel;
@@ -269,6 +270,13 @@ pub enum ControlCommand {
         /// Wall clock of the proposer, ms.
         at_ms: TimestampMs,
     },
+    /// Like [`ControlCommand::HearReplica`], with the times of the samples. The response has the state of the pair. Level 4.
+    HearSamples {
+        /// Name of the pair.
+        pair: String,
+        /// What a replica sent.
+        report: HaReport,
+    },
     /// Raises the cluster level, since all members can read the new one. Level 1.
     RaiseLevel {
         /// The new level.
@@ -368,6 +376,8 @@ pub enum ControlResponse {
         /// Name of the replica.
         replica: String,
     },
+    /// The state of an HA pair.
+    HaPair(ElectedReplica),
     /// The command was refused and changed nothing.
     Refused(StateError),
 }
@@ -402,6 +412,7 @@ impl ControlCommand {
         match self {
             Self::RaiseLevel { level, release, .. } => (*level, release),
             Self::Restore { state, .. } => (state.level, ""),
+            Self::HearSamples { .. } => (ClusterLevel::HA_PAIR_SPANS, ""),
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),

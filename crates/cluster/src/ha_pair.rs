@@ -4,11 +4,16 @@
 //! elected one are recorded only every [`NOTE_MS`], to keep the log short. Times are wall clocks of the receiving
 //! nodes. A pair that was silent that long is forgotten when a new one needs its place: its next replica would be elected anyway.
 //!
+//! From level 4 on, samples are accepted by their own time: see `spans`.
+//!
 //! Source of the rules and their defaults: Grafana Mimir, `-distributor.ha-tracker`.
+
+mod spans;
 
 use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
+pub use self::spans::{HaReport, HaSpan};
 use crate::{ClusterLevel, ControlResponse, ControlState, StateError};
 
 /// Time without samples after which another replica is elected.
@@ -19,15 +24,29 @@ pub const NOTE_MS: i64 = 15_000;
 pub const PAIRS_MAX: usize = 1_000;
 
 /// The replica whose samples are accepted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectedReplica {
     /// Name of the replica.
     pub replica: String,
     /// When its samples were last recorded, ms.
     pub heard_ms: TimestampMs,
+    /// When it was elected, ms; `None` before level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub elected_ms: Option<TimestampMs>,
+    /// The version of the control state that last changed this; `None` before level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
+    /// Whose samples are stored for which time, ascending; the last span is the elected replica's. Empty before level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spans: Vec<HaSpan>,
 }
 
 impl ElectedReplica {
+    /// Returns a replica that was heard at a time, without spans.
+    pub fn new(replica: &str, heard_ms: TimestampMs) -> Self {
+        Self { replica: replica.to_owned(), heard_ms, ..Self::default() }
+    }
+
     /// Returns whether samples of a replica change nothing now: it is elected and was recorded recently, or another one
     /// is elected.
     pub fn stands(&self, replica: &str, now_ms: TimestampMs) -> bool {
@@ -43,7 +62,7 @@ impl ElectedReplica {
     /// Records samples of a replica, which may elect it.
     pub(crate) fn hear(&mut self, replica: &str, at_ms: TimestampMs) {
         if !self.stands(replica, at_ms) {
-            *self = Self { replica: replica.to_owned(), heard_ms: at_ms };
+            *self = Self::new(replica, at_ms);
         }
     }
 }
@@ -71,14 +90,31 @@ impl ControlState {
         replica: &str,
         at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
-        self.check_room_for_pair(&pair, at_ms)?;
-        if self.ha_pairs.len() >= PAIRS_MAX && !self.ha_pairs.contains_key(&pair) {
-            self.ha_pairs.retain(|_, elected| !elected.is_silent(at_ms));
-        }
-        let first = || ElectedReplica { replica: replica.to_owned(), heard_ms: at_ms };
-        let elected = self.ha_pairs.entry(pair).or_insert_with(first);
+        self.make_room_for_pair(&pair, at_ms)?;
+        let elected = self.ha_pairs.entry(pair).or_insert_with(|| ElectedReplica::new(replica, at_ms));
         elected.hear(replica, at_ms);
         Ok(ControlResponse::Elected { replica: elected.replica.clone() })
+    }
+
+    pub(crate) fn hear_samples(
+        &mut self,
+        pair: String,
+        report: &HaReport,
+    ) -> Result<ControlResponse, StateError> {
+        self.make_room_for_pair(&pair, report.at_ms)?;
+        let elected = self.ha_pairs.entry(pair).or_default();
+        if let Some(changed) = elected.after(report) {
+            *elected = ElectedReplica { version: Some(self.version), ..changed };
+        }
+        Ok(ControlResponse::HaPair(elected.clone()))
+    }
+
+    fn make_room_for_pair(&mut self, pair: &str, at_ms: TimestampMs) -> Result<(), StateError> {
+        self.check_room_for_pair(pair, at_ms)?;
+        if self.ha_pairs.len() >= PAIRS_MAX && !self.ha_pairs.contains_key(pair) {
+            self.ha_pairs.retain(|_, elected| !elected.is_silent(at_ms));
+        }
+        Ok(())
     }
 }
 
@@ -105,7 +141,7 @@ mod tests {
 
     #[test]
     fn another_is_elected_only_after_silence() {
-        let mut elected = ElectedReplica { replica: "a".into(), heard_ms: TimestampMs(0) };
+        let mut elected = ElectedReplica::new("a", TimestampMs(0));
         for (replica, at_ms, expected) in [
             ("a", NOTE_MS - 1, ("a", 0)),
             ("b", NOTE_MS, ("a", 0)),

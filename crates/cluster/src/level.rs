@@ -39,6 +39,10 @@ impl ClusterLevel {
     pub const KEPT_SAMPLES: Self = Self(2);
     /// Since this level silent HA pairs make room for new ones, and a pair's name includes its resource and shard.
     pub const HA_PAIR_NAMES: Self = Self(4);
+    /// Since this level the control state says whose samples an HA pair has for each span of time.
+    pub const HA_PAIR_SPANS: Self = Self(4);
+    /// Since this level a sample in a batch can be a delta.
+    pub const DELTAS: Self = Self(4);
     /// Since this level the values of appends are packed before they are compressed.
     pub const PACKED_APPENDS: Self = Self(3);
     /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.

@@ -40,7 +40,7 @@ pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
-pub use ha_pair::ElectedReplica;
+pub use ha_pair::{ElectedReplica, HaReport};
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};
 pub use lease::Lease;

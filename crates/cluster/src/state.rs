@@ -247,6 +247,7 @@ impl ControlState {
             ControlCommand::AssessDeletes { found } => self.edit(|blocks, _| blocks.assess_deletes(&found)),
             ControlCommand::ChangePushed { change } => self.change_pushed(change),
             ControlCommand::HearReplica { pair, replica, at_ms } => self.hear_replica(pair, &replica, at_ms),
+            ControlCommand::HearSamples { pair, report } => self.hear_samples(pair, &report),
             ControlCommand::SetSeriesLimits { limits } => self.set_series_limits(limits),
             ControlCommand::ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
             ControlCommand::CleanDeletes { .. } => self.edit(|blocks, _| blocks.clean_deletes()),

@@ -1,6 +1,7 @@
 //! Norn's own section: the node, its cluster, its disks. Everything is optional; each role reports the keys that it needs.
 
 mod global;
+mod ha_pairs;
 mod tls;
 
 use std::collections::{BTreeMap, HashSet};
@@ -16,6 +17,7 @@ use crate::operator::{self, OperatorConfig};
 use crate::raw;
 use crate::rules::RuleReads;
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
+pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
 pub use tls::{ListenerTls, ServerTls};
 
 /// The maximum number of shards; with more, the cost of small Raft groups outweighs the better spread.
@@ -49,6 +51,8 @@ pub struct NornConfig {
     pub global: GlobalConfig,
     /// Limits on the number of series.
     pub limits: Option<SeriesLimits>,
+    /// The labels that name HA pairs and their replicas.
+    pub ha_pairs: Option<HaPairLabels>,
     /// What rule groups read unless they say it themselves.
     pub rules: RuleReads,
 }
@@ -185,6 +189,7 @@ pub(crate) fn build(
     rules.report(&place.key("rules"), faults);
     NornConfig {
         rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
+        ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),

@@ -22,8 +22,14 @@ section! {
         alertmanager: NornAlertmanager,
         global: GlobalQueries,
         limits: SeriesLimits,
+        ha_pairs: HaPairs,
         rules: NornRules,
     }
+}
+
+section! {
+    /// Keys of `norn.ha_pairs`.
+    HaPairs { pair_labels: Vec<SpannedText>, replica_label: SpannedText, }
 }
 
 section! {

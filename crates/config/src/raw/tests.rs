@@ -112,6 +112,7 @@ fn sections() -> Vec<(&'static str, &'static [&'static str])> {
         ("norn: {storage: {KEY}}", NornStorage::KEYS),
         ("norn: {gateway: {KEY}}", Gateway::KEYS),
         ("norn: {limits: {label: a, KEY}}", SeriesLimits::KEYS),
+        ("norn: {ha_pairs: {KEY}}", super::norn::HaPairs::KEYS),
         ("norn: {alertmanager: {KEY}}", super::norn::NornAlertmanager::KEYS),
         ("norn: {rules: {KEY}}", super::norn::NornRules::KEYS),
         ("norn: {global: {KEY}}", GlobalQueries::KEYS),

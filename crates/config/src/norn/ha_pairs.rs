@@ -1,0 +1,52 @@
+//! `norn.ha_pairs`: the labels by which pushed series name their HA pair and their replica.
+
+use model::labels::{METRIC_NAME, quote};
+
+use super::text;
+use crate::check::{ConfigFaults, KeyPath};
+use crate::raw;
+
+/// How many labels may name a pair.
+pub const PAIR_LABELS_MAX: usize = 4;
+
+/// The names of the labels. A series comes from an HA pair when it has the replica label and the first pair label.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HaPairLabels {
+    /// The labels in which the replicas of a pair agree: 1 to [`PAIR_LABELS_MAX`], all different.
+    pub pair: Vec<String>,
+    /// The label in which they differ. It is not stored.
+    pub replica: String,
+}
+
+impl Default for HaPairLabels {
+    /// Mimir's labels, and the one that the Prometheus operator sets for each resource.
+    fn default() -> Self {
+        Self { pair: vec!["cluster".to_owned(), "prometheus".to_owned()], replica: "__replica__".to_owned() }
+    }
+}
+
+pub(super) fn build(raw: raw::norn::HaPairs, place: &KeyPath, faults: &mut ConfigFaults) -> HaPairLabels {
+    raw.report(place, faults);
+    let default = HaPairLabels::default();
+    let replica = text(raw.replica_label).unwrap_or(default.replica);
+    if replica == METRIC_NAME {
+        faults.add(
+            &place.key("replica_label"),
+            "the metric name cannot name a replica: choose an external label",
+        );
+    }
+    let pair =
+        raw.pair_labels.map_or(default.pair, |names| names.into_iter().map(|name| name.value).collect());
+    let place = place.key("pair_labels");
+    if !(1..=PAIR_LABELS_MAX).contains(&pair.len()) {
+        faults.add(&place, format!("{} labels, expected 1 to {PAIR_LABELS_MAX}", pair.len()));
+    }
+    for (index, name) in pair.iter().enumerate() {
+        if name.is_empty() || name == METRIC_NAME {
+            faults.add(&place, format!("{} cannot name a pair: choose an external label", quote(name)));
+        } else if *name == replica || pair[..index].contains(name) {
+            faults.add(&place, format!("{} is given twice, here or as replica_label", quote(name)));
+        }
+    }
+    HaPairLabels { pair, replica }
+}
