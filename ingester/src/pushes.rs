@@ -1,14 +1,13 @@
 //! Samples pushed to an ingester, by any protocol: any ingester accepts them, and the writer routes them to their shards.
 //!
-//! - `metrics` counts them, and `refusal_log` logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
-//! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices a third one.
+//! - `metrics` counts them, and logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
+//! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 
 mod groups;
 mod ha_pairs;
 mod metrics;
 mod otlp_service;
-mod refusal_log;
 mod sampler;
 mod standbys;
 
@@ -17,7 +16,9 @@ use std::time::Duration;
 
 use api::{Intake, OtlpReceiver};
 use axum::Router;
+use cluster::ClusterLevel;
 use config::OtlpConfig;
+use config::norn::HaPairLabels;
 use consensus::{ConsensusError, RaftGroup};
 use model::TimestampMs;
 use service::ServiceContext;
@@ -31,6 +32,7 @@ use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
 use crate::control::feed::ControlFeed;
+use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(8);
@@ -42,6 +44,8 @@ const ELECTION_PAUSE: Duration = Duration::from_millis(50);
 pub struct PushConfig {
     /// How metrics of OpenTelemetry get their names and labels.
     pub otlp: OtlpConfig,
+    /// The labels that name HA pairs, until a reload.
+    pub ha_pairs: HaPairLabels,
     /// How often what batch jobs pushed is stored.
     pub sample_interval: Duration,
     /// The memory for requests by OpenTelemetry's gRPC. Those by HTTP get theirs from the server.
@@ -52,6 +56,7 @@ impl Default for PushConfig {
     fn default() -> Self {
         Self {
             otlp: OtlpConfig::default(),
+            ha_pairs: HaPairLabels::default(),
             sample_interval: Duration::from_secs(60),
             request_pool: RequestPool::new(usize::MAX),
         }
@@ -61,6 +66,7 @@ impl Default for PushConfig {
 /// The receivers of all push protocols.
 pub(crate) struct PushReceivers {
     intake: Arc<Intake>,
+    pairs: Arc<HaPairsPort>,
     otlp: OtlpReceiver,
     otlp_service: OtlpService,
     control: RaftGroup,
@@ -78,15 +84,19 @@ impl PushReceivers {
         feed: Arc<ControlFeed>,
         session: Arc<ClusterSession>,
         writer: Arc<ShardWriter>,
+        shards: Arc<HostedShards>,
     ) -> Self {
         let metrics = PushMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
-        let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone()));
-        let intake = Intake::new(writer.clone(), pairs, Arc::new(PushReporter::new(metrics)));
-        let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
+        let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
+        let intake = Intake::new(writer.clone(), pairs.clone(), Arc::new(PushReporter::new(metrics)));
+        let follower = session.clone();
+        let stores_deltas = move || follower.state().level >= ClusterLevel::DELTAS;
+        let otlp = OtlpReceiver::new(intake.clone(), config.otlp, stores_deltas);
         let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
         Self {
             intake,
+            pairs,
             otlp,
             otlp_service,
             control,
@@ -95,6 +105,10 @@ impl PushReceivers {
             writer,
             sample_interval: config.sample_interval,
         }
+    }
+
+    pub(crate) fn set_ha_pair_labels(&self, labels: HaPairLabels) {
+        self.pairs.labels.store(Arc::new(labels));
     }
 
     /// Returns the HTTP write APIs.

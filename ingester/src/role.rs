@@ -115,6 +115,7 @@ impl IngesterRole {
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
+        let shards = Arc::<HostedShards>::default();
         let pushes = PushReceivers::new(
             config.pushes.clone(),
             context,
@@ -122,8 +123,8 @@ impl IngesterRole {
             feed.clone(),
             session.clone(),
             writer,
+            shards.clone(),
         );
-        let shards = Arc::<HostedShards>::default();
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
         let store = Arc::new(StoreService {
             reads: ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() },
@@ -212,6 +213,11 @@ impl IngesterRole {
     /// Reloads the series limits; they apply once this node leads the control group.
     pub fn set_limits(&self, limits: SeriesLimits) {
         self.limits.store(Arc::new(limits));
+    }
+
+    /// Reloads the labels that name HA pairs.
+    pub fn set_ha_pair_labels(&self, labels: config::norn::HaPairLabels) {
+        self.pushes.set_ha_pair_labels(labels);
     }
 
     /// Returns OpenTelemetry's gRPC service alone, for a port that is open to others.

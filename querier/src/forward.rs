@@ -29,8 +29,10 @@ use http::{HeaderValue, Method, StatusCode};
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
 use model::{ErrorKind, SharedSort as _};
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
-use session::{ClusterSession, NOTIFIER_LEASE};
+use service::ServiceContext;
+use session::{ClusterSession, LossLog, NOTIFIER_LEASE};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -68,15 +70,28 @@ static FORWARDED_HEADERS: [HeaderName; 7] = [
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
+service::metrics! {
+    /// Metrics of pushes that no ingester sees, and so none counts.
+    struct ForwardMetrics in "norn_querier" {
+        /// Pushes that were refused here as too large or unreadable; their samples are lost
+        refused: Counter = "pushes_refused",
+    }
+}
+
 /// Returns the routes that forward pushes to ingesters.
-pub(crate) fn routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> Router {
-    let change = put(push).post(push).delete(push);
-    Router::new()
-        .route("/api/v1/write", post(push))
-        .route("/api/v1/otlp/v1/metrics", post(push))
+pub(crate) fn routes(
+    session: Arc<ClusterSession>,
+    config: &QuerierConfig,
+    context: &ServiceContext,
+) -> Router {
+    let forwarder = PushForwarder::new(session, MemberRole::Ingester, config);
+    context.metrics().register(|registry| forwarder.metrics.register(registry));
+    let paths = api::REMOTE_WRITE_PATHS.iter().chain(&api::OTLP_PATHS);
+    paths
+        .fold(Router::new(), |routes, path| routes.route(path, post(push)))
         .route("/api/v1/metrics", get(push))
-        .route("/metrics/{*group}", change)
-        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Ingester, config)))
+        .route("/metrics/{*group}", put(push).post(push).delete(push))
+        .with_state(Arc::new(forwarder))
 }
 
 /// Returns the routes of Alertmanager's API, which notifiers answer.
@@ -102,6 +117,8 @@ struct PushForwarder {
     idle: Mutex<HashMap<String, Vec<Connection>>>,
     /// When each member last failed to answer. Old entries are removed.
     silent: Mutex<BTreeMap<String, Instant>>,
+    metrics: ForwardMetrics,
+    log: LossLog,
 }
 
 /// A request, read whole.
@@ -118,7 +135,15 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
     let body = match api::read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
         Err(error) if error.kind() == ErrorKind::Unavailable => return later(&error.to_string()),
-        Err(error) => return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
+        Err(error) => {
+            if forward.role == MemberRole::Ingester {
+                forward.metrics.refused.inc();
+                forward
+                    .log
+                    .warn("forwarded_push", "bad_request", 1, || format!("{}: {error}", parts.uri.path()));
+            }
+            return (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response();
+        }
     };
     HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
@@ -156,6 +181,8 @@ impl PushForwarder {
             next: AtomicUsize::new(0),
             idle: Mutex::default(),
             silent: Mutex::default(),
+            metrics: ForwardMetrics::default(),
+            log: LossLog::default(),
         }
     }
 

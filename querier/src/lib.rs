@@ -60,6 +60,6 @@ mod view;
 pub use clusters::{ClusterStanding, GlobalQueries};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;
-pub use overview::cluster_status;
+pub use overview::{cluster_status, ha_pairs};
 pub use query_log::QueryLog;
 pub use role::QuerierRole;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{
-    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, JobStatus, MemberStatus,
-    OtherCluster, RaftStatus, ReplicaStatus, SeriesLimits, ShardStatus,
+    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, HaPairStatus, JobStatus,
+    MemberStatus, OtherCluster, RaftStatus, ReplicaStatus, SeriesLimits, ShardStatus,
 };
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
@@ -57,6 +57,17 @@ pub async fn cluster_status(state: &ControlState, connector: &Connector) -> Clus
         jobs: jobs(state),
         warnings,
     }
+}
+
+/// Returns the HA pairs of a cluster, ordered by name.
+pub fn ha_pairs(state: &ControlState) -> Vec<HaPairStatus> {
+    let pairs = state.ha_pairs.iter().map(|(name, pair)| HaPairStatus {
+        name: name.clone(),
+        elected: pair.replica.clone(),
+        elected_ms: pair.elected_ms.unwrap_or(pair.heard_ms),
+        last_seen_ms: pair.heard_ms,
+    });
+    pairs.collect()
 }
 
 /// Replicas by group and node.
@@ -114,6 +125,10 @@ impl ClusterSource for ClusterOverview {
 
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {
         limits::ask(&self.views.pinned(Completeness::Partial), values_max).await
+    }
+
+    fn ha_pairs(&self) -> Vec<HaPairStatus> {
+        ha_pairs(&self.session.state())
     }
 
     fn others(&self) -> Vec<OtherCluster> {

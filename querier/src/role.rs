@@ -144,7 +144,7 @@ impl QuerierRole {
 
     /// Returns the routes that forward pushes to ingesters. Not for a process that runs an ingester.
     pub fn push_routes(&self) -> Router {
-        forward::routes(Arc::clone(&self.session), &self.config)
+        forward::routes(Arc::clone(&self.session), &self.config, &self.context)
     }
 
     /// Returns the routes that forward Alertmanager's API to notifiers. Not for a process that runs a notifier.

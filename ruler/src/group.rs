@@ -13,7 +13,7 @@ use config::rules::{AlertingRule, RecordingRule, RuleConfig};
 use futures::StreamExt as _;
 use model::{Epoch, LabelSet, SampleValue, TimestampMs, stale_nan};
 use service::chain;
-use session::{ClusterSession, LiveMembership, SessionError};
+use session::{ClusterSession, LiveMembership, LossLog, SessionError};
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tracing::warn;
 
@@ -47,6 +47,7 @@ pub(crate) struct GroupEvaluator {
     alerts: GroupAlerts,
     previous: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
+    log: LossLog,
 }
 
 /// The state that a group's worker passes to its successor in this process.
@@ -76,7 +77,18 @@ impl GroupEvaluator {
     ) -> Self {
         let previous = vec![HashSet::new(); group.rules.len()];
         let inherited = HashSet::new();
-        Self { group, session, queriers, appender, metrics, status, alerts, previous, inherited }
+        Self {
+            group,
+            session,
+            queriers,
+            appender,
+            metrics,
+            status,
+            alerts,
+            previous,
+            inherited,
+            log: LossLog::default(),
+        }
     }
 
     /// Forgets the written series and firing alerts: another ruler may have the group by now.
@@ -343,16 +355,12 @@ impl GroupEvaluator {
 
     fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
         // Refusals by a limit are logged as the rule's error.
-        if outcome.refused() > outcome.over_limit {
-            let rule = self.group.rules[index].name();
-            warn!(
-                file = self.group.file,
-                group = self.group.name,
-                rule,
-                refused = outcome.refused(),
-                first = outcome.first_refusal.as_deref().unwrap_or_default(),
-                "samples of a rule's result were refused"
-            );
+        for (reason, samples) in outcome.refusals().filter(|_| outcome.refused() > outcome.over_limit) {
+            self.log.warn("rule", reason, samples, || {
+                let rule = self.group.rules[index].name();
+                let first = outcome.first_refusal.as_deref().unwrap_or_default();
+                format!("rule {rule} of group {} in {}: {first}", self.group.name, self.group.file)
+            });
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) enum DropReason {
 }
 
 impl DropReason {
-    fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::BufferFull => "buffer_full",
             Self::TooOld => "too_old",

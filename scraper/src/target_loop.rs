@@ -125,6 +125,11 @@ impl TargetLoop {
         let (mut collected, counts, result) = self.collect(answer, target.clone(), time_ms).await;
         let duration_seconds = started.elapsed().as_secs_f64();
         self.shared.metrics.count_repeated(counts.repeated);
+        if counts.repeated > 0 {
+            let example =
+                || format!("target {} has a series more than once, perhaps after relabeling", target.url);
+            self.shared.buffer.log_lost("repeated", counts.repeated, example);
+        }
         let health = if result.is_ok() { TargetHealth::Up } else { TargetHealth::Down };
         let mut reason = String::new();
         if let Err(error) = result {
@@ -140,6 +145,8 @@ impl TargetLoop {
                 counts.left_out,
                 self.shared.series.bytes_max()
             );
+            let example = || format!("target {}: {reason}", target.url);
+            self.shared.buffer.log_lost(DropReason::NoRoom.as_str(), counts.left_out, example);
         }
         self.status.set(LastScrape { health, error: reason, time_ms, duration_seconds });
         collected.samples.extend(self.report.samples(target, time_ms, health, duration_seconds, counts));

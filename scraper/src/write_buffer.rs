@@ -5,21 +5,21 @@
 //! 3. The writer repeats an append until a leader responds or the samples are too old. Only a batch that was refused because this
 //!    process has lost its membership waits here, for a new one.
 //!
-//! Scraping continues meanwhile. What does not fit or waits too long is dropped and counted.
+//! Scraping continues meanwhile. What does not fit or waits too long is dropped, counted and logged.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{ErrorKind, LabelSet, ShardId};
 use parking_lot::Mutex;
 use proto::error::row_of;
-use session::{AppendData, ClusterSession, ShardAppend, ShardWriter};
+use session::{AppendData, ClusterSession, LossLog, ShardAppend, ShardWriter};
 use storage::{AppendOutcome, LimitRefusal, StorageError};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
 use crate::metrics::{DropReason, ScraperMetrics};
 use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};
@@ -41,6 +41,7 @@ pub(crate) struct WriteBuffer {
     age_max: Duration,
     queues: Mutex<ShardQueues>,
     changed: Notify,
+    log: LossLog,
 }
 
 impl WriteBuffer {
@@ -52,7 +53,21 @@ impl WriteBuffer {
         age_max: Duration,
     ) -> Arc<Self> {
         let queues = Mutex::default();
-        Arc::new(Self { session, writer, metrics, samples_max, age_max, queues, changed: Notify::new() })
+        Arc::new(Self {
+            session,
+            writer,
+            metrics,
+            samples_max,
+            age_max,
+            queues,
+            changed: Notify::new(),
+            log: LossLog::default(),
+        })
+    }
+
+    /// Logs scraped samples that are not stored, at a limited rate.
+    pub(crate) fn log_lost(&self, reason: &'static str, samples: u64, example: impl FnOnce() -> String) {
+        self.log.warn("scrape", reason, samples, example);
     }
 
     /// Queues a scrape. What does not fit is dropped and counted.
@@ -72,7 +87,7 @@ impl WriteBuffer {
                 Ok(()) => {
                     self.metrics.waiting_samples.inc_by(samples as i64);
                 }
-                Err(part) => self.count_dropped(&part, DropReason::BufferFull),
+                Err(part) => self.count_dropped(&part, DropReason::BufferFull, &"the shard's queue is full"),
             }
         }
         drop(queues);
@@ -108,7 +123,11 @@ impl WriteBuffer {
             }
         }
         appends.shutdown().await;
-        self.queues.lock().take_all().iter().for_each(|part| self.drop_waiting(part, DropReason::Ended));
+        self.queues
+            .lock()
+            .take_all()
+            .iter()
+            .for_each(|part| self.drop_waiting(part, DropReason::Ended, &"the scraper stops"));
         Ok(())
     }
 
@@ -147,15 +166,11 @@ impl WriteBuffer {
             tokio::time::sleep(REFUSED_PAUSE).await;
             let (late, rest): (Vec<_>, Vec<_>) =
                 batch.into_iter().partition(|part| part.scraped.elapsed() >= self.age_max);
-            if !late.is_empty() {
-                warn!(%error, %shard, scrapes = late.len(), "samples dropped after waiting too long for an append");
-            }
-            late.iter().for_each(|part| self.drop_waiting(part, DropReason::TooOld));
+            late.iter().for_each(|part| self.drop_waiting(part, DropReason::TooOld, &error));
             return rest;
         }
         if let [part] = &batch[..] {
-            warn!(%error, %shard, samples = part.samples(), "append failed");
-            self.drop_waiting(part, DropReason::Refused);
+            self.drop_waiting(part, DropReason::Refused, &error);
             return Vec::new();
         }
         // One bad scrape must not prevent the others from being appended.
@@ -168,8 +183,10 @@ impl WriteBuffer {
 
     fn note_appended(&self, batch: &[WaitingPart], outcome: AppendOutcome) {
         self.metrics.count_outcome(&outcome);
-        if let Some(refusal) = outcome.first_refusal {
-            debug!(refusal, "samples refused");
+        if let Some(refusal) = &outcome.first_refusal {
+            for (reason, samples) in outcome.refusals() {
+                self.log_lost(reason, samples, || refusal.clone());
+            }
         }
         for part in batch {
             self.metrics.waiting_samples.dec_by(part.samples() as i64);
@@ -179,14 +196,17 @@ impl WriteBuffer {
         }
     }
 
-    fn drop_waiting(&self, part: &WaitingPart, reason: DropReason) {
+    fn drop_waiting(&self, part: &WaitingPart, reason: DropReason, cause: &dyn Display) {
         self.metrics.waiting_samples.dec_by(part.samples() as i64);
-        self.count_dropped(part, reason);
+        self.count_dropped(part, reason, cause);
     }
 
-    fn count_dropped(&self, part: &WaitingPart, reason: DropReason) {
+    fn count_dropped(&self, part: &WaitingPart, reason: DropReason, cause: &dyn Display) {
         part.report.status().note_lost();
         self.metrics.count_dropped(reason, part.samples());
+        self.log_lost(reason.as_str(), part.samples() as u64, || {
+            format!("target {}, shard {}: {cause}", part.report.status().target.url, part.part.shard)
+        });
     }
 }
 

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use futures::StreamExt as _;
 use http::Extensions;
 use model::ErrorKind;
@@ -44,6 +45,46 @@ impl BodyError {
 impl From<BodyError> for StorageError {
     fn from(error: BodyError) -> Self {
         Self::new(error.kind(), error.to_string())
+    }
+}
+
+/// How a pushed message is compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    /// Not at all.
+    Identity,
+    /// RFC 1952.
+    Gzip,
+    /// The zlib format, RFC 1950, in HTTP and in gRPC.
+    Deflate,
+}
+
+impl Compression {
+    /// Reads the value of `Content-Encoding` or `grpc-encoding`, which is empty if there is none.
+    ///
+    /// # Errors
+    /// A message for the sender that lists the known names.
+    pub fn of_name(name: &str) -> Result<Self, String> {
+        match name {
+            "" | "identity" => Ok(Self::Identity),
+            "gzip" => Ok(Self::Gzip),
+            "deflate" => Ok(Self::Deflate),
+            other => Err(format!("unsupported compression: {other}, supported: [gzip, deflate]")),
+        }
+    }
+
+    /// Decompresses a message, up to a limit.
+    pub(crate) fn decompress(
+        self,
+        bytes: Bytes,
+        bytes_max: usize,
+        memory: &RequestMemory,
+    ) -> Result<Bytes, BodyError> {
+        match self {
+            Self::Identity => Ok(bytes),
+            Self::Gzip => decompress(MultiGzDecoder::new(&*bytes), bytes_max, memory),
+            Self::Deflate => decompress(ZlibDecoder::new(&*bytes), bytes_max, memory),
+        }
     }
 }
 

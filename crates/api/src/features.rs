@@ -37,7 +37,7 @@ const FIXED: [(&str, &[(&str, bool)]); 7] = [
             ("time_range_series", true),
         ],
     ),
-    ("otlp_receiver", &[("delta_conversion", false), ("native_delta_ingestion", false)]),
+    ("otlp_receiver", &[("delta_conversion", true), ("native_delta_ingestion", false)]),
     ("prometheus", &[("agent_mode", false), ("server_mode", true)]),
     ("rules", &[("concurrent_rule_eval", false), ("keep_firing_for", true), ("query_offset", true)]),
     (

@@ -4,8 +4,9 @@
 //! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
 //! again later.
 
-pub(crate) mod pairs;
+mod pairs;
 mod refusals;
+mod senders;
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -19,8 +20,9 @@ use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::pairs::{DroppedSeries, keep_elected};
-pub use self::pairs::{HaPair, HaPairs};
+pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
+pub use self::senders::{HaPair, HaSender};
 
 /// How many requests are decoded and stored at once; more wait.
 const REQUESTS_MAX: usize = 128;
@@ -61,6 +63,9 @@ impl Protocol {
 pub trait PushObserver: Send + Sync {
     /// A push was answered.
     fn pushed(&self, protocol: Protocol, pushed: &Pushed);
+
+    /// Samples are lost that the outcome of no push names.
+    fn refused(&self, protocol: Protocol, refusal: &PushRefusal);
 }
 
 /// Accepts pushes. One per process, shared by all protocols.
@@ -101,6 +106,11 @@ impl Intake {
         pushed
     }
 
+    /// Counts and logs samples that no sender will send again, although their push failed.
+    pub fn count_lost(&self, protocol: Protocol, refusal: &PushRefusal) {
+        self.observer.refused(protocol, refusal);
+    }
+
     /// Refuses a push that was not read or decoded.
     pub(crate) fn refuse(&self, protocol: Protocol, error: &StorageError) -> Pushed {
         let pushed = Pushed::failed(error);
@@ -126,9 +136,15 @@ impl Intake {
                 keep_elected(&*self.pairs, &mut request.series).await?
             }
         };
-        let mut pushed = match dropped.refusals.first().filter(|_| request.series.is_empty()) {
-            Some(refusal) => Pushed::of(PushVerdict::PassedOver(refusal.example.clone())),
+        let mut pushed = match dropped.refusals.first() {
             None => self.append(protocol, request).await?,
+            Some(refusal) if request.series.is_empty() => {
+                Pushed::of(PushVerdict::PassedOver(refusal.example.clone()))
+            }
+            Some(refusal) => {
+                let fate = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
+                Pushed { fate, ..self.append(protocol, request).await? }
+            }
         };
         // The elected replica has sent the same samples. A sender treats a count of zero as a failure.
         pushed.samples += dropped.standby.samples;
@@ -207,6 +223,16 @@ struct PointCounts {
 }
 
 impl PointCounts {
+    fn of(series: &SeriesWrite) -> Self {
+        let mut counts = Self::default();
+        counts.add(series);
+        counts
+    }
+
+    fn is_empty(&self) -> bool {
+        self.samples + self.histograms + self.exemplars == 0
+    }
+
     fn add(&mut self, series: &SeriesWrite) {
         self.samples += series.samples.len() as u64;
         self.histograms += series.histograms.len() as u64;
@@ -237,7 +263,7 @@ pub enum PushVerdict {
     Stored,
     /// Some samples can never be stored, for this reason. The rest is stored.
     Refused(String),
-    /// All series come from replicas of HA pairs that are not elected.
+    /// Some or all samples are dropped, since another replica of their HA pair is stored for their time.
     PassedOver(String),
     /// The same push may succeed later.
     Later(String),

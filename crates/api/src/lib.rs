@@ -25,6 +25,7 @@ mod external;
 mod features;
 mod federate;
 mod form;
+mod ha_pairs;
 mod hints;
 mod intake;
 mod labels;
@@ -54,13 +55,14 @@ mod write;
 
 use std::sync::Arc;
 
-pub use self::otlp::OtlpReceiver;
-pub use body::{BodyError, read_body, read_prefixed_body, request_memory};
+pub use self::otlp::{OTLP_PATHS, OtlpReceiver};
+pub use body::{BodyError, Compression, read_body, read_prefixed_body, request_memory};
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;
 pub use intake::{
-    HaPair, HaPairs, Intake, Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason,
+    HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushRefusal, PushVerdict, Pushed,
+    RefusalReason,
 };
 pub use origin::RequestOrigin;
 pub use pushed::PushedGroups;
@@ -69,14 +71,15 @@ pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, Asked, BlockStatus, BlocksPage,
-    ClusterSource, ClusterStatus, Completeness, DroppedTarget, JobStatus, LimitedValue, MemberStatus,
-    OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach, ReadCluster,
-    RelabelRule, RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
+    ClusterSource, ClusterStatus, Completeness, DroppedTarget, HaPairStatus, JobStatus, LimitedValue,
+    MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach,
+    ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
     SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
     ViewSource,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;
+pub use write::REMOTE_WRITE_PATHS;
 #[cfg(feature = "fuzzing")]
 pub use write::decoded_for_fuzzing;
 

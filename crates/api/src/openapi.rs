@@ -249,6 +249,7 @@ const ENDPOINTS: &[Endpoint] = &[
         &[("limit", Count, false)],
         Data::Object,
     ),
+    reads("/status/ha_pairs", "List the HA pairs of senders and their elected replicas", &[], Data::Object),
     reads("/status/active_queries", "List queries that run or wait", &[], Data::List),
     reads("/stores", "Tell where the data is, as Thanos does", &[], Data::Object),
     reads("/status/top_queries", "List what the last queries cost", &[("limit", Count, false)], Data::List),

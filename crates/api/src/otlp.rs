@@ -1,4 +1,4 @@
-//! OpenTelemetry's metrics by HTTP: `POST /api/v1/otlp/v1/metrics`, protobuf or JSON, plain or gzip.
+//! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_PATHS`], protobuf or JSON, plain, gzip or deflate.
 //!
 //! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and
 //! why, as the protocol specifies. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks
@@ -14,18 +14,20 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use config::OtlpConfig;
-use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
 use proto::connect::MESSAGE_BYTES_MAX;
-use storage::{RequestMemory, StorageError};
+use storage::{RequestMemory, SeriesWrite, StorageError};
 
-use crate::body::{decompress, read_body, request_memory};
+use crate::body::{Compression, read_body, request_memory};
 use crate::intake::{
     Intake, Protocol, PushRefusal, PushVerdict, Pushed, RefusalReason, answer, decode_off_thread, with_pause,
 };
 use crate::write::BODY_BYTES_MAX;
+
+/// The paths of OTLP's metrics: Prometheus's, the protocol's own, and Mimir's.
+pub const OTLP_PATHS: [&str; 3] = ["/api/v1/otlp/v1/metrics", "/v1/metrics", "/otlp/v1/metrics"];
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
@@ -38,6 +40,7 @@ type DecodeRequest =
 pub struct OtlpReceiver {
     intake: Arc<Intake>,
     rules: Arc<OtlpConfig>,
+    stores_deltas: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// `google.rpc.Status`: what went wrong.
@@ -58,14 +61,21 @@ enum Form {
 }
 
 impl OtlpReceiver {
-    /// Creates a receiver that names series by these rules.
-    pub fn new(intake: Arc<Intake>, rules: OtlpConfig) -> Self {
-        Self { intake, rules: Arc::new(rules) }
+    /// Creates a receiver that names series by these rules. `stores_deltas` says whether the cluster's level allows deltas now.
+    pub fn new(
+        intake: Arc<Intake>,
+        rules: OtlpConfig,
+        stores_deltas: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { intake, rules: Arc::new(rules), stores_deltas: Arc::new(stores_deltas) }
     }
 
-    /// Returns the route.
+    /// Returns the routes.
     pub fn routes(&self) -> Router {
-        Router::new().route("/api/v1/otlp/v1/metrics", post(export)).with_state(self.clone())
+        OTLP_PATHS
+            .iter()
+            .fold(Router::new(), |routes, path| routes.route(path, post(export)))
+            .with_state(self.clone())
     }
 
     /// Stores all points of a gRPC message that can be stored.
@@ -74,15 +84,12 @@ impl OtlpReceiver {
     /// The outcome of the push, when it cannot be decoded or is not known to be stored.
     pub async fn receive_grpc(
         &self,
-        mut message: Bytes,
-        is_gzip: bool,
+        message: Bytes,
+        compression: Compression,
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
         let decode = move |memory: &RequestMemory| {
-            if is_gzip {
-                message = decompress(MultiGzDecoder::new(&*message), MESSAGE_BYTES_MAX, memory)?;
-            }
-            otlp::from_protobuf(&message, memory)
+            otlp::from_protobuf(&compression.decompress(message, MESSAGE_BYTES_MAX, memory)?, memory)
         };
         self.receive(Box::new(decode), memory).await
     }
@@ -102,15 +109,13 @@ impl OtlpReceiver {
         let memory = memory.clone();
         let translated =
             decode_off_thread(move || Ok(otlp::translate(&decode(&memory)?, &rules, &memory)?)).await;
-        let translated = translated.map_err(|error| self.intake.refuse(Protocol::Otlp, &error))?;
-        let left_out = [
-            (RefusalReason::Invalid, translated.rejected, translated.reason),
-            (RefusalReason::DeltaTemporality, translated.deltas, translated.delta_reason),
-        ];
-        let left_out = left_out
-            .into_iter()
-            .filter_map(|(reason, samples, example)| Some(PushRefusal { reason, samples, example: example? }))
-            .collect();
+        let mut translated = translated.map_err(|error| self.intake.refuse(Protocol::Otlp, &error))?;
+        let invalid =
+            |example| PushRefusal { reason: RefusalReason::Invalid, samples: translated.rejected, example };
+        let mut left_out = Vec::from_iter(translated.reason.take().map(invalid));
+        if !(self.stores_deltas)() {
+            left_out.extend(take_deltas(&mut translated.request.series));
+        }
         let pushed = self.intake.push(Protocol::Otlp, translated.request, left_out).await;
         let partial_success = match &pushed.fate {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
@@ -124,25 +129,34 @@ impl OtlpReceiver {
     }
 }
 
+/// Takes the series with deltas out of a request, and describes them.
+fn take_deltas(series: &mut Vec<SeriesWrite>) -> Option<PushRefusal> {
+    let deltas: Vec<SeriesWrite> = series.extract_if(.., |one| one.is_delta).collect();
+    let example = format!(
+        "deltas, such as those of {}, are stored from cluster level 4 on: finish the upgrade (norn admin level), \
+         or set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative",
+        deltas.first()?.labels.decode().unwrap_or_default()
+    );
+    let samples = deltas.iter().map(|one| (one.samples.len() + one.histograms.len()) as u64).sum();
+    Some(PushRefusal { reason: RefusalReason::DeltaTemporality, samples, example })
+}
+
 async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
-    let (form, is_gzip) = match negotiate(&parts.headers) {
+    let (form, compression) = match negotiate(&parts.headers) {
         Ok(negotiated) => negotiated,
         Err(reason) => {
-            // Unlike senders of remote write, exporters do not try another format.
             receiver.intake.count_bad_request(Protocol::Otlp, &reason);
             return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
         }
     };
     let memory = request_memory(&parts.extensions);
-    let mut body = match read_body(body, BODY_BYTES_MAX, &memory).await {
+    let body = match read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
         Err(error) => return refuse(form, &receiver.intake.refuse(Protocol::Otlp, &error.into())),
     };
     let decode = move |memory: &RequestMemory| {
-        if is_gzip {
-            body = decompress(MultiGzDecoder::new(&*body), BODY_BYTES_MAX, memory)?;
-        }
+        let body = compression.decompress(body, BODY_BYTES_MAX, memory)?;
         match form {
             Form::Protobuf => otlp::from_protobuf(&body, memory),
             Form::Json => otlp::from_json(&body, memory),
@@ -189,8 +203,8 @@ fn respond(form: Form, response: &ExportMetricsServiceResponse) -> Response {
     }
 }
 
-/// Reads the form of the message, and whether it is compressed.
-fn negotiate(headers: &HeaderMap) -> Result<(Form, bool), String> {
+/// Reads the form of the message, and how it is compressed.
+fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), String> {
     let text = |name| headers.get(name).map_or("", |value| value.to_str().unwrap_or("unreadable"));
     let content_type = text(header::CONTENT_TYPE);
     let form = match content_type.split(';').next().unwrap_or_default().trim() {
@@ -200,9 +214,5 @@ fn negotiate(headers: &HeaderMap) -> Result<(Form, bool), String> {
             return Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]"));
         }
     };
-    match text(header::CONTENT_ENCODING) {
-        "" | "identity" => Ok((form, false)),
-        "gzip" => Ok((form, true)),
-        other => Err(format!("unsupported compression: {other}, supported: [gzip]")),
-    }
+    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING))?))
 }

@@ -10,8 +10,8 @@ use crate::external::cross_origin;
 use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
-    active, admin, changes, cluster, exemplars, explain, features, federate, hints, labels, notifications,
-    openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
+    active, admin, changes, cluster, exemplars, explain, features, federate, ha_pairs, hints, labels,
+    notifications, openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
 };
 
 /// Returns the routes of Prometheus's query API, `/api/v1/...`, each for GET and POST; those that change something for POST,
@@ -61,6 +61,7 @@ pub fn query_routes(api: QueryApi) -> Router {
         .route("/api/v1/status/cluster", route(&served, cluster::cluster))
         .route("/api/v1/status/blocks", route(&served, cluster::blocks))
         .route("/api/v1/status/limits", route(&served, cluster::limits))
+        .route("/api/v1/status/ha_pairs", route(&served, ha_pairs::list))
         .route("/api/v1/status/active_queries", route(&served, active::list))
         .route("/api/v1/status/active_queries/{id}/cancel", post_route(&served, active::cancel))
         .route("/api/v1/status/top_queries", route(&served, active::top))

@@ -9,8 +9,8 @@ mod targets;
 
 pub use admin::Admin;
 pub use cluster::{
-    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, JobStatus, LimitedValue, MemberStatus,
-    OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits, ShardStatus,
+    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, HaPairStatus, JobStatus, LimitedValue,
+    MemberStatus, OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits, ShardStatus,
 };
 pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};

@@ -1,4 +1,4 @@
-//! Remote write 1.0 and 2.0: `POST /api/v1/write`, a snappy-compressed message that the content type names.
+//! Remote write 1.0 and 2.0: `POST` to one of [`REMOTE_WRITE_PATHS`], a snappy-compressed message that the content type names.
 //!
 //! Answers 204 when every sample is stored (or was already), 400 with counts and reasons when some can never be (the others are
 //! stored), 415 for other messages and encodings, 503 with `Retry-After` when the same request may succeed later. 429 is not
@@ -22,9 +22,12 @@ use axum::routing::post;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use storage::StorageError;
 
-use crate::intake::{Intake, Pushed, answer, decode_off_thread};
+use crate::intake::{Intake, Protocol, Pushed, answer, decode_off_thread};
 use crate::{read_body, request_memory};
 use decode::{DecodedWrite, Message, decode};
+
+/// The paths of remote write: Prometheus's, Mimir's and Thanos's.
+pub const REMOTE_WRITE_PATHS: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/api/v1/receive"];
 
 /// The largest body, compressed and decompressed alike.
 pub(crate) const BODY_BYTES_MAX: usize = 32 << 20;
@@ -32,18 +35,28 @@ pub(crate) const BODY_BYTES_MAX: usize = 32 << 20;
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
 const MEDIA_TYPE: &str = "application/x-protobuf";
+const VMAGENT_ENCODING_HEADER: &str = "x-victoriametrics-remote-write-version";
 const MESSAGE_V1: &str = "prometheus.WriteRequest";
 const MESSAGE_V2: &str = "io.prometheus.write.v2.Request";
 
-/// Returns the route of remote write.
+/// Returns the routes of remote write.
 pub(crate) fn routes(intake: Arc<Intake>) -> Router {
-    Router::new().route("/api/v1/write", post(write)).with_state(intake)
+    REMOTE_WRITE_PATHS
+        .iter()
+        .fold(Router::new(), |routes, path| routes.route(path, post(write)))
+        .with_state(intake)
 }
 
 async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response {
     let message = match negotiate(request.headers()) {
         Ok(message) => message,
-        Err(reason) => return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason),
+        Err(reason) => {
+            // vmagent tries its own encoding first, and then sends the same samples again.
+            if !request.headers().contains_key(VMAGENT_ENCODING_HEADER) {
+                intake.count_bad_request(Protocol::RemoteWrite1, &reason);
+            }
+            return answer(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason);
+        }
     };
     let pushed = receive(&intake, message, request).await;
     let pushed = pushed.unwrap_or_else(|error| intake.refuse(message.protocol(), &error));

@@ -5,8 +5,8 @@ use model::varint::{push_bytes, push_signed, push_unsigned};
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, TimestampMs};
 
 use crate::reader::{
-    RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_WIDE, WIDE_HISTOGRAM,
-    WIDE_START, metric_type_code,
+    RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_WIDE, WIDE_DELTA,
+    WIDE_HISTOGRAM, WIDE_START, metric_type_code,
 };
 
 /// The maximum size of the version, the counts and the lengths.
@@ -91,7 +91,20 @@ impl BatchBuilder {
     /// # Panics
     /// When there is no sample, and when the histogram is not [`FloatHistogram::is_storable`].
     pub fn widen_last(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
-        let form = if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
+        self.widen(0, start_ms, histogram);
+    }
+
+    /// Like [`BatchBuilder::widen_last`], for a sample that is the change since `start_ms`. Needs cluster level 4.
+    ///
+    /// # Panics
+    /// Like [`BatchBuilder::widen_last`].
+    pub fn widen_last_as_delta(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+        self.widen(WIDE_DELTA, start_ms, histogram);
+    }
+
+    fn widen(&mut self, flags: u8, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+        let form = flags
+            | if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
             | if histogram.is_some() { WIDE_HISTOGRAM } else { 0 };
         if form == 0 {
             return;

@@ -18,6 +18,7 @@ pub(crate) const VERSION_WIDE: u8 = 2;
 pub(crate) const VERSION_EXEMPLARS: u8 = 3;
 pub(crate) const WIDE_START: u8 = 1;
 pub(crate) const WIDE_HISTOGRAM: u8 = 2;
+pub(crate) const WIDE_DELTA: u8 = 4;
 pub(crate) const TIMES_EQUAL: u8 = 0;
 pub(crate) const TIMES_EACH: u8 = 1;
 pub(crate) const RUN_REF: u64 = 0;
@@ -76,6 +77,8 @@ pub struct WideSample {
     pub start_ms: TimestampMs,
     /// The value, or `None` when the sample's float is the value.
     pub histogram: Option<Arc<FloatHistogram>>,
+    /// Whether the value is the change since `start_ms`, to be added to the series' total.
+    pub is_delta: bool,
 }
 
 /// An exemplar with the labels of its series.
@@ -145,6 +148,12 @@ impl AppendBatch {
     /// Returns the histograms and start timestamps of samples, in the order of their positions; most batches have none.
     pub fn wide(&self) -> &[WideSample] {
         &self.wide
+    }
+
+    /// Returns the earliest time at which applying the batch can add a sample: a delta may add one after its start.
+    pub fn earliest_ms(&self) -> Option<TimestampMs> {
+        let starts = self.wide.iter().filter(|wide| wide.is_delta).map(|wide| wide.start_ms);
+        self.samples.iter().map(|sample| sample.time_ms).chain(starts).min()
     }
 
     /// Returns the exemplars in the order in which they were pushed.
@@ -248,7 +257,7 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
         let position = position.ok_or_else(|| column.malformed("a histogram is past the last sample"))?;
         next = position + 1;
         let form = column.byte()?;
-        if form == 0 || form > WIDE_START | WIDE_HISTOGRAM {
+        if form == 0 || form > WIDE_START | WIDE_HISTOGRAM | WIDE_DELTA {
             return Err(column.malformed("the form of a sample is unknown").into());
         }
         let mut start_ms = TimestampMs::ZERO;
@@ -261,7 +270,12 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
         } else {
             Some(Arc::new(FloatHistogram::read_from(&mut column)?))
         };
-        wide.push(WideSample { position: position as u32, start_ms, histogram });
+        wide.push(WideSample {
+            position: position as u32,
+            start_ms,
+            histogram,
+            is_delta: form & WIDE_DELTA != 0,
+        });
     }
     Ok(wide)
 }

@@ -33,7 +33,9 @@ impl BatchContent {
                 SeriesSlot::Declared(index) => builder.push_declared(index, sample.time_ms, sample.value),
             }
             if let Some(wide) = wide.next_if(|wide| wide.position as usize == position) {
-                builder.widen_last(wide.start_ms, wide.histogram.as_deref());
+                let widen =
+                    if wide.is_delta { BatchBuilder::widen_last_as_delta } else { BatchBuilder::widen_last };
+                widen(&mut builder, wide.start_ms, wide.histogram.as_deref());
             }
         }
         self.exemplars.iter().for_each(|of| builder.push_exemplar(&of.series, &of.exemplar));
@@ -71,15 +73,17 @@ fn histogram() -> impl Strategy<Value = FloatHistogram> {
 /// Extras of samples at some positions.
 fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
     let start = prop_oneof![Just(0), any::<i64>()];
-    let one = prop::option::weighted(0.3, (start, prop::option::of(histogram())));
+    let one = prop::option::weighted(0.3, (start, prop::option::of(histogram()), any::<bool>()));
     prop::collection::vec(one, samples).prop_map(|all| {
         let some = (0..).zip(all).filter_map(|(position, one)| Some((position, one?)));
-        let wide = some.map(|(position, (start_ms, histogram))| WideSample {
+        let wide = some.map(|(position, (start_ms, histogram, is_delta))| WideSample {
+            is_delta,
             position,
             start_ms: TimestampMs(start_ms),
             histogram: histogram.map(Arc::new),
         });
-        wide.filter(|wide| wide.start_ms != TimestampMs(0) || wide.histogram.is_some()).collect()
+        wide.filter(|wide| wide.start_ms != TimestampMs(0) || wide.histogram.is_some() || wide.is_delta)
+            .collect()
     })
 }
 
@@ -261,13 +265,21 @@ fn golden_bytes() {
         ..FloatHistogram::default()
     };
     later.wide = vec![
-        WideSample { position: 0, start_ms: TimestampMs(500), histogram: None },
-        WideSample { position: 2, start_ms: TimestampMs(600), histogram: Some(Arc::new(histogram)) },
+        WideSample { position: 0, start_ms: TimestampMs(500), histogram: None, is_delta: false },
+        WideSample {
+            position: 2,
+            start_ms: TimestampMs(600),
+            histogram: Some(Arc::new(histogram)),
+            is_delta: false,
+        },
     ];
     assert_eq!(
         hex(&later.encode()),
         "0201010302042315085f5f6e616d655f5f027570036a6f62046e6f646502757002016800030400d804020001e8070103c801000400000000000000000101020000000000000000f83f09000e0901d00f001e000000000000f03f00000000000000800000000000000440"
     );
+    let cumulative = hex(&later.encode());
+    later.wide[0].is_delta = true;
+    assert_eq!(hex(&later.encode()), cumulative.replace("0001e807", "0005e807"));
     let exemplar = |labels: &[(&str, &str)], time_ms| BatchExemplar {
         series: LabelSet::from_pairs([("__name__", "up")]),
         exemplar: Exemplar { labels: LabelSet::from_pairs(labels.iter().copied()), value: 1.5, time_ms },

@@ -40,6 +40,8 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Shards => admin.show(out, tables::shards).await,
             AdminCommand::Leaders => admin.show(out, tables::leaders).await,
             AdminCommand::Lag => admin.show(out, tables::lag).await,
+            AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
+                .print(out, flags.place.output),
             AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,
             AdminCommand::Drain(flags) => admin.drain(flags, out).await,
             AdminCommand::Replace(flags) => admin.replace(flags, out).await,

@@ -1,7 +1,7 @@
 //! Reloads the configuration file: on SIGHUP, on `POST /-/reload`, and automatically when it changes.
 //!
 //! An invalid file changes nothing: the current configuration stays, and two metrics report the failure. A reload applies the
-//! scraper's jobs, the ingester's series limits, the receivers of samples and spans, the ruler's rules and Alertmanagers, the
+//! scraper's jobs, the ingester's series limits and HA labels, the receivers of samples and spans, the ruler's rules and Alertmanagers, the
 //! querier's remote sources, query log and cost limits, and the log level. Everything else is read only at the start. The
 //! Alertmanager of this process has a file of its own, which is reloaded at the same times.
 
@@ -91,6 +91,7 @@ pub(crate) struct ConfigReloader {
     remote_write: Vec<RemoteWrite>,
     alerting: AlertingConfig,
     limits: Option<SeriesLimits>,
+    ha_pairs: Option<norn::HaPairLabels>,
     /// As it was at the start.
     other_clusters: norn::GlobalConfig,
     log_level: Option<config::LogLevel>,
@@ -135,6 +136,7 @@ pub(crate) fn prepare(
         file: settings.scrape_file.clone(),
         node_file: settings.node_file.clone(),
         limits: settings.config.norn.limits.clone(),
+        ha_pairs: settings.config.norn.ha_pairs.clone(),
         other_clusters: settings.config.norn.global.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
         alertmanager,
@@ -258,6 +260,7 @@ impl ConfigReloader {
         if let Some(file) = &self.node_file {
             let of_node = settings::read(file).map_err(|fault| fault.to_string())?.norn;
             config.norn.limits = config.norn.limits.or(of_node.limits);
+            config.norn.ha_pairs = config.norn.ha_pairs.or(of_node.ha_pairs);
             config.norn.rules = config.norn.rules.or(of_node.rules);
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
@@ -275,6 +278,7 @@ impl ConfigReloader {
             && config.remote_write == self.remote_write
             && config.alerting == self.alerting
             && config.norn.limits == self.limits
+            && config.norn.ha_pairs == self.ha_pairs
             && config.log_level == self.log_level
             && config.remote_read == self.remote_read
             && config.tracing == self.tracing
@@ -292,6 +296,7 @@ impl ConfigReloader {
         }
         if let Some(ingester) = &self.roles.ingester {
             ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
+            ingester.set_ha_pair_labels(config.norn.ha_pairs.clone().unwrap_or_default());
         }
         if let Some(log) = &self.roles.query_log {
             log.write_to(config.global.query_log.clone());
@@ -323,6 +328,7 @@ impl ConfigReloader {
         self.remote_write = config.remote_write;
         self.alerting = config.alerting;
         self.limits = config.norn.limits;
+        self.ha_pairs = config.norn.ha_pairs;
         self.remote_read = config.remote_read;
         self.tracing = config.tracing;
         self.fault = None;

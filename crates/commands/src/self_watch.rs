@@ -13,9 +13,10 @@ use session::ClusterSession;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The counters of samples that are not stored or not forwarded, each with the labels of those of its series that are no loss.
-const LOST_SAMPLES: [(&str, &[&str]); 4] = [
+const LOST_SAMPLES: [(&str, &[&str]); 5] = [
     ("norn_ingester_samples_total", &["result=\"accepted\"", "result=\"duplicate\""]),
     ("norn_push_samples_refused_total", &["reason=\"ha_standby\""]),
+    ("norn_querier_pushes_refused_total", &[]),
     ("norn_scraper_samples_dropped_total", &[]),
     ("prometheus_remote_storage_samples_failed_total", &[]),
 ];

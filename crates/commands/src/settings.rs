@@ -273,9 +273,10 @@ fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
     let mut config = read(&flags.config_file)?;
     if let Some(file) = &flags.prometheus_file {
         let norn = std::mem::replace(&mut config, read(file)?).norn;
-        let NornConfig { limits, rules, .. } = std::mem::replace(&mut config.norn, norn);
+        let NornConfig { limits, ha_pairs, rules, .. } = std::mem::replace(&mut config.norn, norn);
         config.norn.rules = rules.or(config.norn.rules);
         config.norn.limits = limits.or(config.norn.limits);
+        config.norn.ha_pairs = ha_pairs.or(config.norn.ha_pairs);
     }
     launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;
     Ok(config)

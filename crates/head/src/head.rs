@@ -156,6 +156,11 @@ impl Head {
         state.shed_if_full();
     }
 
+    /// Returns whether it holds a series.
+    pub fn has_series(&self, labels: &LabelSet) -> bool {
+        self.state.read().find(labels.stable_hash(), labels).is_some()
+    }
+
     /// Returns the exemplar counts since this head was created.
     pub fn exemplar_stats(&self) -> ExemplarStats {
         self.state.read().exemplars.stats()

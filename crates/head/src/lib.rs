@@ -14,7 +14,7 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state` (the rules), `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
+//! Read in this order: `state` (the rules) with `deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
 //! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `freeze`, `snapshot`.
 
 mod bases;
@@ -22,6 +22,7 @@ mod blocks;
 mod cardinality;
 mod chunk_log;
 mod chunk_table;
+mod deltas;
 mod error;
 mod exemplars;
 mod freeze;

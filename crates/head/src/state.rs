@@ -66,7 +66,7 @@ pub(crate) struct HeadState {
 }
 
 /// The outcome of one sample.
-enum SampleVerdict {
+pub(crate) enum SampleVerdict {
     Accepted,
     Duplicate,
     Conflicting(ExistingSample),
@@ -280,6 +280,10 @@ impl HeadState {
         };
         let verdict = match wide {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
+            Some(wide) if wide.is_delta => {
+                let interval = TimeRange::new(wide.start_ms, sample.time_ms);
+                self.add_delta(stamp_ms, series, interval, AnySample::of(sample, wide).value)
+            }
             Some(wide) => self.append(stamp_ms, series, sample.time_ms, AnySample::of(sample, wide)),
         };
         match verdict {
@@ -289,6 +293,22 @@ impl HeadState {
             Some(SampleVerdict::Conflicting(existing)) => outcome.conflict(position, existing),
             Some(SampleVerdict::Refused(kind)) => outcome.refuse(position, kind),
         }
+    }
+
+    /// Appends a sample of any kind without a start timestamp. Returns `None` for an unknown ref.
+    pub(crate) fn append_value(
+        &mut self,
+        stamp_ms: TimestampMs,
+        series: SeriesRef,
+        time_ms: TimestampMs,
+        value: SampleValue,
+    ) -> Option<SampleVerdict> {
+        self.append(stamp_ms, series, time_ms, AnySample { start_ms: TimestampMs::ZERO, value })
+    }
+
+    /// Returns whether a time is further ahead of the leader's clock than allowed.
+    pub(crate) fn is_too_new(&self, stamp_ms: TimestampMs, time_ms: TimestampMs) -> bool {
+        time_ms > stamp_ms.saturating_add(self.config.future_ms_max)
     }
 
     /// Appends a sample by the rules of Prometheus (`tsdb/head_append.go`, `appendable`), with two differences: any

@@ -44,15 +44,17 @@ where
     parse(&Value::deserialize(from)?)
 }
 
-/// Reads a number that may be `null`.
-pub(crate) fn optional_number<'de, T: FromStr, D: Deserializer<'de>>(from: D) -> Result<Option<T>, D::Error>
-where
-    T::Err: Display,
-{
+/// Reads a float. JavaScript writes `null` for NaN and for both infinities, so that is read as NaN.
+pub(crate) fn float<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
     match Value::deserialize(from)? {
-        Value::Null => Ok(None),
-        value => parse(&value).map(Some),
+        Value::Null => Ok(f64::NAN),
+        value => parse(&value),
     }
+}
+
+/// Reads a float that may be left out.
+pub(crate) fn optional_float<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
+    float(from).map(Some)
 }
 
 /// Reads a list of numbers.

@@ -65,11 +65,6 @@ impl ScopeLabels {
         Ok(origin)
     }
 
-    /// Returns the label `job`; empty if the resource names no service.
-    pub(crate) fn job(&self) -> &str {
-        self.identity.get("job").map_or("", String::as_str)
-    }
-
     /// Reads the name, version, schema URL and attributes of a scope, if they are promoted.
     ///
     /// # Errors

@@ -6,7 +6,7 @@
 //! 3. [`TraceRequest`] goes in the other direction: spans of this process for a collector.
 //!
 //! Names, labels and refusals match Prometheus's receiver, so that the same sender makes the same series at
-//! both. Not here: sockets, compression, and conversion from delta to cumulative temporality.
+//! both. Not here: sockets, compression, and adding up deltas, which shards do.
 //!
 //! Source: the OTLP specification 1.x; Prometheus `storage/remote/otlptranslator` and its library `otlptranslator`.
 

@@ -3,6 +3,7 @@
 //! A point without a value ends its series. Histograms and summaries are several series each, as classic ones
 //! are, unless histograms are configured to be native.
 
+use model::histogram::EXPONENTIAL_SCHEMA_MAX;
 use model::{Exemplar, LabelSet, TimestampMs};
 use storage::SeriesWrite;
 
@@ -20,6 +21,36 @@ const NO_VALUE: u32 = 1;
 /// Maximum total characters in the labels of an exemplar; beyond it, only the trace is named.
 const EXEMPLAR_CHARS_MAX: usize = 128;
 
+/// The interval of a delta that names no start: the SDKs' default interval of exports.
+const DELTA_INTERVAL_MS: i64 = 60_000;
+
+/// What the value of a point means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PointTemporality {
+    /// A total, or a gauge's value.
+    Cumulative,
+    /// The change since the point's start.
+    Delta,
+    /// A change that is never negative.
+    MonotonicDelta,
+}
+
+impl PointTemporality {
+    /// Refuses a delta that would spoil the total of its series.
+    fn check(self, family: &str, value: f64) -> Result<(), String> {
+        let is_valid = match self {
+            Self::Cumulative => true,
+            Self::Delta => value.is_finite(),
+            Self::MonotonicDelta => value.is_finite() && value >= 0.0,
+        };
+        if is_valid {
+            Ok(())
+        } else {
+            Err(format!("metric {family:?} has the delta {value}, which cannot be added up"))
+        }
+    }
+}
+
 /// Timestamps of a data point.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PointTimes {
@@ -33,6 +64,18 @@ impl PointTimes {
     fn new(time_ns: u64, start_ns: u64, flags: u32) -> Self {
         let ms = |ns: u64| TimestampMs((ns / 1_000_000) as i64);
         Self { time_ms: ms(time_ns), start_ms: ms(start_ns), is_end: flags & NO_VALUE != 0 }
+    }
+
+    /// Checks the value of a point, and gives a delta a start if it has none before its end.
+    fn checked(mut self, temporality: PointTemporality, family: &str, value: f64) -> Result<Self, String> {
+        if !self.is_end {
+            temporality.check(family, value)?;
+        }
+        let has_start = self.start_ms != TimestampMs::ZERO && self.start_ms < self.time_ms;
+        if temporality != PointTemporality::Cumulative && !has_start {
+            self.start_ms = self.time_ms - DELTA_INTERVAL_MS;
+        }
+        Ok(self)
     }
 }
 
@@ -89,10 +132,14 @@ impl DataPoint for NumberDataPoint {
         let value = match self.value {
             Some(number_data_point::Value::AsDouble(value)) => value,
             Some(number_data_point::Value::AsInt(value)) => value as f64,
-            None => 0.0,
+            None if self.when().is_end => model::stale_nan(),
+            None => {
+                return Err(format!("a point of metric {family:?} has no value, or one that is no number"));
+            }
         };
+        let when = self.when().checked(out.temporality, family, value)?;
         let series = out.series(labels, family, None);
-        add_float(series, self.when(), value);
+        add_float(series, when, value);
         series.exemplars.extend(self.exemplars.iter().map(exemplar));
         Ok(())
     }
@@ -107,7 +154,7 @@ impl DataPoint for HistogramDataPoint {
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
     ) -> Result<(), String> {
-        let when = self.when();
+        let when = self.when().checked(out.temporality, family, self.sum.unwrap_or_default())?;
         if out.rules.converts_histograms {
             let histogram = if when.is_end { histograms::stale() } else { histograms::explicit(self)? };
             let series = out.histogram(labels, family, when.time_ms, when.start_ms, histogram);
@@ -156,8 +203,12 @@ impl DataPoint for ExponentialHistogramDataPoint {
         labels: &PointLabels<'_>,
         out: &mut SeriesCollector<'_>,
     ) -> Result<(), String> {
-        let when = self.when();
-        let histogram = if when.is_end { histograms::stale() } else { histograms::exponential(self)? };
+        let when = self.when().checked(out.temporality, family, self.sum.unwrap_or_default())?;
+        let mut histogram = if when.is_end { histograms::stale() } else { histograms::exponential(self)? };
+        if out.temporality != PointTemporality::Cumulative && !when.is_end && histogram.buckets_len() == 0 {
+            // SDKs give such a point the scale 0, which the total would keep.
+            histogram.schema = EXPONENTIAL_SCHEMA_MAX;
+        }
         let series = out.histogram(labels, family, when.time_ms, when.start_ms, histogram);
         series.exemplars.extend(self.exemplars.iter().map(exemplar));
         Ok(())

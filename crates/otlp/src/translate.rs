@@ -12,7 +12,7 @@ use storage::{GrowingReservation, RequestMemory, RequestMemoryError, SeriesWrite
 
 use crate::labels::{PointLabels, ScopeLabels};
 use crate::names::{NameKind, metric_name, unit_name};
-use crate::points::DataPoint;
+use crate::points::{DataPoint, PointTemporality};
 use crate::wire::metric::Data;
 use crate::wire::{AggregationTemporality, ExportMetricsServiceRequest, KeyValue, Metric, ResourceMetrics};
 
@@ -42,14 +42,10 @@ const POINT_BYTES: usize = 32;
 pub struct TranslatedRequest {
     /// The data that can be stored.
     pub request: WriteRequest,
-    /// How many points are left out, besides deltas.
+    /// How many points are left out.
     pub rejected: u64,
     /// Why the first of them was left out.
     pub reason: Option<String>,
-    /// How many points are left out for their delta temporality.
-    pub deltas: u64,
-    /// A message that names the first metric with deltas.
-    pub delta_reason: Option<String>,
 }
 
 /// Translates a request.
@@ -92,7 +88,10 @@ struct KnownTimes {
 /// Collects the samples of each series.
 pub(crate) struct SeriesCollector<'a> {
     pub(crate) rules: &'a OtlpConfig,
-    places: HashMap<LabelSet, usize>,
+    /// That of the current metric.
+    pub(crate) temporality: PointTemporality,
+    /// By labels, and whether the series has deltas.
+    places: HashMap<(LabelSet, bool), usize>,
     label_bytes: usize,
     built_bytes: u64,
     /// This request's limit, which grows with its size by [`BUILT_BYTES_PER_BYTE`].
@@ -113,6 +112,7 @@ impl<'a> SeriesCollector<'a> {
         let in_proportion = LABEL_BYTES_MAX as u64 + request_bytes as u64 * BUILT_BYTES_PER_BYTE;
         Self {
             rules,
+            temporality: PointTemporality::Cumulative,
             places: HashMap::new(),
             label_bytes: 0,
             built_bytes: 0,
@@ -165,9 +165,10 @@ impl<'a> SeriesCollector<'a> {
         self.built_bytes += labels.cost_bytes() + name.len() as u64;
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
-        *self.places.entry(labels.label_set(name, more)).or_insert_with_key(|labels| {
+        let is_delta = self.temporality != PointTemporality::Cumulative;
+        *self.places.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
             *label_bytes += labels.as_bytes().len();
-            series.push(SeriesWrite::new(labels.clone()));
+            series.push(SeriesWrite { is_delta, ..SeriesWrite::new(labels.clone()) });
             series.len() - 1
         })
     }
@@ -210,19 +211,6 @@ impl<'a> SeriesCollector<'a> {
         self.translation.reason.get_or_insert(reason);
     }
 
-    fn reject_deltas(&mut self, metric: &Metric, origin: &ScopeLabels) {
-        self.translation.deltas += points(metric) as u64;
-        self.translation.delta_reason.get_or_insert_with(|| {
-            format!(
-                "invalid temporality and type combination for metric {:?} of job {:?}: deltas are not stored; \
-                 set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative, or use a collector's \
-                 deltatocumulative processor",
-                metric.name,
-                origin.job()
-            )
-        });
-    }
-
     fn resource(&mut self, metrics: &ResourceMetrics) {
         let attributes = metrics.resource.as_ref().map_or(&[][..], |resource| &resource.attributes);
         let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
@@ -242,24 +230,27 @@ impl<'a> SeriesCollector<'a> {
                 }
             }
         }
+        self.temporality = PointTemporality::Cumulative;
         if let Err(reason) = self.target_info(attributes, &origin) {
-            self.reject(0, reason);
+            self.reject(1, reason);
         }
     }
 
     /// Adds the points of a metric. The error is a reason to leave all of them out.
     fn metric(&mut self, metric: &Metric, origin: &ScopeLabels) -> Result<(), String> {
-        let data = metric.data.as_ref().ok_or("unsupported metric type")?;
-        match temporality(data) {
-            AggregationTemporality::Cumulative => {}
-            AggregationTemporality::Delta => {
-                self.reject_deltas(metric, origin);
-                return Ok(());
+        let unreadable =
+            || format!("unsupported metric type, or malformed points, in metric {:?}", metric.name);
+        let data = metric.data.as_ref().ok_or_else(unreadable)?;
+        self.temporality = match (temporality(data), data) {
+            (AggregationTemporality::Cumulative, _) => PointTemporality::Cumulative,
+            (AggregationTemporality::Delta, Data::Sum(sum)) if sum.is_monotonic => {
+                PointTemporality::MonotonicDelta
             }
-            AggregationTemporality::Unspecified => {
+            (AggregationTemporality::Delta, _) => PointTemporality::Delta,
+            (AggregationTemporality::Unspecified, _) => {
                 return Err(format!("invalid temporality and type combination for metric {:?}", metric.name));
             }
-        }
+        };
         let (kind, metric_type) = match data {
             Data::Sum(sum) if sum.is_monotonic => (NameKind::Counter, MetricType::Counter),
             Data::Sum(_) => (NameKind::Other, MetricType::Gauge),
@@ -320,10 +311,10 @@ impl<'a> SeriesCollector<'a> {
     }
 }
 
-/// Counts the points of a metric.
+/// Counts the points of a metric; one that was not understood counts as one point.
 fn points(metric: &Metric) -> usize {
     match &metric.data {
-        None => 0,
+        None => 1,
         Some(Data::Gauge(gauge)) => gauge.data_points.len(),
         Some(Data::Sum(sum)) => sum.data_points.len(),
         Some(Data::Histogram(histogram)) => histogram.data_points.len(),

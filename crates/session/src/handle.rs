@@ -124,6 +124,8 @@ pub struct WideValue {
     pub start_ms: TimestampMs,
     /// Value of a histogram sample; it must be [`FloatHistogram::is_storable`].
     pub histogram: Option<Arc<FloatHistogram>>,
+    /// Whether the value is the change since `start_ms`.
+    pub is_delta: bool,
 }
 
 impl HandleSample {

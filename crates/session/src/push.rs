@@ -58,10 +58,15 @@ impl PushedSeriesPlaces {
             fingerprints.iter().map(|series| remembered.find(*series)).collect();
         drop(remembered);
         for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
-            let SeriesWrite { labels, samples: floats, histograms, starts, exemplars: own } = series;
+            let SeriesWrite { labels, samples: floats, histograms, starts, is_delta, exemplars: own } =
+                series;
             match KnownPlace::handle(known, labels, recoveries) {
                 Ok(handle) => {
+                    let before = samples.len();
                     push_samples(&mut samples, &handle, floats, histograms, &starts);
+                    if is_delta {
+                        mark_deltas(&mut samples[before..]);
+                    }
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
                     exemplars.extend(own.into_iter().map(exemplar));
                     pushed.push(PushedSeries { fingerprint, handle, known: known.map(KnownPlace::place) });
@@ -98,11 +103,17 @@ fn push_samples(
     let float = |(time_ms, value)| HandleSample::float(handle.clone(), time_ms, value);
     samples.extend(floats.into_iter().map(float));
     let histogram = |(time_ms, histogram)| HandleSample {
-        wide: Some(Box::new(WideValue { start_ms: TimestampMs::ZERO, histogram: Some(histogram) })),
+        wide: Some(Box::new(WideValue { histogram: Some(histogram), ..WideValue::default() })),
         ..HandleSample::float(handle.clone(), time_ms, 0.0)
     };
     samples.extend(histograms.into_iter().map(histogram));
     set_starts(&mut samples[before..], starts);
+}
+
+fn mark_deltas(samples: &mut [HandleSample]) {
+    for sample in samples {
+        sample.wide.get_or_insert_default().is_delta = true;
+    }
 }
 
 /// Sets the start timestamps of one series' samples, matched by time.
@@ -120,7 +131,6 @@ fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)
 #[cfg(test)]
 mod tests {
     use model::{LabelSet, SeriesRef, ShardId};
-    use storage::SeriesLabels;
 
     use super::*;
 
@@ -129,11 +139,8 @@ mod tests {
         let places = PushedSeriesPlaces::default();
         let push = |recoveries| {
             let series = SeriesWrite {
-                labels: SeriesLabels::Set(LabelSet::from_pairs([("__name__", "up")])),
                 samples: vec![(TimestampMs(1), 1.0)],
-                histograms: Vec::new(),
-                starts: Vec::new(),
-                exemplars: Vec::new(),
+                ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "up")]))
             };
             let request = WriteRequest { series: vec![series], metadata: Vec::new() };
             places.resolve(request, recoveries, &mut AppendOutcome::default()).1

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use batch::{BatchBuilder, BatchOutcome};
 use futures::future::{BoxFuture, join_all};
-use model::{ErrorKind, MetricMetadata, ShardId};
+use model::{ErrorKind, MetricMetadata, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -175,11 +175,12 @@ impl ShardWriter {
         let recoveries = self.recoveries();
         samples.iter().for_each(|sample| sample.series.forget_lost_place(recoveries));
         self.declare_moved(shard, newest, recoveries, &samples, deadline).await?;
+        let begun_ms = self.session.state().shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
         let mut total = AppendOutcome::default();
         // The second round sends labels for references that the shard had dropped; a third round would mean a bug in
         // the shard.
         for _round in 0..3 {
-            let (bytes, declared) = encode(shard, &samples, &exemplars, &metadata);
+            let (bytes, declared) = encode(shard, begun_ms, &samples, &exemplars, &metadata);
             let (outcome, refusals) = match self.send(shard, newest, recoveries, bytes, deadline).await? {
                 BatchAnswer::Taken(outcome, refusals) => (outcome, refusals),
                 BatchAnswer::Misplaced(known) => {
@@ -441,6 +442,7 @@ fn buffers_full(shard: ShardId) -> StorageError {
 /// Encodes a batch; also returns the handles whose labels it declares, in order.
 fn encode(
     shard: ShardId,
+    begun_ms: TimestampMs,
     samples: &[&HandleSample],
     exemplars: &[&HandleExemplar],
     metadata: &[&MetricMetadata],
@@ -462,7 +464,14 @@ fn encode(
                 builder.push_declared(index, sample.time_ms, sample.value);
             }
         }
-        if let Some(wide) = &sample.wide {
+        let Some(wide) = &sample.wide else { continue };
+        if wide.is_delta {
+            // The shard may add a sample just after the start, and must hold none from before its split.
+            builder.widen_last_as_delta(
+                wide.start_ms.max(begun_ms.saturating_sub(1)),
+                wide.histogram.as_deref(),
+            );
+        } else {
             builder.widen_last(wide.start_ms, wide.histogram.as_deref());
         }
     }

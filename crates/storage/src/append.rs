@@ -19,6 +19,8 @@ pub struct SeriesWrite {
     /// When the counters of samples started: `(ms of the sample, ms of its start)` in time order, floats and histograms
     /// alike. Samples without an entry have no start.
     pub starts: Vec<(TimestampMs, TimestampMs)>,
+    /// Whether each sample is the change since its start, which the shard adds to the series' total. Needs cluster level 4.
+    pub is_delta: bool,
     /// The exemplars, in time order. The outcome does not count them: they are a debugging aid, and no sample depends
     /// on them.
     pub exemplars: Vec<Exemplar>,
@@ -32,6 +34,7 @@ impl SeriesWrite {
             samples: Vec::new(),
             histograms: Vec::new(),
             starts: Vec::new(),
+            is_delta: false,
             exemplars: Vec::new(),
         }
     }
@@ -99,6 +102,18 @@ impl AppendOutcome {
     /// Returns how many samples were refused permanently: sending them again cannot help.
     pub fn refused(&self) -> u64 {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
+    }
+
+    /// Returns the reasons for which samples were refused, as metrics and logs name them, each with its count.
+    pub fn refusals(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        let counts = [
+            ("out_of_order", self.out_of_order),
+            ("too_old", self.too_old),
+            ("too_new", self.too_new),
+            ("conflicting", self.conflicting),
+            ("over_limit", self.over_limit),
+        ];
+        counts.into_iter().filter(|(_, samples)| *samples > 0)
     }
 
     /// Returns why a limit on series refused samples, the first reason of several; `None` if no limit did.

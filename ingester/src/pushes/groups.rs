@@ -119,8 +119,8 @@ fn may_share_series(one: &GroupLabels, other: &GroupLabels) -> bool {
 /// Returns a sample for each series of a group that no known group has. The shard creates the series and refuses the sample.
 /// One that it stored would show a push that may yet be refused, or as a staleness marker end a series that exists.
 fn reservations(group: PushedGroup, known: &[Arc<PushedGroup>], at_ms: TimestampMs) -> WriteRequest {
-    let (_, pushed) = sample(&[Arc::new(group)], at_ms);
-    let (_, stored) = sample(known, at_ms);
+    let (_, pushed, _) = sample(&[Arc::new(group)], at_ms);
+    let (_, stored, _) = sample(known, at_ms);
     let time_ms = at_ms.saturating_add(RESERVE_AHEAD_MS);
     let new = pushed.difference(&stored).map(|labels| series(labels.clone(), time_ms, 0.0));
     WriteRequest { series: new.collect(), metadata: Vec::new() }

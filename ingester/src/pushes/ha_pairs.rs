@@ -1,78 +1,93 @@
-//! Which replica of an HA pair is accepted. The control state records it, and is consulted only when that may change.
+//! Which samples of an HA pair are accepted. The control state records it, and is changed only when a request needs that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::HaPair;
-use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica};
+use api::{HaSender, HaVerdict};
+use arc_swap::ArcSwap;
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica, HaReport};
+use config::norn::HaPairLabels;
 use consensus::RaftGroup;
-use model::{ErrorKind, TimestampMs};
+use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, SessionError};
-use storage::StorageError;
-use tracing::warn;
+use storage::{SeriesLabels, StorageError};
 
 use super::now_ms;
 use super::standbys::Standbys;
+use crate::shard::HostedShards;
+
+/// Older samples of a standby are not checked: their series may have left the heads.
+const CHECKED_AGE_MS_MAX: i64 = 300_000;
 
 /// Implements the interface by which the push intake elects replicas.
 pub(super) struct HaPairsPort {
     control: RaftGroup,
     session: Arc<ClusterSession>,
-    /// Held during an election request, since a sender has many requests in flight.
+    shards: Arc<HostedShards>,
+    pub(super) labels: ArcSwap<HaPairLabels>,
+    /// Held during a proposal, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
-    /// The latest election results, which the local control state may not have yet. Those of silent pairs are dropped.
+    /// The latest answers, which the local control state may not have yet.
     answers: Mutex<BTreeMap<String, ElectedReplica>>,
+    /// What elected replicas stored while the control group did not answer, by pair.
+    unrecorded: Mutex<BTreeMap<String, HaReport>>,
     standbys: Mutex<Standbys>,
 }
 
 impl HaPairsPort {
-    pub(super) fn new(control: RaftGroup, session: Arc<ClusterSession>) -> Self {
+    pub(super) fn new(
+        control: RaftGroup,
+        session: Arc<ClusterSession>,
+        shards: Arc<HostedShards>,
+        labels: HaPairLabels,
+    ) -> Self {
         Self {
             control,
             session,
+            shards,
+            labels: ArcSwap::from_pointee(labels),
             asking: tokio::sync::Mutex::default(),
             answers: Mutex::default(),
+            unrecorded: Mutex::default(),
             standbys: Mutex::default(),
         }
     }
 
-    /// Returns the elected replica of a pair, if known.
+    /// Returns the state of a pair, if known.
     fn known(&self, pair: &str) -> Option<ElectedReplica> {
         let agreed = self.session.state().ha_pairs.get(pair).cloned();
         let answered = self.answers.lock().get(pair).cloned();
-        [agreed, answered].into_iter().flatten().max_by_key(|elected| elected.heard_ms)
+        [answered, agreed].into_iter().flatten().max_by_key(recency)
     }
 
-    /// Returns the elected replica, if samples from `replica` would change nothing now.
-    fn standing(&self, pair: &str, replica: &str, now_ms: TimestampMs) -> Option<String> {
-        self.known(pair).filter(|elected| elected.stands(replica, now_ms)).map(|elected| elected.replica)
+    /// Returns the state of a pair, if a report would not change it.
+    fn standing(&self, pair: &str, report: &HaReport, level: ClusterLevel) -> Option<ElectedReplica> {
+        self.known(pair).filter(|known| {
+            if level >= ClusterLevel::HA_PAIR_SPANS {
+                known.after(report).is_none()
+            } else {
+                known.stands(&report.replica, report.at_ms)
+            }
+        })
     }
 
-    /// Returns the elected replica, after an election if one is due.
-    async fn elect(&self, pair: &str, replica: &str, at_ms: TimestampMs) -> Result<String, StorageError> {
-        if let Some(elected) = self.standing(pair, replica, at_ms) {
+    /// Returns the state of a pair with a report, which is proposed if it changes anything.
+    async fn elect(
+        &self,
+        pair: &str,
+        report: &HaReport,
+        level: ClusterLevel,
+    ) -> Result<ElectedReplica, StorageError> {
+        if let Some(elected) = self.standing(pair, report, level) {
             return Ok(elected);
         }
         // A refused command would still be an entry in the log, for each request of each surplus pair.
-        let room = self.session.state().check_room_for_pair(pair, at_ms);
+        let room = self.session.state().check_room_for_pair(pair, report.at_ms);
         room.map_err(|fault| StorageError::new(ErrorKind::Invalid, fault.to_string()))?;
         let _turn = self.asking.lock().await;
-        if let Some(elected) = self.standing(pair, replica, at_ms) {
-            return Ok(elected);
-        }
-        let command =
-            ControlCommand::HearReplica { pair: pair.to_owned(), replica: replica.to_owned(), at_ms };
-        match self.session.propose(&command).await {
-            Ok(ControlResponse::Elected { replica: elected }) => {
-                if elected == replica {
-                    let heard = ElectedReplica { replica: elected.clone(), heard_ms: at_ms };
-                    let mut answers = self.answers.lock();
-                    answers.retain(|_, answer| !answer.is_silent(at_ms));
-                    answers.insert(pair.to_owned(), heard);
-                }
-                Ok(elected)
-            }
+        match self.record(pair, report, level).await {
+            Ok(ControlResponse::HaPair(elected)) => Ok(elected),
             Ok(other) => {
                 let message = format!("a replica of an HA pair was answered with {other:?}");
                 Err(StorageError::new(ErrorKind::Internal, message))
@@ -82,33 +97,136 @@ impl HaPairsPort {
                 Err(StorageError::new(ErrorKind::Invalid, fault.to_string()))
             }
             // While no election is possible, the elected replica is still accepted.
-            Err(error) => match self.known(pair).filter(|elected| elected.replica == replica) {
-                Some(elected) => Ok(elected.replica),
+            Err(error) => match self.known(pair).filter(|known| known.replica == report.replica) {
+                Some(known) => {
+                    self.note_unrecorded(pair, report);
+                    Ok(known.after(report).unwrap_or(known))
+                }
                 None => Err(error.into()),
             },
         }
     }
+
+    /// Proposes what was stored without the control group, so that no standby claims that time, and then the report.
+    async fn record(
+        &self,
+        pair: &str,
+        report: &HaReport,
+        level: ClusterLevel,
+    ) -> Result<ControlResponse, SessionError> {
+        let unrecorded = self.unrecorded.lock().get(pair).cloned();
+        if let Some(earlier) = unrecorded {
+            self.propose(pair, &earlier, level).await?;
+            self.unrecorded.lock().remove(pair);
+        }
+        match self.standing(pair, report, level) {
+            Some(elected) => Ok(ControlResponse::HaPair(elected)),
+            None => self.propose(pair, report, level).await,
+        }
+    }
+
+    /// Proposes a report, and remembers the answer. It is a [`ControlResponse::HaPair`] at every level.
+    async fn propose(
+        &self,
+        name: &str,
+        report: &HaReport,
+        level: ClusterLevel,
+    ) -> Result<ControlResponse, SessionError> {
+        let pair = name.to_owned();
+        let command = if level >= ClusterLevel::HA_PAIR_SPANS {
+            ControlCommand::HearSamples { pair, report: report.clone() }
+        } else {
+            ControlCommand::HearReplica { pair, replica: report.replica.clone(), at_ms: report.at_ms }
+        };
+        let elected = match self.session.propose(&command).await? {
+            ControlResponse::HaPair(elected) => elected,
+            ControlResponse::Elected { replica } if replica == report.replica => {
+                ElectedReplica::new(&replica, report.at_ms)
+            }
+            // This answer does not say when the other replica was heard, so it is not remembered.
+            ControlResponse::Elected { replica } => {
+                return Ok(ControlResponse::HaPair(ElectedReplica::new(&replica, report.at_ms)));
+            }
+            other => return Ok(other),
+        };
+        let state = self.session.state();
+        let mut answers = self.answers.lock();
+        answers.retain(|pair, answer| match state.ha_pairs.get(pair) {
+            Some(agreed) => recency(agreed) < recency(answer),
+            None => !answer.is_silent(report.at_ms),
+        });
+        answers.insert(name.to_owned(), elected.clone());
+        Ok(ControlResponse::HaPair(elected))
+    }
+
+    fn note_unrecorded(&self, pair: &str, report: &HaReport) {
+        let mut unrecorded = self.unrecorded.lock();
+        let state = self.session.state();
+        unrecorded.retain(|pair, _| state.ha_pairs.contains_key(pair));
+        let mut all = report.clone();
+        if let Some(earlier) = unrecorded.get(pair).filter(|earlier| earlier.replica == report.replica) {
+            all.oldest_ms = all.oldest_ms.min(earlier.oldest_ms);
+            all.newest_ms = all.newest_ms.max(earlier.newest_ms);
+        }
+        unrecorded.insert(pair.to_owned(), all);
+    }
+
+    /// Returns whether a series is in a head, with or without the cluster's external labels; `None` if its shard is not here.
+    fn is_stored(&self, series: &LabelSet) -> Option<bool> {
+        let state = self.session.state();
+        let external = &state.settings.as_ref()?.external_labels;
+        let bare = series.filtered(|name| external.get(name).is_none_or(|value| value != series.get(name)));
+        let has = |labels: &LabelSet| {
+            Some(self.shards.get(state.shard_map.shard_of(labels)?)?.head().has_series(labels))
+        };
+        Some(has(&bare)? | has(series)?)
+    }
+}
+
+/// Orders the states of one pair.
+fn recency(elected: &ElectedReplica) -> (Option<u64>, TimestampMs) {
+    (elected.version, elected.heard_ms)
 }
 
 #[async_trait::async_trait]
 impl api::HaPairs for HaPairsPort {
-    async fn hear(&self, pair: HaPair<'_>, replica: &str) -> Result<String, StorageError> {
+    fn labels(&self) -> Arc<HaPairLabels> {
+        self.labels.load_full()
+    }
+
+    async fn hear(
+        &self,
+        sender: HaSender<'_>,
+        times: TimeRange,
+        example: &SeriesLabels,
+    ) -> Result<HaVerdict, StorageError> {
+        let HaSender { pair, replica } = sender;
+        let level = self.session.state().level;
         // Ingesters that named a pair differently could elect different replicas, and each drop what the other expects.
-        let has_full_names = self.session.state().level >= ClusterLevel::HA_PAIR_NAMES;
-        let pair = if has_full_names { pair.to_string() } else { pair.cluster.to_owned() };
-        let at_ms = now_ms(&self.control).await?;
-        let elected = self.elect(&pair, replica, at_ms).await?;
-        if elected != replica
-            && let Some(other) = self.standbys.lock().note(&pair, replica, &elected, at_ms)
-        {
-            warn!(
-                pair,
-                elected,
-                standbys = ?[other.as_str(), replica],
-                "HA pair has more than two replicas; if their targets differ, samples are lost: \
-                 give each pair its own external label `prometheus`"
-            );
+        let pair =
+            if level >= ClusterLevel::HA_PAIR_NAMES { pair.to_string() } else { pair.cluster().to_owned() };
+        if times.is_empty() {
+            let elected = self.known(&pair).map_or_else(|| replica.to_owned(), |known| known.replica);
+            return Ok(HaVerdict { elected, ..HaVerdict::default() });
         }
-        Ok(elected)
+        let at_ms = now_ms(&self.control).await?;
+        let report =
+            HaReport { replica: replica.to_owned(), at_ms, oldest_ms: times.start, newest_ms: times.end };
+        let state = self.elect(&pair, &report, level).await?;
+        let stored = state.times_of(replica);
+        let mut unmatched = None;
+        if state.replica != replica
+            && !stored.touches(&times)
+            && at_ms.ms_since(times.start) <= CHECKED_AGE_MS_MAX
+        {
+            let dropped = || Some(example.decode().ok()?.without(&[self.labels.load().replica.as_str()]));
+            unmatched =
+                self.standbys.lock().note((&pair, replica), at_ms, dropped, |series| self.is_stored(series));
+        }
+        Ok(HaVerdict {
+            elected: state.replica,
+            stored,
+            unmatched: unmatched.as_ref().map(LabelSet::to_string),
+        })
     }
 }

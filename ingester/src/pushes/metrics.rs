@@ -1,11 +1,16 @@
-//! Metrics of pushes, by protocol.
+//! Metrics of pushes, by protocol, and the log of what they lose.
 
-use api::{Protocol, PushObserver, PushVerdict, Pushed, RefusalReason};
+use std::time::Duration;
+
+use api::{Protocol, PushObserver, PushRefusal, PushVerdict, Pushed, RefusalReason};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use session::LossLog;
+use tracing::info;
 
-use super::refusal_log::RefusalLog;
+/// A standby is dropped all the time, by design.
+const STANDBY_LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The protocol by which the samples came.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -49,7 +54,7 @@ impl PushMetrics {
 /// Counts pushes, and logs what they lose.
 pub(super) struct PushReporter {
     metrics: PushMetrics,
-    log: RefusalLog,
+    log: LossLog,
 }
 
 impl PushReporter {
@@ -60,15 +65,32 @@ impl PushReporter {
                 metrics.count_refused(protocol, reason, 0);
             }
         }
-        Self { metrics, log: RefusalLog::default() }
+        Self { metrics, log: LossLog::default() }
     }
 }
 
 impl PushObserver for PushReporter {
+    fn refused(&self, protocol: Protocol, refusal: &PushRefusal) {
+        self.metrics.count_refused(protocol, refusal.reason, refusal.samples);
+        let origin = protocol.as_str();
+        let reason = refusal.reason.as_str();
+        if refusal.reason != RefusalReason::HaStandby {
+            self.log.warn(origin, reason, refusal.samples, || refusal.example.clone());
+        } else if self.log.take_turn(origin, reason, STANDBY_LOG_INTERVAL) {
+            let example = LossLog::shorten(&refusal.example);
+            info!(
+                origin,
+                reason,
+                samples = refusal.samples,
+                example,
+                "dropping duplicates from the standby of an HA pair"
+            );
+        }
+    }
+
     fn pushed(&self, protocol: Protocol, pushed: &Pushed) {
         for refusal in &pushed.refusals {
-            self.metrics.count_refused(protocol, refusal.reason, refusal.samples);
-            self.log.log(protocol, refusal);
+            self.refused(protocol, refusal);
         }
         let protocol = protocol.as_str();
         let result = match pushed.fate {

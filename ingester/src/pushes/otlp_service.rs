@@ -9,9 +9,9 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use api::{BodyError, OtlpReceiver, PushVerdict};
+use api::{BodyError, Compression, OtlpReceiver, PushVerdict};
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Request, header};
+use axum::http::{HeaderValue, Request, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -37,7 +37,7 @@ pub(crate) struct OtlpService {
 #[derive(Debug, PartialEq, Eq)]
 struct EncodedMessage {
     bytes: Bytes,
-    is_gzip: bool,
+    compression: Compression,
 }
 
 impl NamedService for OtlpService {
@@ -58,7 +58,9 @@ impl Service<Request<tonic::body::Body>> for OtlpService {
         Box::pin(async move {
             let mut response =
                 service.export(request.map(Body::new)).await.map_or_else(Status::into_http, respond);
-            response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,identity"));
+            response
+                .headers_mut()
+                .insert("grpc-accept-encoding", HeaderValue::from_static("gzip,deflate,identity"));
             Ok(response)
         })
     }
@@ -78,7 +80,7 @@ impl OtlpService {
             };
             self.receiver.count_unread(&StorageError::new(kind, status.message()));
         })?;
-        let received = self.receiver.receive_grpc(message.bytes, message.is_gzip, &memory).await;
+        let received = self.receiver.receive_grpc(message.bytes, message.compression, &memory).await;
         received.map_err(|pushed| match pushed.fate {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),
@@ -91,7 +93,9 @@ impl OtlpService {
 }
 
 async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<EncodedMessage, Status> {
-    let may_be_gzip = announces_gzip(request.headers())?;
+    let encoding =
+        request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("unreadable"));
+    let announced = Compression::of_name(encoding).map_err(Status::unimplemented)?;
     let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
     let body = api::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
     let body = body.map_err(|error| match error {
@@ -100,30 +104,21 @@ async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<
         BodyError::Late => Status::deadline_exceeded(error.to_string()),
         BodyError::Memory(_) => Status::unavailable(error.to_string()),
     })?;
-    let is_gzip = match body.first() {
+    let is_compressed = match body.first() {
         Some(&flag @ (0 | 1)) if announced_bytes(&body) == Some(body.len()) => flag == 1,
         _ => return Err(Status::internal("the call must consist of one whole gRPC message")),
     };
-    if is_gzip && !may_be_gzip {
+    if is_compressed && announced == Compression::Identity {
         return Err(Status::internal("the message is compressed, but grpc-encoding does not say how"));
     }
-    Ok(EncodedMessage { bytes: body.slice(PREFIX_BYTES..), is_gzip })
+    let compression = if is_compressed { announced } else { Compression::Identity };
+    Ok(EncodedMessage { bytes: body.slice(PREFIX_BYTES..), compression })
 }
 
 /// Returns the length of a message with its prefix, once the prefix has arrived.
 fn announced_bytes(arrived: &[u8]) -> Option<usize> {
     let [_, length @ ..] = *arrived.first_chunk::<PREFIX_BYTES>()?;
     Some(PREFIX_BYTES.saturating_add(u32::from_be_bytes(length) as usize))
-}
-
-fn announces_gzip(headers: &HeaderMap) -> Result<bool, Status> {
-    match headers.get("grpc-encoding").map(|value| value.to_str().unwrap_or("unreadable")) {
-        None | Some("identity") => Ok(false),
-        Some("gzip") => Ok(true),
-        Some(other) => {
-            Err(Status::unimplemented(format!("unsupported compression: {other}, supported: [gzip]")))
-        }
-    }
 }
 
 fn respond(message: ExportMetricsServiceResponse) -> Response {
@@ -147,12 +142,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_call_is_one_message_however_it_arrives() {
-        let message = |text: &'static str, is_gzip| Ok(EncodedMessage { bytes: text.into(), is_gzip });
+        let message =
+            |text: &'static str, compression| Ok(EncodedMessage { bytes: text.into(), compression });
         for (encoding, body, expected) in [
-            ("identity", "\0\0\0\0\0", message("", false)),
-            ("identity", "\0\0\0\0\x02hi", message("hi", false)),
-            ("gzip", "\x01\0\0\0\x02hi", message("hi", true)),
-            ("gzip", "\0\0\0\0\x02hi", message("hi", false)),
+            ("identity", "\0\0\0\0\0", message("", Compression::Identity)),
+            ("identity", "\0\0\0\0\x02hi", message("hi", Compression::Identity)),
+            ("gzip", "\x01\0\0\0\x02hi", message("hi", Compression::Gzip)),
+            ("deflate", "\x01\0\0\0\x02hi", message("hi", Compression::Deflate)),
+            ("gzip", "\0\0\0\0\x02hi", message("hi", Compression::Identity)),
             ("zstd", "\x01\0\0\0\x02hi", Err(Code::Unimplemented)),
             ("identity", "\x01\0\0\0\x02hi", Err(Code::Internal)),
             ("gzip", "\x02\0\0\0\x02hi", Err(Code::Internal)),

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Intake, Protocol, PushVerdict};
+use api::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use consensus::RaftGroup;
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
@@ -16,7 +16,6 @@ use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm}
 use storage::{SeriesWrite, WriteRequest};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use crate::control::feed::ControlFeed;
 
@@ -51,14 +50,15 @@ impl PushedGroupSampler {
             // A former leader must not decide the timestamp.
             let Ok(time_ms) = self.control.now_ms().await else { continue };
             let read = tokio::task::spawn_blocking(move || sample(&groups, time_ms)).await;
-            let Ok((mut request, current)) = read else { continue };
+            let Ok((mut request, current, repeated)) = read else { continue };
             let ended = stored.difference(&current).cloned();
             request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
             stored = current;
-            let pushed = self.intake.push(Protocol::Pushgateway, request, Vec::new()).await;
-            // The intake logs refused samples.
-            if let PushVerdict::Later(reason) | PushVerdict::Failed(reason) = pushed.fate {
-                warn!(reason, "pushed metrics not stored this time");
+            let samples = request.series.len() as u64;
+            let pushed = self.intake.push(Protocol::Pushgateway, request, Vec::from_iter(repeated)).await;
+            if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.fate {
+                let refusal = PushRefusal { reason: RefusalReason::Unavailable, samples, example };
+                self.intake.count_lost(Protocol::Pushgateway, &refusal);
             }
         }
     }
@@ -68,14 +68,25 @@ pub(super) fn series(labels: LabelSet, time_ms: TimestampMs, value: f64) -> Seri
     SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
 }
 
-/// Makes one sample of each series. Two groups may have the same series; the first one wins.
-pub(super) fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (WriteRequest, HashSet<LabelSet>) {
+/// Makes one sample of each series. Two groups may have the same series; the first one wins, and the refusal counts the others.
+pub(super) fn sample(
+    groups: &[Arc<PushedGroup>],
+    time_ms: TimestampMs,
+) -> (WriteRequest, HashSet<LabelSet>, Option<PushRefusal>) {
     let mut request = WriteRequest::default();
     let mut current = HashSet::new();
+    let mut repeated: Option<PushRefusal> = None;
     let mut add = |labels: LabelSet, value: f64| {
         if current.insert(labels.clone()) {
             request.series.push(series(labels, time_ms, value));
+            return;
         }
+        let refusal = repeated.get_or_insert_with(|| PushRefusal {
+            reason: RefusalReason::Conflicting,
+            samples: 0,
+            example: format!("two groups of batch jobs have the series {labels}: delete one of them"),
+        });
+        refusal.samples += 1;
     };
     for group in groups {
         for (name, pushed_ms) in
@@ -108,7 +119,7 @@ pub(super) fn sample(groups: &[Arc<PushedGroup>], time_ms: TimestampMs) -> (Writ
         unit: String::new(),
     });
     request.metadata = metadata.collect();
-    (request, current)
+    (request, current, repeated)
 }
 
 #[cfg(test)]
@@ -130,7 +141,10 @@ mod tests {
         };
         let groups =
             [group("a", "x{job=\"a\"} 1\nx{job=\"a\",y=\"z\"} 2.5\n"), group("b", "x{job=\"a\"} 3\n")];
-        let (request, current) = sample(&groups, TimestampMs(7));
+        let (request, current, repeated) = sample(&groups, TimestampMs(7));
+        assert!(
+            repeated.is_some_and(|refusal| refusal.samples == 1 && refusal.example.contains("x{job=\"a\"}"))
+        );
         let found: Vec<_> = request
             .series
             .iter()

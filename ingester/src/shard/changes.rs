@@ -79,8 +79,7 @@ impl Default for ChangeLog {
 impl ChangeLog {
     /// Counts a batch that was applied, if it changed anything.
     pub(crate) fn appended(&self, batch: &AppendBatch, outcome: &BatchOutcome) {
-        let first_ms = batch.samples().iter().map(|sample| sample.time_ms).min();
-        if let Some(first_ms) = first_ms.filter(|_| outcome.accepted > 0) {
+        if let Some(first_ms) = batch.earliest_ms().filter(|_| outcome.accepted > 0) {
             self.0.lock().add(first_ms);
         }
     }

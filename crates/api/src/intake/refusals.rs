@@ -20,19 +20,23 @@ pub enum RefusalReason {
     OverLimit,
     /// The labels, the histogram or the OTLP point cannot be stored.
     Invalid,
-    /// OTLP points with delta temporality.
+    /// OTLP points with delta temporality, below the cluster level that stores them.
     DeltaTemporality,
     /// A whole request was refused. It counts as one sample, since its samples are not known.
     BadRequest,
     /// The sender is a new HA pair, and there are too many.
     HaPairLimit,
+    /// The sender is the standby of an HA pair, and a check has shown that the elected replica does not send its series.
+    HaUnmatched,
+    /// The metrics of batch jobs could not be stored at one of their times.
+    Unavailable,
     /// The sender is the standby of an HA pair. This is the only reason that is no loss.
     HaStandby,
 }
 
 impl RefusalReason {
     /// All reasons.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::OutOfOrder,
         Self::TooOld,
         Self::TooNew,
@@ -42,6 +46,8 @@ impl RefusalReason {
         Self::DeltaTemporality,
         Self::BadRequest,
         Self::HaPairLimit,
+        Self::HaUnmatched,
+        Self::Unavailable,
         Self::HaStandby,
     ];
 
@@ -57,6 +63,8 @@ impl RefusalReason {
             Self::DeltaTemporality => "delta_temporality",
             Self::BadRequest => "bad_request",
             Self::HaPairLimit => "ha_pair_limit",
+            Self::HaUnmatched => "ha_unmatched",
+            Self::Unavailable => "unavailable",
             Self::HaStandby => "ha_standby",
         }
     }

@@ -215,6 +215,19 @@ pub struct SeriesLimits {
     pub warnings: Vec<String>,
 }
 
+/// An HA pair of senders.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HaPairStatus {
+    /// The values of the labels that name it.
+    pub name: String,
+    /// The replica whose samples are stored.
+    pub elected: String,
+    /// When it was elected; `last_seen_ms` for an election before cluster level 4.
+    pub elected_ms: TimestampMs,
+    /// When its samples were last recorded, which happens every 15 seconds.
+    pub last_seen_ms: TimestampMs,
+}
+
 /// Provides the status of the cluster.
 #[async_trait]
 pub trait ClusterSource: Send + Sync {
@@ -229,6 +242,9 @@ pub trait ClusterSource: Send + Sync {
     /// # Errors
     /// When no member could be reached.
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError>;
+
+    /// Returns the HA pairs, ordered by name.
+    fn ha_pairs(&self) -> Vec<HaPairStatus>;
 
     /// Returns at most `limit` blocks from `offset` on. Sorts all of them: not for async threads.
     fn blocks(&self, offset: usize, limit: usize) -> BlocksPage;

@@ -4,8 +4,8 @@
 //! (no metric name, a label twice, invalid UTF-8) gets its reason, and the other series are kept. Labels come
 //! sorted from well-behaved senders; others are sorted here. Empty values count as absent labels. The bytes are
 //! those of remote write 1.0, whatever the request was.
-//!
-//! Both replicas of an HA pair send the same series except for one label, which is left out here.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use model::LabelSet;
@@ -15,7 +15,6 @@ use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use storage::{SentLabels, SeriesLabels};
 
 use super::decode::WriteError;
-use crate::intake::pairs::{CLUSTER, REPLICA};
 
 /// How many labels a series may have; a sender that sends more is broken.
 const LABELS_MAX: usize = 1024;
@@ -25,26 +24,28 @@ const EXEMPLAR_LABEL_BYTES_MAX: usize = 4 * LABEL_CHARS_MAX;
 pub(super) const LABELS: u32 = 1;
 
 /// A label's name and value as sent.
-pub(super) type Pair<'a> = (&'a [u8], &'a [u8]);
+pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// Passes a run of label fields on.
 pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
     SeriesLabels::Sent(SentLabels { bytes, decode: decode_labels })
 }
 
-/// Returns the values of some labels in a run of label fields, empty for absent ones; `None` when they cannot be read.
-pub(crate) fn values_of<'a, const N: usize>(run: &'a [u8], names: [&str; N]) -> Option<[&'a str; N]> {
+/// Shows each label in a run of label fields to `visit`, with the place of its field. Returns `None` when they cannot be read.
+pub(crate) fn visit_labels<'a>(
+    run: &'a [u8],
+    mut visit: impl FnMut(Pair<'a>, Range<usize>) -> Option<()>,
+) -> Option<()> {
     let mut fields = MessageFields::new("a series", run);
-    let mut values = [""; N];
+    let mut start = 0;
     while let Some(field) = fields.next().ok()? {
+        let end = run.len() - fields.bytes_left();
         if let (LABELS, FieldValue::Bytes(label)) = field {
-            let (name, value) = read_label(label).ok()?;
-            if let Some(at) = names.iter().position(|wanted| wanted.as_bytes() == name) {
-                values[at] = std::str::from_utf8(value).ok()?;
-            }
+            visit(read_label(label).ok()?, start..end)?;
         }
+        start = end;
     }
-    Some(values)
+    Some(())
 }
 
 /// Builds the label set of a run of label fields, or says why there is none that can be stored.
@@ -88,10 +89,8 @@ fn label_set(mut pairs: Vec<Pair<'_>>) -> Result<LabelSet, String> {
         let name = String::from_utf8_lossy(twice[0].0);
         return Err(format!("invalid labels for series, labels {}, duplicated label {name}", shown(&pairs)));
     }
-    let has = |label: &str| pairs.iter().any(|(name, value)| *name == label.as_bytes() && !value.is_empty());
-    let is_of_pair = has(REPLICA) && has(CLUSTER);
     let mut texts = Vec::with_capacity(pairs.len());
-    for (name, value) in pairs.iter().filter(|(name, _)| !is_of_pair || *name != REPLICA.as_bytes()) {
+    for (name, value) in &pairs {
         let Ok(name) = std::str::from_utf8(name) else {
             return Err(unsound());
         };
@@ -141,16 +140,5 @@ pub(crate) mod tests {
             bytes(1, &[bytes(1, name.as_bytes()), bytes(2, value.as_bytes())].concat())
         };
         sent(pairs.iter().flat_map(label).collect::<Vec<u8>>().into())
-    }
-
-    #[test]
-    fn the_replica_of_a_pair_is_no_label() {
-        let of_pair = series(&[("__name__", "up"), ("__replica__", "a"), ("cluster", "x")]);
-        assert_eq!(of_pair.decode(), Ok(LabelSet::from_pairs([("__name__", "up"), ("cluster", "x")])));
-        // One of the labels alone means nothing.
-        for alone in [("__replica__", "a"), ("cluster", "x")] {
-            let series = series(&[("__name__", "up"), alone]);
-            assert_eq!(series.decode(), Ok(LabelSet::from_pairs([("__name__", "up"), alone])));
-        }
     }
 }

@@ -108,7 +108,7 @@ impl Points {
         if !starts.is_sorted() {
             starts.sort_unstable();
         }
-        SeriesWrite { labels, samples, histograms, starts, exemplars }
+        SeriesWrite { labels, samples, histograms, starts, is_delta: false, exemplars }
     }
 }
 

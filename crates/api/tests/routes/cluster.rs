@@ -51,6 +51,17 @@ async fn limits_name_who_is_near_and_why() {
 }
 
 #[tokio::test]
+async fn ha_pairs_show_their_elected_replica() {
+    let pair = serde_json::json!({
+        "name": "eu", "elected": "prometheus-0", "electedAt": "1970-01-01T00:00:00Z", "lastSeen": "1970-01-01T00:00:01.5Z",
+    });
+    assert_eq!(
+        get("status/ha_pairs").await.1,
+        serde_json::json!({"status": "success", "data": {"pairs": [pair]}})
+    );
+}
+
+#[tokio::test]
 async fn stores_are_told_as_thanos_tells_them() {
     let data = get("stores").await.1["data"].clone();
     let ingester = &data["receive"][0];

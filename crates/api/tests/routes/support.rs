@@ -322,6 +322,11 @@ impl ClusterSource for SmallCluster {
         })
     }
 
+    fn ha_pairs(&self) -> Vec<api::HaPairStatus> {
+        let (name, elected) = ("eu".to_owned(), "prometheus-0".to_owned());
+        vec![api::HaPairStatus { name, elected, elected_ms: TimestampMs(0), last_seen_ms: TimestampMs(1500) }]
+    }
+
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {
         let value = |value: &str, series| LimitedValue {
             value: value.into(),

@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use api::{HaPair, HaPairs, Intake, OtlpReceiver, Protocol, PushObserver, Pushed, PushedGroups};
+use api::{
+    HaPairs, HaSender, HaVerdict, Intake, OtlpReceiver, Protocol, PushObserver, PushRefusal, Pushed,
+    PushedGroups,
+};
 use async_trait::async_trait;
 use axum::body::Body;
+use config::norn::HaPairLabels;
 use http::{Request, header};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
-use model::{ErrorKind, LabelSet, TimestampMs};
-use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
+use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
+use storage::{AppendOutcome, Appender, SeriesLabels, StorageError, WriteRequest};
 use tower::ServiceExt;
 
 /// Stores the writes that it receives, and returns a configured answer.
@@ -25,6 +29,8 @@ struct Silent;
 
 impl PushObserver for Silent {
     fn pushed(&self, _: Protocol, _: &Pushed) {}
+
+    fn refused(&self, _: Protocol, _: &PushRefusal) {}
 }
 
 /// Elects the replica `a` of every pair, and has no room for the cluster `surplus`.
@@ -32,11 +38,24 @@ struct OnlyA;
 
 #[async_trait]
 impl HaPairs for OnlyA {
-    async fn hear(&self, pair: HaPair<'_>, _: &str) -> Result<String, StorageError> {
-        if pair.cluster == "surplus" {
+    fn labels(&self) -> Arc<HaPairLabels> {
+        Arc::default()
+    }
+
+    async fn hear(
+        &self,
+        sender: HaSender<'_>,
+        _: TimeRange,
+        _: &SeriesLabels,
+    ) -> Result<HaVerdict, StorageError> {
+        if sender.pair.cluster() == "surplus" {
             return Err(StorageError::new(ErrorKind::Invalid, "too many pairs"));
         }
-        Ok("a".to_owned())
+        let mut stored = TimeRanges::default();
+        if sender.replica == "a" {
+            stored.insert(TimeRange::ALL);
+        }
+        Ok(HaVerdict { elected: "a".to_owned(), stored, unmatched: None })
     }
 }
 
@@ -73,10 +92,10 @@ impl PushedGroups for OneGroup {
     }
 }
 
-/// Returns all routes over an appender.
+/// Returns all routes over an appender, of a cluster that cannot store deltas yet.
 fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
     let intake = Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent));
-    let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default());
+    let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default(), || false);
     api::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>)
 }
 
@@ -337,8 +356,8 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
     );
     let (status, _, text) = ask(router.clone(), "POST", path, json, body(1).into()).await;
     let reason = concat!(
-        r#"invalid temporality and type combination for metric \"orders\" of job \"shop\": deltas are not stored; "#,
-        "set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative, or use a collector's deltatocumulative processor"
+        r#"deltas, such as those of orders_total{job=\"shop\", pay_by=\"card\"}, are stored from cluster level 4 on: "#,
+        "finish the upgrade (norn admin level), or set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative"
     );
     assert_eq!(status, 200);
     assert_eq!(
@@ -354,6 +373,25 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
         text.starts_with(r#"{"code":3,"message":"not a JSON of ExportMetricsServiceRequest: "#),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn the_paths_of_other_systems_are_served_and_otlp_may_be_deflated() {
+    let kept = Arc::<Kept>::default();
+    let router = routes(&kept, &Arc::default());
+    for path in ["/api/v1/push", "/api/v1/receive"] {
+        assert_eq!(ask(router.clone(), "POST", path, &[], body()).await.0, 204, "{path}");
+    }
+    let json = br#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"up","gauge":{"dataPoints":[{"asDouble":1.5}]}}]}]}]}"#;
+    let mut deflated = Vec::new();
+    let mut encoder = flate2::read::ZlibEncoder::new(&json[..], flate2::Compression::fast());
+    std::io::copy(&mut encoder, &mut deflated).expect("memory takes it");
+    let headers = [("content-type", "application/json"), ("content-encoding", "deflate")];
+    for path in ["/v1/metrics", "/otlp/v1/metrics"] {
+        assert_eq!(ask(router.clone(), "POST", path, &headers, deflated.clone()).await.0, 200, "{path}");
+    }
+    let requests = kept.requests.lock().expect("no panic");
+    assert_eq!(requests.iter().map(|request| request.series[0].samples[0].1).collect::<Vec<_>>(), [1.5; 4]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use api::{ClusterStatus, MemberStatus, ReplicaStatus, ShardStatus};
+use api::{ClusterStatus, HaPairStatus, MemberStatus, ReplicaStatus, ShardStatus};
 use cluster::ClusterLevel;
 use model::InsertAll as _;
 use serde_json::{Map, Value};
@@ -67,6 +67,18 @@ fn names(replicas: &[ReplicaStatus]) -> String {
         (true, false) => replica.name.clone(),
     };
     replicas.iter().map(mark).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn ha_pairs(pairs: &[HaPairStatus]) -> AdminTable {
+    // Senders choose the names, and must not control the terminal.
+    let text = |name: &str| name.replace(char::is_control, "\u{fffd}");
+    let row = |pair: &HaPairStatus| {
+        vec![text(&pair.name), text(&pair.elected), time(pair.elected_ms), time(pair.last_seen_ms)]
+    };
+    AdminTable {
+        heading: &["PAIR", "ELECTED", "ELECTED AT", "LAST SEEN"],
+        rows: pairs.iter().map(row).collect(),
+    }
 }
 
 pub(super) fn members(status: &ClusterStatus) -> AdminTable {

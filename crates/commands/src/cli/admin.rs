@@ -46,6 +46,8 @@ pub(crate) enum AdminCommand {
     Leaders,
     /// List how far each replica is behind its leader
     Lag,
+    /// List the HA pairs of senders: which replica is elected, since when, and when it was last seen
+    HaPairs,
     /// Make an ingester the leader of a shard, and keep it preferred
     Transfer(LeadFlags),
     /// Have others take over all replicas of an ingester, so that it can go

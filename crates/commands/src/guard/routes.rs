@@ -18,7 +18,7 @@ pub(crate) enum RouteRule {
 use RouteRule::{Admin, Probe, Read, Write};
 
 /// All routes, with the paths that their routers use.
-pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
+pub(crate) const ROUTES: [(&str, RouteRule); 94] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),
     ("/-/reload", Admin),
@@ -80,6 +80,7 @@ pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
     ("/api/v1/status/cluster", Read),
     ("/api/v1/status/config", Read),
     ("/api/v1/status/flags", Read),
+    ("/api/v1/status/ha_pairs", Read),
     ("/api/v1/status/limits", Read),
     ("/api/v1/status/runtimeinfo", Read),
     ("/api/v1/status/self_metrics", Read),
@@ -99,8 +100,12 @@ pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
     // The push API.
     ("/api/v1/metrics", Read),
     ("/api/v1/otlp/v1/metrics", Write),
+    ("/api/v1/push", Write),
+    ("/api/v1/receive", Write),
     ("/api/v1/write", Write),
     ("/metrics/{*group}", Write),
+    ("/otlp/v1/metrics", Write),
+    ("/v1/metrics", Write),
     // The built-in Alertmanager, to which queriers forward requests; routes of its version 1 only say that they are gone.
     ("/api/v1/{*rest}", Read),
     ("/api/v2/", Write),

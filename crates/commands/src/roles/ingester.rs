@@ -67,6 +67,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         publish_grace: IngesterConfig::PUBLISH_GRACE,
         pushes: PushConfig {
             otlp: settings.config.otlp.clone(),
+            ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
             sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
             request_pool: Arc::clone(&builder.place.request_pool),
         },

@@ -3,6 +3,7 @@
 mod bases;
 mod cardinality;
 mod concurrent;
+mod deltas;
 mod files;
 mod freezes;
 mod limits;

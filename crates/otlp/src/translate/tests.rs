@@ -192,8 +192,55 @@ fn target_info_counts_towards_the_limits() {
     for (out, series, expected) in
         [(many_samples, 2, "samples of target_info"), (long_labels, 1, "labels of all series")]
     {
-        assert_eq!((out.translation.request.series.len(), out.translation.rejected), (series, 0));
+        assert_eq!((out.translation.request.series.len(), out.translation.rejected), (series, 1));
         assert!(out.translation.reason.is_some_and(|reason| reason.contains(expected)), "{expected}");
+    }
+}
+
+/// Translates the JSON of a metric `m`; returns its series, and why points were left out.
+fn of_json(data: &str) -> (Vec<SeriesWrite>, u64, String) {
+    let json =
+        format!(r#"{{"resourceMetrics":[{{"scopeMetrics":[{{"metrics":[{{"name":"m",{data}}}]}}]}}]}}"#);
+    let request = crate::from_json(json.as_bytes(), &RequestMemory::default()).unwrap();
+    let translation = translate(&request, &OtlpConfig::default());
+    (translation.request.series, translation.rejected, translation.reason.unwrap_or_default())
+}
+
+#[test]
+fn what_is_no_number_is_never_stored_as_zero() {
+    for data in [
+        r#""gauge":{"dataPoints":[{"asDouble":null}]}"#,
+        r#""gauge":{"dataPoints":[{"asDouble":"NaN"}]}"#,
+        r#""summary":{"dataPoints":[{"sum":null}]}"#,
+        r#""histogram":{"aggregationTemporality":2,"dataPoints":[{"sum":null}]}"#,
+    ] {
+        assert!(of_json(data).0[0].samples[0].1.is_nan(), "{data}");
+    }
+    let delta =
+        |point| format!(r#""sum":{{"aggregationTemporality":1,"isMonotonic":true,"dataPoints":[{point}]}}"#);
+    for (data, expected) in [
+        (r#""gauge":{"dataPoints":[{"asInt":null}]}"#.to_owned(), "has no value"),
+        (r#""gauge":{"dataPoints":[{}]}"#.to_owned(), "has no value"),
+        (r#""gauge":{"dataPoints":[{"timeUnixNano":"soon"}]}"#.to_owned(), "malformed points"),
+        (delta(r#"{"asDouble":null}"#), "the delta NaN"),
+        (delta(r#"{"asInt":-1}"#), "the delta -1"),
+    ] {
+        let (series, rejected, reason) = of_json(&data);
+        assert!(series.is_empty() && rejected == 1 && reason.contains(expected), "{data}: {reason}");
+    }
+}
+
+#[test]
+fn deltas_are_marked_and_always_have_a_start() {
+    let point = r#"{"timeUnixNano":"100000000000","count":"1","zeroCount":"1","sum":0,"asInt":"1"}"#;
+    for (kind, count) in [("sum", 1), ("histogram", 3), ("exponentialHistogram", 1)] {
+        let (series, ..) =
+            of_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{point}]}}"#));
+        assert_eq!(series.len(), count, "{kind}");
+        for one in series {
+            assert!(one.is_delta && one.starts == [(TimestampMs(100_000), TimestampMs(40_000))], "{one:?}");
+            assert!(one.histograms.iter().all(|(_, histogram)| histogram.schema == 8));
+        }
     }
 }
 
