@@ -238,7 +238,11 @@ async fn check_that_readers_cannot_write(cluster: &mut LocalCluster, dir: &Path)
     }
     for (method, path) in [
         (Method::POST, "/api/v1/write"),
+        (Method::POST, "/api/v1/push"),
+        (Method::POST, "/api/v1/receive"),
         (Method::POST, "/api/v1/otlp/v1/metrics"),
+        (Method::POST, "/otlp/v1/metrics"),
+        (Method::POST, "/v1/metrics"),
         (Method::PUT, "/metrics/job/a"),
         (Method::DELETE, "/metrics/job/a"),
         (Method::POST, "/api/v2/alerts"),

@@ -226,12 +226,17 @@ async fn one_of_an_ha_pair_is_stored_until_it_is_silent() {
     assert_eq!(labels.keys().collect::<Vec<_>>(), ["__name__", "cluster"]);
     assert_eq!(samples.iter().map(|(_, value)| *value).collect::<Vec<_>>(), [1.0, 3.0]);
     until("the other replica's turn", async || {
-        write(&norn.address, "b", 5.0).await?;
+        // With an old sample that would look like a counter reset.
+        let samples = vec![(start_ms + 2, 0.0), (now_ms(), 5.0)];
+        let written = [series("paired", &[("__replica__", "b"), ("cluster", "x")], samples)];
+        RemoteWriter::new(&norn.address).write(&written).await?;
         let found = norn.api().raw("paired[2m]", now_ms() + 1000).await?;
         let last = found.first().and_then(|(_, samples)| samples.last().copied());
         if last.is_some_and(|(_, value)| value == 5.0) { Ok(()) } else { Err(format!("{last:?}")) }
     })
     .await;
+    let resets = norn.api().instant("resets(paired[10m])", None).await.expect("an answer");
+    assert_eq!(resets[0].1, 0.0);
 }
 
 #[tokio::test]

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{
+    LocalCluster, NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until,
+};
 
 const OTLP: &str = "/api/v1/otlp/v1/metrics";
 
@@ -36,7 +38,7 @@ async fn refused_samples_are_counted_by_reason_and_logged_once() {
     let at_ms = now_ms();
     writer.write(&[series("level", &[], vec![(at_ms, 1.0)])]).await.expect("it is stored");
     for _ in 0..2 {
-        let (status, text) = norn.api().post_json(OTLP, &orders(1, &[], 5.0)).await.expect("an answer");
+        let (status, text) = norn.api().post_json(OTLP, &orders(1, &[], -5.0)).await.expect("an answer");
         assert!(status == 200 && text.contains(r#""rejectedDataPoints":"1""#), "{status} {text}");
     }
     let refused = [
@@ -45,14 +47,15 @@ async fn refused_samples_are_counted_by_reason_and_logged_once() {
     ];
     assert!(writer.write(&refused).await.is_err_and(|answer| answer.starts_with("400 ")));
     assert_eq!(writer.post(b"no snappy".to_vec()).await.expect("an answer").0, 400);
+    assert_eq!(norn.api().post_json("/api/v1/push", &json!({})).await.expect("an answer").0, 415);
     assert_eq!(norn.api().post("/metrics/job/a", &[("no", "metric")]).await.expect("an answer").0, 400);
     let mut found = counted(&norn).await;
     // The group of the refused push is sampled at a time of its own.
     found.retain(|line| !line.starts_with(r#"total{protocol="pushgateway"}"#));
     let expected = [
-        r#"refused_total{protocol="otlp",reason="delta_temporality"} 2"#,
+        r#"refused_total{protocol="otlp",reason="invalid"} 2"#,
         r#"refused_total{protocol="pushgateway",reason="bad_request"} 1"#,
-        r#"refused_total{protocol="remote_write_1",reason="bad_request"} 1"#,
+        r#"refused_total{protocol="remote_write_1",reason="bad_request"} 2"#,
         r#"refused_total{protocol="remote_write_1",reason="conflicting"} 1"#,
         r#"refused_total{protocol="remote_write_1",reason="invalid"} 3"#,
         r#"refused_total{protocol="remote_write_1",reason="too_new"} 1"#,
@@ -64,9 +67,49 @@ async fn refused_samples_are_counted_by_reason_and_logged_once() {
         if log.contains("nameless") { Ok(log) } else { Err(log) }
     })
     .await;
-    let deltas: Vec<&str> = log.lines().filter(|line| line.contains("delta_temporality")).collect();
+    let deltas: Vec<&str> = log.lines().filter(|line| line.contains("the delta -5")).collect();
     let [line] = deltas[..] else { panic!("{log}") };
-    assert!(["WARN", "orders", "shop"].iter().all(|word| line.contains(word)), "{line}");
+    assert!(["WARN", "otlp", "invalid", "orders_total"].iter().all(|word| line.contains(word)), "{line}");
+}
+
+#[tokio::test]
+async fn scraped_samples_that_are_not_stored_are_logged_once_with_an_example() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let target = ScrapeTarget::start("twice 1\ntwice 2\nearly 1 99999999999999\n").await;
+    let job = format!(
+        "{{job_name: a, scrape_interval: 200ms, static_configs: [{{targets: ['{}']}}]}}",
+        target.address
+    );
+    std::fs::write(dir.path().join("norn.yml"), format!("scrape_configs: [{job}]\n")).expect("a file");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
+    let log = until("several scrapes", async || {
+        let stored = norn.api().instant("count_over_time(twice[10m]) > 3", None).await?;
+        if stored.is_empty() { Err("too few".to_owned()) } else { Ok(norn.log_text()) }
+    })
+    .await;
+    for (reason, example) in [("repeated", target.address.as_str()), ("too_new", "early")] {
+        let lines: Vec<&str> =
+            log.lines().filter(|line| line.contains("samples not stored") && line.contains(reason)).collect();
+        assert!(
+            matches!(lines[..], [line] if line.contains("WARN") && line.contains(example)),
+            "{reason}: {log}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_querier_counts_and_logs_a_push_that_it_does_not_forward() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = LocalCluster::start(dir.path(), &[]).await;
+    let answer = cluster.remote("querier").post(vec![0; (32 << 20) + 1]).await;
+    assert_eq!(answer.expect("an answer").0, 400);
+    let (_, metrics) = cluster.api().get("/metrics").await.expect("an answer");
+    assert!(metrics.contains("\nnorn_querier_pushes_refused_total 1\n"), "{metrics}");
+    until("the warning", async || {
+        let log = cluster.log_text("querier");
+        if log.contains("/api/v1/write: length limit exceeded") { Ok(()) } else { Err(log) }
+    })
+    .await;
 }
 
 #[tokio::test]

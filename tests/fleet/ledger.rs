@@ -83,8 +83,8 @@ impl Balancer {
         if status.is_server_error() {
             self.failures.fetch_add(1, Ordering::Relaxed);
         }
-        // 202 means that the samples are from the standby replica, and must not be stored.
-        if status != StatusCode::ACCEPTED {
+        // 202 means that samples are from the standby replica, and must not be stored. At a failover that holds only for some.
+        if status != StatusCode::ACCEPTED || text.starts_with("partly stored") {
             self.record(body, status);
         }
         (status, text)
@@ -103,7 +103,7 @@ impl Balancer {
             for sample in series.samples {
                 let unacknowledged = SentSample { value: sample.value, is_acknowledged: false };
                 samples.entry(sample.timestamp).or_insert(unacknowledged).is_acknowledged |=
-                    status.is_success();
+                    status.is_success() && status != StatusCode::ACCEPTED;
             }
         }
     }

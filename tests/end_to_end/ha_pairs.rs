@@ -1,0 +1,90 @@
+//! HA pairs in a cluster: backlogs that reach different ingesters, the labels that name pairs, and who is shown as elected.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::harness::{
+    LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, free_ports, now_ms, series, time_ms, until,
+};
+
+#[tokio::test]
+async fn backlogs_fill_an_outage_once_at_any_ingester() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), NO_SCRAPES).expect("a file");
+    let cluster = LocalCluster::start(dir.path(), &["--config.file=norn.yml".to_owned()]).await;
+    let start_ms = now_ms();
+    // The clock of `b` is five seconds ahead. The fraction shows who sent a sample.
+    let send = async |name: &str, replica: &str, from_seconds: i64, until_seconds: i64| {
+        let (ahead, fraction) = if replica == "b" { (5, 0.5) } else { (0, 0.0) };
+        let sample = |second: i64| (start_ms + (second + ahead) * 1000, (second + 10_000) as f64 + fraction);
+        let samples = (from_seconds..=until_seconds).step_by(3).map(sample).collect();
+        let written = [series("requests_total", &[("__replica__", replica), ("cluster", "eu")], samples)];
+        cluster.remote(name).write(&written).await.expect("no sender sees an error");
+    };
+    send("ingester-0", "a", 0, 0).await;
+    send("ingester-1", "b", -300, 0).await;
+    send("ingester-2", "a", -900, 0).await;
+    send("querier", "b", -900, 0).await;
+    let found = cluster.api().raw("requests_total[1h]", start_ms + 60_000).await.expect("an answer");
+    let [(_, samples)] = &*found else { panic!("{found:?}") };
+    assert!(samples.is_sorted_by(|one, next| one.1 < next.1), "no false reset: {samples:?}");
+    let runs = samples.chunk_by(|one, next| one.1.fract() == next.1.fract());
+    let runs: Vec<_> = runs.map(|run| (run[0].1 - 10_000.0, run[run.len() - 1].1 - 10_000.0)).collect();
+    assert_eq!(runs, [(-900.0, -336.0), (-329.5, -47.5), (-30.0, 0.0)]);
+
+    let data = cluster.api().data("/api/v1/status/ha_pairs", &[]).await.expect("an answer");
+    let pair = &data["pairs"][0];
+    assert_eq!([&pair["name"], &pair["elected"]], ["eu", "a"], "{data}");
+    assert!(
+        start_ms <= time_ms(&pair["electedAt"]) && time_ms(&pair["electedAt"]) <= time_ms(&pair["lastSeen"])
+    );
+    let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "ha-pairs", "--output=json", &file]).output();
+    let listed: Value =
+        serde_json::from_slice(&output.expect("the binary starts").stdout).expect("it is JSON");
+    assert_eq!([&listed[0]["pair"], &listed[0]["elected_at"]], [&pair["name"], &pair["electedAt"]]);
+}
+
+#[tokio::test]
+async fn labels_of_a_reload_tell_apart_senders_whose_exporters_name_one_cluster() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("norn.yml");
+    fs::write(&file, "{}\n").expect("a file");
+    let flags = ["--config.file=norn.yml", "--web.enable-lifecycle"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let at_ms = now_ms();
+    let stored = async |name: &str, replica_label: &str| -> Vec<String> {
+        for (site, replica, value) in
+            [("eu", "eu-0", 1.0), ("eu", "eu-1", 2.0), ("us", "us-0", 3.0), ("us", "us-1", 4.0)]
+        {
+            let labels = [(replica_label, replica), ("cluster", "pg-main"), ("site", site)];
+            let written = [series(name, &labels, vec![(at_ms, value)])];
+            RemoteWriter::new(&norn.address).write(&written).await.expect("no sender sees an error");
+        }
+        let found = api.instant(&format!("sort({name})"), Some(at_ms)).await.expect("an answer");
+        found.iter().map(|(labels, value)| format!("{} {} {value}", labels.len(), labels["site"])).collect()
+    };
+    assert_eq!(stored("before", "__replica__").await, ["3 eu 1"]);
+    for (section, fault) in [
+        ("{pair_labels: []}", "pair_labels: 0 labels, expected 1 to 4"),
+        ("{pair_labels: [site], replica_label: site}", "is given twice"),
+    ] {
+        fs::write(&file, format!("norn: {{ha_pairs: {section}}}\n")).expect("a file");
+        let (status, text) = api.post("/-/reload", &[]).await.expect("an answer");
+        assert!(status == 500 && text.contains(fault), "{status} {text}");
+    }
+    fs::write(&file, "norn: {ha_pairs: {pair_labels: [site], replica_label: pod}}\n").expect("a file");
+    assert_eq!(api.post("/-/reload", &[]).await.expect("an answer").0, 200);
+    assert_eq!(stored("after", "pod").await, ["3 eu 1", "3 us 3"]);
+    until("all pairs", async || {
+        let data = api.data("/api/v1/status/ha_pairs", &[]).await?;
+        let names: Vec<&Value> =
+            data["pairs"].as_array().ok_or("no list")?.iter().map(|pair| &pair["name"]).collect();
+        if names == ["eu", "pg-main", "us"] { Ok(()) } else { Err(data.to_string()) }
+    })
+    .await;
+}
