@@ -14,7 +14,7 @@ use cluster::{
     MemberRole, rendezvous,
 };
 use model::{BlockId, InsertAll as _, LabelSet, TimeRanges};
-use selection::{DeleteSet, ExternalLabels, SeriesDelete};
+use selection::{DeleteSet, SeriesDelete};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -36,15 +36,9 @@ impl BlockDeletions for JobErase {
     }
 }
 
-/// Returns the external labels of a cluster.
-fn external_of(state: &ControlState) -> Arc<ExternalLabels> {
-    let external = state.settings.as_ref().map(|settings| ExternalLabels::new(&settings.external_labels));
-    Arc::new(external.unwrap_or_default())
-}
-
-fn compile(order: &DeleteOrder) -> Result<Arc<SeriesDelete>, CompactorError> {
-    let selectors = order.compile().map_err(|reason| CompactorError::Delete { id: order.id, reason })?;
-    Ok(Arc::new(SeriesDelete { selectors, range: order.range() }))
+fn compile(state: &ControlState, order: &DeleteOrder) -> Result<Arc<SeriesDelete>, CompactorError> {
+    let compiled = session::compile_delete(state, order);
+    compiled.map(Arc::new).map_err(|reason| CompactorError::Delete { id: order.id, reason })
 }
 
 impl JobErase {
@@ -54,14 +48,12 @@ impl JobErase {
         deletes: &[JobDelete],
         resolution_ms: i64,
     ) -> Result<Self, CompactorError> {
-        let external = external_of(state);
         let mut of_block: BTreeMap<BlockId, Vec<Arc<SeriesDelete>>> = BTreeMap::new();
         for JobDelete { order, inputs } in deletes {
-            let delete = compile(order)?.at_resolution(resolution_ms);
+            let delete = compile(state, order)?.at_resolution(resolution_ms);
             inputs.iter().for_each(|input| of_block.entry(*input).or_default().push(Arc::clone(&delete)));
         }
-        let deletes = |deletes| DeleteSet::new(Arc::clone(&external), deletes);
-        Ok(Self(of_block.into_iter().map(|(block, all)| (block, deletes(all))).insert_all()))
+        Ok(Self(of_block.into_iter().map(|(block, all)| (block, DeleteSet::new(all))).insert_all()))
     }
 }
 
@@ -122,7 +114,6 @@ impl DeleteAssessor {
 
     async fn assess(&self, state: &ControlState, entry: &BlockEntry) -> Result<(), CompactorError> {
         let meta = &entry.meta;
-        let external = external_of(state);
         let fault = |source| CompactorError::Assess { block: meta.id, source: Box::new(source) };
         let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&self.config.objects)));
         let reader = BlockReader::open(reader, meta.clone()).await.map_err(fault)?;
@@ -130,8 +121,8 @@ impl DeleteAssessor {
         let mut found = Vec::new();
         for delete in unknown {
             let Some(request) = state.catalogue.delete(delete) else { continue };
-            let compiled = compile(&request.order)?.at_resolution(meta.resolution_ms);
-            let deletes = DeleteSet::new(Arc::clone(&external), vec![compiled]);
+            let compiled = compile(state, &request.order)?.at_resolution(meta.resolution_ms);
+            let deletes = DeleteSet::new(vec![compiled]);
             let reader = reader.clone();
             let erase = JobErase([(meta.id, deletes)].into());
             let counted = tokio::task::spawn_blocking(move || reader.erased_samples(&erase)).await;

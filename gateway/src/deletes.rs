@@ -8,7 +8,7 @@ use cluster::{ControlState, DeleteId, DeleteOrder};
 use model::{BlockId, BlockMeta, ErrorKind, LabelSet, TimeRanges};
 use parking_lot::Mutex;
 use proto::error::status;
-use selection::{DeleteSet, ExternalLabels, SeriesDelete};
+use selection::{DeleteSet, SeriesDelete};
 use tonic::Status;
 
 /// A requested block and the deletes that apply to it.
@@ -49,11 +49,7 @@ impl CompiledDeletes {
         };
         let deletes: Vec<Arc<SeriesDelete>> =
             state.catalogue.deletes_of(meta.id).map(at_resolution).collect::<Result<_, _>>()?;
-        let external = match &state.settings {
-            Some(settings) if !deletes.is_empty() => ExternalLabels::new(&settings.external_labels),
-            _ => ExternalLabels::default(),
-        };
-        Ok(AskedBlock { meta: meta.clone(), deletes: DeleteSet::new(Arc::new(external), deletes) })
+        Ok(AskedBlock { meta: meta.clone(), deletes: DeleteSet::new(deletes) })
     }
 
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
@@ -62,8 +58,7 @@ impl CompiledDeletes {
             return Ok(Arc::clone(known));
         }
         let fault = |reason| status(ErrorKind::Internal, format!("delete {}: {reason}", order.id));
-        let selectors = order.compile().map_err(fault)?;
-        let delete = Arc::new(SeriesDelete { selectors, range: order.range() });
+        let delete = Arc::new(session::compile_delete(state, order).map_err(fault)?);
         let mut compiled = self.compiled.lock();
         compiled.retain(|id, _| state.catalogue.delete(*id).is_some());
         compiled.insert(order.id, Arc::clone(&delete));

@@ -42,6 +42,7 @@ impl SeriesSelector for BlocksOfRequest {
         let asked = self.asked.iter().filter(|asked| ids.contains(&asked.meta.id)).cloned().collect();
         let SelectedSeries { series, memory: mut held } =
             selection.run(&self.blocks, &self.faults, asked, memory).await?;
+        self.external.check_divisible(series.iter().map(|series| &series.labels))?;
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();
         held.resize(parts.iter().map(PartSeries::size_bytes).sum())?;

@@ -187,13 +187,16 @@ impl StoreService {
     }
 
     async fn evaluate_frames(&self, request: EvaluateRequest) -> Result<EvaluateStream, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit } = request;
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels } = request;
+        let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
         let data = BlocksOfRequest {
             asked: self.asked(scope).await?,
             blocks: Arc::clone(&self.blocks),
             faults: self.faults(),
-            external: Arc::new(ExternalLabels::new(&external_labels.into_iter().collect())),
+            external: Arc::new(
+                ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
+            ),
             series_max: if series_limit == 0 { self.select_series_max } else { series_limit as usize },
             bytes_max: self.select_bytes_max,
         };

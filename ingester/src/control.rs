@@ -4,7 +4,7 @@
 //! [`alerts`] rulers, and [`notifications`] notifiers; [`leases`] remembers heartbeats, [`level`] decides when members may
 //! write something new, [`key_rule`] when they refuse calls without the cluster key, [`rights`] which member may propose what,
 //! [`leader`] founds the cluster, places shards and expires memberships, [`manifest`] writes the state to the bucket,
-//! [`pod_watch`] reports unreachable pods to Kubernetes.
+//! [`pod_watch`] reports unreachable pods to Kubernetes, [`settings`] what this node's file asks of the cluster.
 
 pub(crate) mod alert_feed;
 pub(crate) mod alerts;
@@ -20,3 +20,4 @@ pub(crate) mod notifications;
 pub(crate) mod pod_watch;
 mod rights;
 pub(crate) mod service;
+pub(crate) mod settings;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::{HeadSeries, SelectionCache};
+use head::{Head, HeadError, HeadSeries, SelectionCache};
+use model::{Matcher, TimeRange};
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_attached};
 use service::WorkSize;
@@ -50,9 +51,12 @@ impl HeadsOfRequest {
             let part = |HeadSeries { labels, chunks }| PartSeries { labels, chunks };
             let series: Vec<PartSeries> = series.into_iter().map(part).collect();
             let bytes: u64 = series.iter().map(PartSeries::size_bytes).sum();
-            Ok((series, bytes))
+            Ok((series, bytes, is_canonical(head, &matchers, &external, range)?))
         });
-        let (series, bytes) = selected.await.map_err(storage_error)?;
+        let (series, bytes, is_divisible) = selected.await.map_err(storage_error)?;
+        if !is_divisible {
+            return Err(StorageError::indivisible());
+        }
         Ok((series, memory.reserve(bytes)?))
     }
 }
@@ -71,6 +75,19 @@ impl SeriesSelector for HeadsOfRequest {
         let series = merge_attached(parts, &self.external, &request.matchers).await?;
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(held)), coarse: None })
     }
+}
+
+/// Returns whether all series of a selector are stored in their canonical form. A selection does not show that, since it has the
+/// external labels attached; the index does, by one lookup for each label.
+fn is_canonical(
+    head: &Head,
+    matchers: &[Matcher],
+    external: &ExternalLabels,
+    range: TimeRange,
+) -> Result<bool, HeadError> {
+    let with_own = |(name, value)| [matchers, &[Matcher::equal(name, value)]].concat();
+    let selectors: Vec<Vec<Matcher>> = external.own_pairs().map(with_own).collect();
+    Ok(selectors.is_empty() || head.series(&selectors, range, Some(1))?.is_empty())
 }
 
 fn storage_error(status: Status) -> StorageError {

@@ -295,6 +295,8 @@ mod tests {
             replicas: 3,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         let first =
             |node| FirstIngester { node: NodeId(node), name: node.to_string(), grpc_address: String::new() };

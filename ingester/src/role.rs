@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use axum::Router;
-use cluster::{GroupName, SeriesLimits, planner};
+use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
 use consensus::{GroupId, GroupState, HostConfig, RaftGroup, RaftHost, WalHealth};
 use head::SelectionCache;
 use model::{NodeId, ShardId};
@@ -24,6 +24,7 @@ use proto::raft::raft_server::RaftServer;
 use proto::store::store_server::StoreServer;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -73,6 +74,8 @@ pub struct IngesterRole {
     shards: Arc<HostedShards>,
     /// The series limits from the current configuration.
     limits: Arc<ArcSwap<SeriesLimits>>,
+    /// The changeable settings from the current configuration.
+    wanted: watch::Sender<Option<WantedSettings>>,
     series_use: Arc<SeriesUse>,
     store: Arc<StoreService>,
     metrics: IngesterMetrics,
@@ -135,6 +138,7 @@ impl IngesterRole {
             series_use,
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
+            wanted: watch::Sender::new(None),
             context: context.clone(),
             host: Arc::new(host),
             leases: Arc::default(),
@@ -214,6 +218,11 @@ impl IngesterRole {
         self.limits.store(Arc::new(limits));
     }
 
+    /// Asks for settings of the cluster; they apply once the ingesters agree on them.
+    pub fn want_settings(&self, wanted: WantedSettings) {
+        self.wanted.send_replace(Some(wanted));
+    }
+
     /// Returns OpenTelemetry's gRPC service alone, for a port that is open to others.
     pub fn otlp_routes(&self) -> Routes {
         Routes::new(self.pushes.otlp_service())
@@ -283,7 +292,7 @@ impl IngesterRole {
             unreadable,
             unreadable_shards: BTreeMap::new(),
         };
-        self.start_limits();
+        self.start_reports();
         let sampler = self.pushes.sampler();
         self.context.spawn("pushed metrics", sampler.run(shutdown()));
         self.context.spawn("shard host", shards.run(shutdown()));
@@ -296,7 +305,7 @@ impl IngesterRole {
         }
     }
 
-    fn start_limits(&self) {
+    fn start_reports(&self) {
         let shutdown = || self.context.shutdown();
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
@@ -307,6 +316,9 @@ impl IngesterRole {
         };
         self.context.spawn("memory of heads", heads_memory.run(shutdown()));
         self.context.spawn("use of limits", self.series_use.clone().run(shutdown()));
+        let settings =
+            crate::control::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
+        self.context.spawn("settings of the cluster", settings);
     }
 
     /// Returns once the cluster says that this node left it for good; its disk is then a fresh one at the next start.

@@ -152,13 +152,17 @@ impl Store for StoreService {
         &self,
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit } = request.into_inner();
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels } =
+            request.into_inner();
+        let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let engine = self.engine.for_rules(scope.as_ref().is_some_and(|scope| scope.for_rule));
         let heads = Arc::new(self.heads(scope).await?);
         let data = HeadsOfRequest {
             heads: Arc::clone(&heads),
             selections: Arc::clone(&self.selections),
-            external: Arc::new(ExternalLabels::new(&external_labels.into_iter().collect())),
+            external: Arc::new(
+                ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
+            ),
             series_max: limit_of(series_limit).unwrap_or(SERIES_MAX),
         };
         // The caller sees at once that this replica answers, so a long evaluation does not make it ask other replicas.

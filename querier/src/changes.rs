@@ -2,7 +2,7 @@
 //!
 //! Samples change in two ways:
 //! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
-//! 2. by deletes that reach blocks, by imports, retention, splits and disasters: they begin a new era, in which no earlier result
+//! 2. by deletes that reach blocks, by imports, retention, splits, new external labels and disasters: they begin a new era, in which no earlier result
 //!    holds.
 //!
 //! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
@@ -92,7 +92,10 @@ async fn ask(
 /// Returns a number that changes after each command that changes samples of any time.
 fn era(state: &ControlState) -> u64 {
     let catalogue = &state.catalogue;
-    let uuid = state.settings.as_ref().map(|settings| settings.uuid.as_str());
+    let identity = state
+        .settings
+        .as_ref()
+        .map(|settings| (&settings.uuid, &settings.external_labels, settings.former_labels()));
     let of_shard = |shard| {
         let begun_ms = state.shard_map.begun_ms(shard);
         (shard, begun_ms, catalogue.deleted_until_index(shard), catalogue.retired_until_ms(shard))
@@ -103,5 +106,5 @@ fn era(state: &ControlState) -> u64 {
         meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard)
     };
     let left: Vec<_> = catalogue.active().filter(is_left).map(|meta| meta.id).collect();
-    xxh3_64(format!("{uuid:?} {shards:?} {left:?} {}", catalogue.imports_done()).as_bytes())
+    xxh3_64(format!("{identity:?} {shards:?} {left:?} {}", catalogue.imports_done()).as_bytes())
 }

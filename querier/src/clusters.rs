@@ -55,7 +55,6 @@ use self::view::GlobalView;
 pub(crate) use self::watch::look_up;
 use self::watch::{EntryHealth, FollowedEntry};
 use crate::thanos_stores::{HeldCluster, ThanosStores};
-use crate::view::external_of;
 
 /// How queries over many clusters are answered.
 #[derive(Clone, Debug, Default)]
@@ -222,7 +221,11 @@ impl ClusterSet {
         match &self.own {
             Some(own) if !self.remote_reads.is_empty() => {
                 let state = own.views.fleet.session.state();
-                self.remote_reads.beside(view, Arc::new(external_of(&state)), own::start_ms(&state))
+                self.remote_reads.beside(
+                    view,
+                    Arc::new(session::external_labels(&state)),
+                    own::start_ms(&state),
+                )
             }
             _ => view,
         }

@@ -62,7 +62,9 @@ impl SeriesDeletes {
         let id = DeleteId(u128::from(self.membership()?.epoch.0) << 64 | u128::from(count));
         let selectors =
             selectors.iter().map(|matchers| matchers.iter().map(MatcherText::from).collect()).collect();
-        let order = DeleteOrder { id, selectors, start_ms: range.start, end_ms: range.end };
+        let labels =
+            self.fleet.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
+        let order = DeleteOrder { id, selectors, labels, start_ms: range.start, end_ms: range.end };
         order.check().map_err(|text| StorageError::new(ErrorKind::Invalid, text))?;
         if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;

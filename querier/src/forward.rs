@@ -400,6 +400,8 @@ mod tests {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         for (name, zone) in [("a1", "a"), ("b1", "b"), ("a2", "a")] {

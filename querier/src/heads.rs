@@ -56,6 +56,15 @@ pub(crate) async fn exemplars(
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
     found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
     found.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
+    // A series may be in two shards: after a split, or in two forms.
+    found.dedup_by(|next, last| {
+        let is_same = next.labels == last.labels;
+        if is_same {
+            last.exemplars.append(&mut next.exemplars);
+            last.exemplars.sort_by_key(|exemplar| exemplar.time_ms);
+        }
+        is_same
+    });
     Ok(view.labelled(found, None, warnings))
 }
 

@@ -14,7 +14,7 @@ use model::{ErrorKind, NodeId, TimeRange, TimestampMs};
 use proto::connect::{Channel, InProcessStore};
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
-use proto::store::{EvaluateFrame, EvaluateRequest, Scope};
+use proto::store::{EvaluateFrame, EvaluateRequest, FormerLabel, Scope};
 use storage::{
     FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, Seam, SeriesPartition,
     StorageError,
@@ -127,10 +127,12 @@ fn grouped(
 
 impl ShardGroup {
     fn request(&self, fragment: Bytes, scope: Scope) -> EvaluateRequest {
+        let former = self.view.external.former().iter().cloned();
         EvaluateRequest {
             scope: Some(scope),
             fragment,
             external_labels: self.view.external.labels().clone().into_iter().collect(),
+            former_labels: former.map(|(name, value)| FormerLabel { name, value }).collect(),
             series_limit: self.view.series_max as u64,
         }
     }

@@ -48,7 +48,7 @@ impl ViewSource for ClusterViews {
 impl ClusterViews {
     pub(crate) fn pinned(&self, completeness: Completeness) -> ClusterView {
         let (state, pin) = self.fleet.session.pin();
-        let external = external_of(&state);
+        let external = session::external_labels(&state);
         ClusterView {
             fleet: Arc::clone(&self.fleet),
             series_max: self.series_max,
@@ -64,11 +64,6 @@ impl ClusterViews {
             turn: self.fleet.owners.turn(),
         }
     }
-}
-
-/// Returns the external labels of a cluster; none before it was founded.
-pub(crate) fn external_of(state: &ControlState) -> ExternalLabels {
-    state.settings.as_ref().map(|settings| ExternalLabels::new(&settings.external_labels)).unwrap_or_default()
 }
 
 /// One pinned view.
@@ -207,8 +202,10 @@ impl ClusterView {
             selectors: request.selectors.iter().map(selector).collect(),
             start_ms: request.range.start.0,
             end_ms: request.range.end.0,
-            // One extra result shows whether there are more.
-            limit: request.limit.map_or(0, |limit| limit as u64 + 1),
+            // One extra result shows whether there are more. Former labels are listed too, and then left out.
+            limit: request
+                .limit
+                .map_or(0, |limit| limit.saturating_add(self.external.former().len()) as u64 + 1),
             name: String::new(),
             form: wire::ListForm::Joined.into(),
         }
@@ -369,6 +366,9 @@ impl ClusterView {
 impl Queryable for ClusterView {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let FoundParts { lists, warnings, memory, coarse } = self.find(request, memory).await?;
+        if self.shards.is_some() {
+            self.external.check_divisible(lists.iter().flatten().map(|series| &series.labels))?;
+        }
         let series = merge_series(lists, &self.external, &request.matchers).await?;
         self.count(request, series.len(), &memory)?;
         Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })
@@ -404,6 +404,19 @@ impl Queryable for ClusterView {
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
         let PartAnswers { parts, warnings } = self.texts(ListKind::Names, request).await?;
         let mut values = merge_values(parts);
+        for name in self.external.former().iter().map(|(name, _)| name).collect::<BTreeSet<_>>() {
+            // Series may have a label that the cluster no longer has with former values alone.
+            if let Ok(at) = values.binary_search(name)
+                && self.external.get(name).is_none()
+                && self
+                    .label_values(name, &LabelRequest { limit: Some(1), ..request.clone() })
+                    .await?
+                    .values
+                    .is_empty()
+            {
+                values.remove(at);
+            }
+        }
         if !self.external.is_empty() && !values.is_empty() {
             values = merge_values([values, self.external.names().map(str::to_owned).collect()]);
         }
@@ -416,6 +429,12 @@ impl Queryable for ClusterView {
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
         let PartAnswers { mut parts, warnings } = self.texts(ListKind::Values(name), request).await?;
+        if self.external.former().iter().any(|(former, _)| former == name) {
+            for part in &mut parts {
+                let shown = part.iter().map(|stored| self.external.shown_value(name, stored));
+                *part = shown.filter(|value| !value.is_empty()).map(str::to_owned).collect();
+            }
+        }
         if let Some(value) = self.external.get(name)
             && self.any_without(name, request).await?
         {
@@ -426,7 +445,8 @@ impl Queryable for ClusterView {
 
     async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
         let lists = self.list(ListKind::Series, self.labels_request(request)).await?;
-        let PartAnswers { mut parts, warnings } = read_lists(lists, JoinedList::label_sets)?;
+        let PartAnswers { mut parts, mut warnings } = read_lists(lists, JoinedList::label_sets)?;
+        let longest = parts.iter().map(Vec::len).max().unwrap_or(0);
         if !self.external.is_empty() {
             parts.iter_mut().flatten().for_each(|labels| *labels = self.external.attach(labels));
             let is_meant = |labels: &LabelSet| {
@@ -435,7 +455,15 @@ impl Queryable for ClusterView {
             };
             parts.iter_mut().for_each(|part| part.retain(is_meant));
         }
-        Ok(self.labelled(merge_values(parts), request.limit, warnings))
+        let values = merge_values(parts);
+        // Two stored forms of a series become one, so a list that was cut may end up within the limit.
+        let is_cut = |limit: usize| {
+            values.len() <= limit && longest > limit.saturating_add(self.external.former().len())
+        };
+        if request.limit.is_some_and(is_cut) {
+            warnings.push(TRUNCATED.to_owned());
+        }
+        Ok(self.labelled(values, request.limit, warnings))
     }
 
     async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {

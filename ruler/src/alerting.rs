@@ -179,7 +179,7 @@ impl GroupAlerts {
         }
         let expander = TemplateExpander {
             rule: rule.clone(),
-            external_labels: self.external_labels(),
+            external_labels: session::external_labels(&self.session.state()),
             external_url: self.external_url(),
             slot_ms,
             metrics: self.metrics.templates.clone(),

@@ -10,6 +10,7 @@ use alerts::FoundAlert;
 use config::rules::AlertingRule;
 use model::labels::METRIC_NAME;
 use model::{LabelSet, SampleValue, TimestampMs};
+use selection::ExternalLabels;
 use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryAnswers, TemplateError};
 use tracing::warn;
 
@@ -33,7 +34,7 @@ const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalL
 /// The context of all templates of a rule at one slot.
 pub(crate) struct TemplateExpander {
     pub(crate) rule: AlertingRule,
-    pub(crate) external_labels: BTreeMap<String, String>,
+    pub(crate) external_labels: ExternalLabels,
     pub(crate) external_url: String,
     pub(crate) slot_ms: TimestampMs,
     pub(crate) metrics: TemplateMetrics,
@@ -50,7 +51,7 @@ struct ExpansionRound {
     /// Queries that are not answered yet.
     asked: BTreeSet<String>,
     /// The labels that queries add to every series.
-    added: BTreeMap<String, String>,
+    added: ExternalLabels,
 }
 
 impl TemplateExpander {
@@ -69,7 +70,8 @@ impl TemplateExpander {
         let this = Arc::new(self);
         let mut answered = 0;
         let found = vec![None; samples.len()];
-        let added = if Q::ADDS_EXTERNAL_LABELS { this.external_labels.clone() } else { BTreeMap::new() };
+        let added =
+            if Q::ADDS_EXTERNAL_LABELS { this.external_labels.clone() } else { ExternalLabels::default() };
         let mut round =
             ExpansionRound { samples, found, answers: QueryAnswers::new(), asked: BTreeSet::new(), added };
         for number in 0..=ROUNDS_MAX {
@@ -134,12 +136,12 @@ impl TemplateExpander {
         [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],
         sample: &QuerySample,
         answers: &QueryAnswers,
-        added: &BTreeMap<String, String>,
+        added: &ExternalLabels,
         is_last: bool,
     ) -> Result<FoundAlert, String> {
         let value = float(&sample.value);
         let external: Vec<(String, String)> =
-            self.external_labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
+            self.external_labels.labels().iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let data = AlertData {
             labels: &pairs(&sample.labels),
             external_labels: &external,
@@ -160,7 +162,8 @@ impl TemplateExpander {
         let annotations = annotations_of_rule.iter();
         let annotations = annotations.map(|(name, template)| Ok(((*name).to_owned(), text(template)?)));
         let annotations = annotations.collect::<Result<BTreeMap<_, _>, String>>()?;
-        let labels = own_labels(&labels.build(), added);
+        // The cluster's labels are not stored on alerts: senders put back those in force.
+        let labels = added.canonical(&labels.build());
         Ok(FoundAlert { labels, annotations: Arc::new(annotations), value })
     }
 
@@ -185,12 +188,6 @@ impl TemplateExpander {
         let name = self.template_name();
         Ok(format!("<error expanding template: error executing template {name}: {reason}>"))
     }
-}
-
-/// Removes the cluster's external labels: they are not stored on series or alerts, and queries and senders put them back.
-fn own_labels(labels: &LabelSet, added: &BTreeMap<String, String>) -> LabelSet {
-    let is_added = |name: &str| added.get(name).is_some_and(|value| labels.get(name) == value);
-    labels.filtered(|name| !is_added(name))
 }
 
 /// Checks the templates of a rule; returns a fault for each invalid one.

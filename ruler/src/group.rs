@@ -283,7 +283,11 @@ impl GroupEvaluator {
     ) -> Result<usize, RulerError> {
         let count = series.len();
         let returned: HashSet<LabelSet> = series.iter().map(|(labels, _)| labels.clone()).collect();
-        let vanished = self.previous[index].iter().filter(|labels| !returned.contains(labels));
+        // A series goes on under its canonical labels when one of its labels has become the cluster's.
+        let external = session::external_labels(&self.session.state());
+        let goes_on =
+            |labels: &LabelSet| returned.contains(labels) || returned.contains(&external.canonical(labels));
+        let vanished = self.previous[index].iter().filter(|labels| !goes_on(labels));
         let vanished: Vec<_> =
             vanished.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect();
         // Series are remembered from before they are stored until their markers are, so they are ended even after an
@@ -313,11 +317,7 @@ impl GroupEvaluator {
         let rule = rule.clone();
         let limit = self.group.limit;
         let state = self.session.state();
-        let work = move || {
-            let settings = state.settings.as_deref();
-            let external = settings.map(|settings| settings.external_labels.clone()).unwrap_or_default();
-            name_results(result, &rule, &external, limit)
-        };
+        let work = move || name_results(result, &rule, &session::external_labels(&state), limit);
         service::blocking(work).await.map_err(|_| RulerError::Worker("naming a rule's result"))?
     }
 

@@ -1,18 +1,18 @@
 //! From a query's result to the series that a recording rule writes. Pure.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use config::rules::RecordingRule;
 use model::labels::METRIC_NAME;
 use model::{LabelSet, SampleValue};
+use selection::ExternalLabels;
 
 use crate::RulerError;
 use crate::query::QuerySample;
 
 /// Names a result's series as the rule says. Source: Prometheus `rules/recording.go`, `Eval`.
 ///
-/// External labels are removed where a series has the cluster's value for them: they are not stored on series, and queries add
-/// them back.
+/// The series are in their canonical form, in which two that would be stored as one are equal.
 ///
 /// # Errors
 /// [`RulerError::SameLabelset`] when two series become one; [`RulerError::Limit`] when there are more than `limit`, if
@@ -20,7 +20,7 @@ use crate::query::QuerySample;
 pub(crate) fn name_results(
     samples: Vec<QuerySample>,
     rule: &RecordingRule,
-    external_labels: &BTreeMap<String, String>,
+    external: &ExternalLabels,
     limit: u64,
 ) -> Result<Vec<(LabelSet, SampleValue)>, RulerError> {
     let mut seen = HashSet::with_capacity(samples.len());
@@ -31,12 +31,7 @@ pub(crate) fn name_results(
         for (name, value) in &rule.labels {
             builder.set(name.as_str(), value.as_str());
         }
-        for (name, value) in external_labels {
-            if builder.get(name) == value {
-                builder.remove(name);
-            }
-        }
-        let labels = builder.build();
+        let labels = external.canonical(&builder.build());
         if !seen.insert(labels.clone()) {
             return Err(RulerError::SameLabelset);
         }
@@ -66,7 +61,7 @@ mod tests {
             .iter()
             .map(|pairs| QuerySample { labels: set(pairs), value: SampleValue::Float(1.5) })
             .collect();
-        let external = BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]);
+        let external = ExternalLabels::new(&[("cluster".to_owned(), "eu".to_owned())].into());
         let named = name_results(samples, &rule, &external, limit);
         match expected {
             Ok(expected) => {

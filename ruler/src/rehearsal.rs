@@ -12,6 +12,7 @@ use config::rules::{RuleConfig, RuleFile};
 use model::{LabelSet, SampleValue, SharedSort as _, TimestampMs, stale_nan};
 use promql::notation::MemoryStorage;
 use promql::{Engine, QueryOptions, QueryValue};
+use selection::ExternalLabels;
 use service::chain;
 use storage::Queryable;
 
@@ -175,14 +176,14 @@ impl RuleProgress {
         let rule = match rule {
             RuleConfig::Recording(rule) => {
                 let result = queries.ask(&rule.expr, time_ms).await?;
-                return name_results(result, rule, &BTreeMap::new(), limit);
+                return name_results(result, rule, &ExternalLabels::default(), limit);
             }
             RuleConfig::Alerting(rule) => rule,
         };
         let result = queries.ask(&rule.expr, time_ms).await?;
         let expander = TemplateExpander {
             rule: rule.clone(),
-            external_labels: terms.external_labels.clone(),
+            external_labels: ExternalLabels::new(&terms.external_labels),
             external_url: terms.external_url.clone(),
             slot_ms,
             metrics: TemplateMetrics::default(),

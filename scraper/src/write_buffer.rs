@@ -56,7 +56,8 @@ impl WriteBuffer {
     }
 
     /// Queues a scrape. What does not fit is dropped and counted.
-    pub(crate) fn push(&self, status: &Arc<TargetStatus>, scraped: AppendData) {
+    pub(crate) fn push(&self, status: &Arc<TargetStatus>, mut scraped: AppendData) {
+        self.writer.canonicalize(&mut scraped);
         let report = Arc::new(ScrapeReport::new(status.clone()));
         let now = Instant::now();
         let mut queues = self.queues.lock();

@@ -98,6 +98,8 @@ impl SimulationEnvironment {
             replicas: REPLICAS as u32,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         }
     }
 }

@@ -68,6 +68,8 @@ impl MemControl {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         let routes = Routes::new(ControlServer::new(control.clone()));

@@ -525,6 +525,7 @@ fn delete(bench: &MergeBench, id: u128, pod: &str, start_ms: i64, end_ms: i64) {
     let selectors = vec![vec![matcher]];
     let order = cluster::DeleteOrder {
         id: cluster::DeleteId(id),
+        labels: None,
         selectors,
         start_ms: TimestampMs(start_ms),
         end_ms: TimestampMs(end_ms),

@@ -69,6 +69,7 @@ mod tests {
     fn delete(state: &mut ControlState, id: u128, found: &[(u128, u64)]) {
         let order = DeleteOrder {
             id: DeleteId(id),
+            labels: None,
             selectors: Vec::new(),
             start_ms: TimestampMs(0),
             end_ms: TimestampMs(100),

@@ -73,7 +73,7 @@ pub use sources::{
     OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach, ReadCluster,
     RelabelRule, RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
     SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
-    ViewSource,
+    UnappliedSetting, ViewSource,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;

@@ -14,7 +14,7 @@ pub use cluster::{
 };
 pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
-pub use status::{ProcessStatus, ShownConfig};
+pub use status::{ProcessStatus, ShownConfig, UnappliedSetting};
 pub use targets::{
     ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
     TargetsSource,

@@ -59,15 +59,35 @@ pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Api
 
 /// Answers requests for `/api/v1/status/flags`.
 pub(crate) async fn flags(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let flags = served.status.flags.clone();
+    let mut flags = served.status.flags.clone();
+    flags.extend(served.status.config.read().flags.clone());
     Ok(ApiAnswer::new(flags.len(), move |json| {
         json.text_map(flags.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     }))
 }
 
-/// Answers requests for `/api/v1/status/config`.
+/// Answers requests for `/api/v1/status/config`: Prometheus's `yaml`, and `notApplied` and `formerExternalLabels` if there are any.
 pub(crate) async fn config(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    Ok(yaml(served.status.config.read().yaml.clone()))
+    let config = served.status.config.read().clone();
+    Ok(ApiAnswer::new(1, move |json| {
+        json.object(|json| {
+            json.text("yaml", &config.yaml);
+            if !config.not_applied.is_empty() {
+                json.member("notApplied").array(&config.not_applied, |json, setting| {
+                    json.text_map([
+                        ("key", setting.key),
+                        ("reason", setting.reason),
+                        ("message", &setting.message),
+                    ]);
+                });
+            }
+            if !config.former_labels.is_empty() {
+                json.member("formerExternalLabels").array(&config.former_labels, |json, (name, value)| {
+                    json.text_map([("name", name.as_str()), ("value", value.as_str())]);
+                });
+            }
+        });
+    }))
 }
 
 /// `scrape_pools/config`: the job `scrapePool`.

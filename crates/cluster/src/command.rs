@@ -14,6 +14,7 @@ use crate::limits::SeriesLimits;
 use crate::member::MemberRole;
 use crate::placement::GroupName;
 use crate::pushed::PushedChange;
+use crate::settings::WantedSettings;
 use crate::shard_map::ShardMap;
 use crate::state::{ClusterSettings, ControlState, StateError};
 
@@ -43,7 +44,7 @@ pub struct FirstIngester {
 pub enum ControlCommand {
     /// Founds the cluster; once.
     Establish {
-        /// Settings of all members, fixed for ever.
+        /// Settings of all members.
         settings: ClusterSettings,
         /// First voters of the control group.
         ingesters: Vec<FirstIngester>,
@@ -278,6 +279,15 @@ pub enum ControlCommand {
         /// Refused if a member joined after this membership. Only stored logs have another value than the highest.
         newest_member: Epoch,
     },
+    /// Reports the settings of an ingester's file, and changes those of the cluster if the ingesters agree. Level 4.
+    WantSettings {
+        /// Ingester that reports.
+        node: NodeId,
+        /// Refused unless this is the member's current epoch.
+        epoch: Epoch,
+        /// What its file says.
+        wanted: WantedSettings,
+    },
     /// Sets the limits on the number of series.
     SetSeriesLimits {
         /// Limits that replace the current ones.
@@ -403,6 +413,7 @@ impl ControlCommand {
             Self::RaiseLevel { level, release, .. } => (*level, release),
             Self::Restore { state, .. } => (state.level, ""),
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
+            Self::WantSettings { .. } => (ClusterLevel::CHANGEABLE_SETTINGS, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),
             Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => (ClusterLevel::RETIRED_BLOCKS, ""),

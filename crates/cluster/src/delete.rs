@@ -85,6 +85,15 @@ impl MatcherText {
     }
 }
 
+/// The cluster's labels when a delete was requested. A later change must not alter which series it means.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteLabels {
+    /// The external labels.
+    pub external: BTreeMap<String, String>,
+    /// See [`crate::EarlierLabels::former`].
+    pub former: Vec<(String, String)>,
+}
+
 /// The samples to delete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteOrder {
@@ -92,6 +101,9 @@ pub struct DeleteOrder {
     pub id: DeleteId,
     /// Selects series that satisfy all matchers of at least one selector, including external labels.
     pub selectors: Vec<Vec<MatcherText>>,
+    /// The labels that the selectors refer to; `None` for those that the cluster was founded with. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<DeleteLabels>,
     /// First millisecond, inclusive.
     pub start_ms: TimestampMs,
     /// Last millisecond, inclusive.

@@ -39,6 +39,10 @@ impl ClusterLevel {
     pub const KEPT_SAMPLES: Self = Self(2);
     /// Since this level silent HA pairs make room for new ones, and a pair's name includes its resource and shard.
     pub const HA_PAIR_NAMES: Self = Self(4);
+    /// Since this level the external labels and the out-of-order window can change.
+    pub const CHANGEABLE_SETTINGS: Self = Self(4);
+    /// Since this level writers leave the cluster's own labels out of a series, and all readers find it in both forms.
+    pub const CANONICAL_SERIES: Self = Self(4);
     /// Since this level the values of appends are packed before they are compressed.
     pub const PACKED_APPENDS: Self = Self(3);
     /// Rules read only their own cluster by default, if the cluster was founded at this level or a later one.

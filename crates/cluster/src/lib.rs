@@ -15,7 +15,7 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
+//! [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
@@ -31,6 +31,7 @@ pub mod placement;
 pub mod planner;
 pub mod pushed;
 pub mod rendezvous;
+pub mod settings;
 pub mod shard_map;
 pub mod split;
 pub mod state;
@@ -38,7 +39,7 @@ pub mod state;
 pub use catalogue::{BlockEntry, BlockState, Catalogue};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
-    DeleteAssessment, DeleteId, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
+    DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
 pub use ha_pair::ElectedReplica;
 pub use import::{ImportState, ImportUnit};
@@ -49,6 +50,7 @@ pub use limits::{SeriesLimits, ShardLimits};
 pub use member::{ClusterMember, MemberRole};
 pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
+pub use settings::{EarlierLabels, WantedSettings};
 pub use shard_map::ShardMap;
 pub use split::{ShardRouter, SplitOrigin};
 pub use state::{ClusterSettings, ControlState, StateError};

@@ -19,6 +19,7 @@ use crate::member::{ClusterMember, MemberRole};
 use crate::placement::{GroupName, GroupPlacement};
 use crate::planner;
 use crate::pushed::{PushedChange, PushedGroups};
+use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
 
 mod members;
@@ -29,7 +30,7 @@ const MEMBERS_MAX: usize = 10_000;
 /// Maximum number of leases.
 const LEASES_MAX: usize = 100_000;
 
-/// Settings of all members, fixed when the cluster is founded.
+/// Settings of all members. Those of [`WantedSettings`] can change; the others are fixed when the cluster is founded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Name of the cluster.
@@ -38,10 +39,16 @@ pub struct ClusterSettings {
     pub uuid: String,
     /// Labels that identify the cluster's series.
     pub external_labels: BTreeMap<String, String>,
+    /// `None` until the external labels change. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_labels: Option<EarlierLabels>,
     /// Length of a head window and of a level 0 block.
     pub block_duration_ms: i64,
     /// Maximum age of an out-of-order sample.
     pub out_of_order_window_ms: i64,
+    /// Whether the user's file sets that age. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub out_of_order_is_set: bool,
     /// Initial number of shards.
     pub shards: u32,
     /// Replicas per shard, if there are enough nodes.
@@ -101,6 +108,9 @@ pub struct ControlState {
     pub requires_key: bool,
     /// `None` before the cluster was founded.
     pub settings: Option<Arc<ClusterSettings>>,
+    /// What live ingesters ask for, where it differs from `settings`. Level 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub wanted_settings: BTreeMap<NodeId, WantedSettings>,
     /// All members that were not removed.
     pub members: BTreeMap<NodeId, ClusterMember>,
     /// Voters of the control group. Other ingesters are its learners.
@@ -198,6 +208,7 @@ impl ControlState {
             }
             ControlCommand::RaiseLevel { level, newest_member, .. } => self.raise_level(level, newest_member),
             ControlCommand::RequireKey { newest_member } => self.require_key(newest_member),
+            ControlCommand::WantSettings { node, epoch, wanted } => self.want_settings(node, epoch, wanted),
             ControlCommand::Drain { node, draining } => self.drain(node, draining),
             ControlCommand::Forget { node, epoch } => self.forget(node, epoch),
             ControlCommand::Place { group, epoch, replicas } => self.place(group, epoch, replicas),
@@ -343,8 +354,9 @@ impl ControlState {
         }
     }
 
-    /// Ends the leases and jobs of a membership.
+    /// Ends the leases and jobs of a membership, and its say in the settings.
     fn take_rights(&mut self, node: NodeId) {
+        self.wanted_settings.remove(&node);
         self.leases.retain(|_, lease| lease.holder != node);
         if self.catalogue.jobs().any(|(_, job)| job.lease.holder == node) {
             Arc::make_mut(&mut self.catalogue).abort_jobs_of(node);
@@ -428,7 +440,7 @@ impl ControlState {
         let settings = self.settings.as_ref().ok_or(StateError::NotFounded)?;
         let is_ours = |block: &BlockMeta| {
             self.shard_map.shards.contains_key(&block.shard)
-                && block.external_labels == settings.external_labels
+                && block.external_labels == *settings.founding_labels()
                 && block.cut_index == 0
                 && block.resolution_ms == 0
         };
@@ -441,7 +453,7 @@ impl ControlState {
         }
     }
 
-    fn check_membership(&self, node: NodeId, epoch: Epoch) -> Result<(), StateError> {
+    pub(crate) fn check_membership(&self, node: NodeId, epoch: Epoch) -> Result<(), StateError> {
         if self.is_current(node, epoch) {
             return Ok(());
         }

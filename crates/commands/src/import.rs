@@ -253,7 +253,7 @@ impl ImportRun {
         let Some(settings) = state.settings.clone() else {
             return Err(ImportError::Block("the cluster is not founded".to_owned()));
         };
-        let added = Arc::new(AddedLabels::new(meta, &self.given, &settings.external_labels));
+        let added = Arc::new(AddedLabels::new(meta, &self.given, session::external_labels(&state)));
         let dir = opened.dir.clone();
         let shards = Arc::clone(&state.shard_map);
         let labels = Arc::clone(&added);

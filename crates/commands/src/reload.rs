@@ -1,11 +1,12 @@
 //! Reloads the configuration file: on SIGHUP, on `POST /-/reload`, and automatically when it changes.
 //!
-//! An invalid file changes nothing: the current configuration stays, and two metrics report the failure. A reload applies the
-//! scraper's jobs, the ingester's series limits, the receivers of samples and spans, the ruler's rules and Alertmanagers, the
-//! querier's remote sources, query log and cost limits, and the log level. Everything else is read only at the start. The
-//! Alertmanager of this process has a file of its own, which is reloaded at the same times.
+//! An invalid file changes nothing: the current configuration stays, and two metrics report the failure. [`config::SETTING_EFFECTS`]
+//! says which keys a reload applies, and [`report`] tells the operator of the others. The Alertmanager of this process has a file
+//! of its own, which is reloaded at the same times.
 
 mod alertmanager;
+mod report;
+mod unapplied;
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -13,18 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use api::ShownConfig;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::put;
-use config::norn::{self, SeriesLimits};
-use config::{
-    AlertingConfig, Config, RedactedConfig, RemoteRead, RemoteWrite, ScrapeConfig, ScrapeDefaults,
-    TracingConfig,
-};
+use config::{AlertingConfig, Config, RemoteRead, RemoteWrite, ScrapeConfig, ScrapeDefaults, TracingConfig};
 use model::TimestampMs;
-use parking_lot::RwLock;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use remote_write::RemoteReceivers;
@@ -33,9 +28,10 @@ use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracer::SpanExporter;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use self::alertmanager::AlertmanagerFile;
+use self::report::SettingsReport;
 use crate::cli::LogLevel;
 use crate::features::FeatureFlags;
 use crate::roles::{self, ReloadableRoles};
@@ -81,7 +77,7 @@ impl ReloadMetrics {
 pub(crate) struct ConfigReloader {
     /// `None` when there is no file.
     file: Option<PathBuf>,
-    /// The file with the series limits, if the other file has none.
+    /// The file with the section `norn`, if that is another one.
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
     alertmanager: Option<AlertmanagerFile>,
@@ -90,9 +86,6 @@ pub(crate) struct ConfigReloader {
     jobs: Vec<ScrapeConfig>,
     remote_write: Vec<RemoteWrite>,
     alerting: AlertingConfig,
-    limits: Option<SeriesLimits>,
-    /// As it was at the start.
-    other_clusters: norn::GlobalConfig,
     log_level: Option<config::LogLevel>,
     /// The log level if the file sets none.
     usual_log_level: LogLevel,
@@ -110,8 +103,7 @@ pub(crate) struct ConfigReloader {
     /// The last fault, which is logged once.
     fault: Option<String>,
     metrics: ReloadMetrics,
-    /// The configuration that the API shows.
-    shown: Arc<RwLock<ShownConfig>>,
+    report: Arc<SettingsReport>,
     requests: mpsc::Receiver<oneshot::Sender<ReloadResult>>,
 }
 
@@ -124,7 +116,7 @@ pub(crate) fn prepare(
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let tracer = SpanExporter::default();
     tracer.set(context, settings.config.tracing.as_ref());
-    show(&settings.shown, &settings.config);
+    let report = SettingsReport::start(settings, roles.session.clone(), context);
     let alertmanager = roles.notifier.clone().zip(settings.alertmanager_file());
     let alertmanager = alertmanager.map(|(notifier, file)| AlertmanagerFile {
         file: file.to_owned(),
@@ -134,8 +126,6 @@ pub(crate) fn prepare(
     let reloader = ConfigReloader {
         file: settings.scrape_file.clone(),
         node_file: settings.node_file.clone(),
-        limits: settings.config.norn.limits.clone(),
-        other_clusters: settings.config.norn.global.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
         alertmanager,
         global: settings.config.global.clone(),
@@ -154,7 +144,7 @@ pub(crate) fn prepare(
         interval: settings.reload_interval,
         fault: None,
         metrics: context.metrics().register(ReloadMetrics::register),
-        shown: Arc::clone(&settings.shown),
+        report,
         requests,
     };
     let router = if settings.lifecycle_api {
@@ -176,12 +166,6 @@ async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult
         Ok(()) => (StatusCode::OK, String::new()),
         Err(fault) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {fault}\n")),
     }
-}
-
-/// Publishes a configuration as the one in force.
-fn show(shown: &RwLock<ShownConfig>, config: &Config) {
-    let RedactedConfig { yaml, jobs } = config.in_force();
-    *shown.write() = ShownConfig { yaml, jobs, loaded_ms: TimestampMs::now(), is_outdated: false };
 }
 
 impl ConfigReloader {
@@ -224,7 +208,7 @@ impl ConfigReloader {
             Ok((config, rules)) if self.is_in_force(&config, rules.as_ref()) => {
                 if self.fault.take().is_some() {
                     self.metrics.succeeded();
-                    show(&self.shown, &config);
+                    self.report.loaded(&config);
                 }
             }
             // The reload logs its own fault.
@@ -256,9 +240,7 @@ impl ConfigReloader {
         let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
         let mut config = settings::read(file).map_err(|fault| fault.to_string())?;
         if let Some(file) = &self.node_file {
-            let of_node = settings::read(file).map_err(|fault| fault.to_string())?.norn;
-            config.norn.limits = config.norn.limits.or(of_node.limits);
-            config.norn.rules = config.norn.rules.or(of_node.rules);
+            config.take_norn_from(settings::read(file).map_err(|fault| fault.to_string())?);
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|fault| fault.to_string())?;
@@ -274,7 +256,7 @@ impl ConfigReloader {
             && config.scrape_configs == self.jobs
             && config.remote_write == self.remote_write
             && config.alerting == self.alerting
-            && config.norn.limits == self.limits
+            && self.report.has(config)
             && config.log_level == self.log_level
             && config.remote_read == self.remote_read
             && config.tracing == self.tracing
@@ -282,8 +264,7 @@ impl ConfigReloader {
     }
 
     fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
-        let labels = &config.global.external_labels;
-        let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write, labels);
+        let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
         if let Some(Err(fault)) = self.roles.remotes.as_ref().map(set) {
             return self.failed(format!("remote_write: {fault}"));
         }
@@ -292,6 +273,7 @@ impl ConfigReloader {
         }
         if let Some(ingester) = &self.roles.ingester {
             ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
+            ingester.want_settings(roles::ingester::wanted_settings(&config));
         }
         if let Some(log) = &self.roles.query_log {
             log.write_to(config.global.query_log.clone());
@@ -309,20 +291,11 @@ impl ConfigReloader {
         self.log_level = config.log_level;
         settings::set_log_level(config.log_level, self.usual_log_level);
         settings::report(&config);
-        show(&self.shown, &config);
-        if config.global.external_labels != self.global.external_labels {
-            warn!("external_labels changed: they take effect when the cluster's processes start again");
-        }
-        if self.node_file.is_none() && config.norn.global != self.other_clusters {
-            warn!(
-                "norn.global changed: restart this process, or list clusters in cluster_files, which are reloaded"
-            );
-        }
+        self.report.loaded(&config);
         self.global = config.global;
         self.jobs = config.scrape_configs;
         self.remote_write = config.remote_write;
         self.alerting = config.alerting;
-        self.limits = config.norn.limits;
         self.remote_read = config.remote_read;
         self.tracing = config.tracing;
         self.fault = None;
@@ -333,7 +306,7 @@ impl ConfigReloader {
 
     fn failed(&mut self, fault: String) -> ReloadResult {
         self.metrics.successful.set(0);
-        self.shown.write().is_outdated = true;
+        self.report.refused();
         if self.fault.as_ref() != Some(&fault) {
             error!(fault, "the configuration file is not valid, the last one stays in force");
             self.fault = Some(fault.clone());

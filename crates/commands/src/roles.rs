@@ -74,7 +74,9 @@ pub(crate) struct BuiltRoles {
 pub(crate) struct ReloadableRoles {
     pub(crate) scraper: Option<Arc<Scraper>>,
     pub(crate) ruler: Option<Arc<RulerRole>>,
-    /// The ingester, whose series limits may change.
+    /// For the settings that the cluster has in force; `None` in a querier without a cluster.
+    pub(crate) session: Option<Arc<ClusterSession>>,
+    /// The ingester, whose series limits and cluster settings may change.
     pub(crate) ingester: Option<Arc<IngesterRole>>,
     pub(crate) query_log: Option<Arc<QueryLog>>,
     /// The engine, whose cost limits may change.
@@ -206,6 +208,7 @@ pub(crate) async fn build(
     }
     built.reloaded = builder.reloaded.into_inner().expect("no code panics under this lock");
     built.reloaded.ingester = built.ingester.clone();
+    built.reloaded.session = builder.first_session.into_inner();
     Ok(built)
 }
 
@@ -305,9 +308,9 @@ impl RoleBuilder<'_> {
         if let Some(known) = &self.reloaded().remotes {
             return Ok(Arc::clone(known));
         }
-        let remotes = Arc::<RemoteReceivers>::default();
-        let config = &self.settings.config;
-        let set = remotes.set(self.context, &config.remote_write, &config.global.external_labels);
+        let session = self.lent_session();
+        let remotes = Arc::new(RemoteReceivers::new(move || session::external_labels(&session.state())));
+        let set = remotes.set(self.context, &self.settings.config.remote_write);
         set.map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
         self.reloaded().remotes = Some(Arc::clone(&remotes));
         Ok(remotes)

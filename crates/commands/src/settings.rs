@@ -33,9 +33,6 @@ pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 
 /// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
-/// The default out-of-order allowance, as a fraction of a window: writers whose clocks or queues lag a little must not lose
-/// samples whenever a window is cut.
-const OUT_OF_ORDER_PART: u64 = 4;
 /// How many exemplars a cluster keeps, as with Prometheus.
 const EXEMPLARS_MAX: u32 = 100_000;
 /// How many shards a cluster of processes is founded with by default.
@@ -108,7 +105,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) lifecycle_api: bool,
     /// The file with the jobs.
     pub(crate) scrape_file: Option<PathBuf>,
-    /// The file with the section `norn`, if that is a separate file; its series limits and the scope of rules are reloaded too.
+    /// The file with the section `norn`, if that is a separate file.
     pub(crate) node_file: Option<PathBuf>,
     /// File in which `norn cluster` notes its jobs; see [`launcher_jobs`].
     pub(crate) launcher_jobs: Option<PathBuf>,
@@ -138,6 +135,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) shards: u32,
     pub(crate) replicas: u32,
     pub(crate) block_duration_ms: u64,
+    /// `--storage.block-duration`, if it is given.
+    pub(crate) block_duration_flag_ms: Option<u64>,
     pub(crate) out_of_order_window_ms: u64,
     pub(crate) exemplars_max: u32,
     pub(crate) first_ingesters: Vec<FirstIngester>,
@@ -225,6 +224,7 @@ pub(crate) fn standalone(
             name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
             shards: norn.cluster.shards.unwrap_or(1),
             replicas: 1,
+            block_duration_flag_ms: ms(storage.block_duration),
             block_duration_ms,
             out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
             exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
@@ -272,10 +272,8 @@ pub(crate) fn standalone(
 fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
     let mut config = read(&flags.config_file)?;
     if let Some(file) = &flags.prometheus_file {
-        let norn = std::mem::replace(&mut config, read(file)?).norn;
-        let NornConfig { limits, rules, .. } = std::mem::replace(&mut config.norn, norn);
-        config.norn.rules = rules.or(config.norn.rules);
-        config.norn.limits = limits.or(config.norn.limits);
+        let node = std::mem::replace(&mut config, read(file)?);
+        config.take_norn_from(node);
     }
     launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;
     Ok(config)
@@ -326,6 +324,7 @@ pub(crate) fn role(
             name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
             shards: norn.cluster.shards.unwrap_or(SHARDS),
             replicas: REPLICAS,
+            block_duration_flag_ms: ms(flags.block_duration),
             block_duration_ms,
             out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
             exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
@@ -412,8 +411,7 @@ pub(crate) fn objstore(
 }
 
 fn out_of_order_window_ms(config: &Config, block_duration_ms: u64) -> u64 {
-    let given = config.norn.storage.out_of_order_window_ms.or(config.tsdb.out_of_order_window_ms);
-    given.unwrap_or(block_duration_ms / OUT_OF_ORDER_PART)
+    config.out_of_order_window_ms().unwrap_or(block_duration_ms / cluster::settings::OUT_OF_ORDER_PART as u64)
 }
 
 /// Returns the milliseconds of a flag.

@@ -14,7 +14,7 @@ use crate::{Config, RedactedConfig, ScrapeConfig};
 
 /// A value of a YAML document.
 #[derive(Clone, Debug, PartialEq)]
-enum YamlNode {
+pub(crate) enum YamlNode {
     /// As written, on one line.
     Scalar(String),
     List(Vec<YamlNode>),
@@ -32,7 +32,13 @@ struct OpenNode {
 impl Config {
     /// Returns the configuration with its defaults, for display and for tools.
     pub fn in_force(&self) -> RedactedConfig {
+        self.in_force_with(|_| {})
+    }
+
+    /// Like [`Config::in_force`], after a change of the file's values.
+    pub(crate) fn in_force_with(&self, change: impl FnOnce(&mut YamlNode)) -> RedactedConfig {
         let Some(mut file) = read(&self.shown.yaml) else { return self.shown.clone() };
+        change(&mut file);
         let global = file.entry_first("global");
         for (key, value) in [
             ("scrape_interval", self.global.scrape_interval_ms),
@@ -81,7 +87,7 @@ impl Config {
 }
 
 /// Reads the first document; `None` if it uses unsupported YAML.
-fn read(yaml: &str) -> Option<YamlNode> {
+pub(crate) fn read(yaml: &str) -> Option<YamlNode> {
     let mut anchors: HashMap<usize, YamlNode> = HashMap::new();
     let mut open: Vec<OpenNode> = Vec::new();
     for event in Parser::new_from_str(yaml) {
@@ -144,6 +150,35 @@ impl YamlNode {
     fn get(&self, key: &str) -> Option<&str> {
         let Self::Mapping(entries) = self else { return None };
         entries.iter().find(|(known, _)| known == key)?.1.scalar()
+    }
+
+    /// Returns the value at a path of keys with dots between them.
+    pub(crate) fn at(&self, path: &str) -> Option<&Self> {
+        path.split('.').try_fold(self, |node, key| match node {
+            Self::Mapping(entries) => entries.iter().find(|(known, _)| known == key).map(|(_, value)| value),
+            _ => None,
+        })
+    }
+
+    /// Sets or removes the value at a path of keys with dots between them.
+    pub(crate) fn set_at(&mut self, path: &str, value: Option<Self>) {
+        if self.at(path) == value.as_ref() {
+            return;
+        }
+        if !matches!(self, Self::Mapping(_)) {
+            *self = Self::Mapping(Vec::new());
+        }
+        let Self::Mapping(entries) = self else { return };
+        let (key, below) = path.split_once('.').map_or((path, None), |(key, below)| (key, Some(below)));
+        let at = entries.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
+            entries.push((key.to_owned(), Self::Mapping(Vec::new())));
+            entries.len() - 1
+        });
+        match (below, value) {
+            (Some(below), value) => entries[at].1.set_at(below, value),
+            (None, Some(value)) => entries[at].1 = value,
+            (None, None) => drop(entries.remove(at)),
+        }
     }
 
     /// Returns the value of a key and puts that key first; an empty mapping if there was none.

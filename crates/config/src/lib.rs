@@ -12,6 +12,7 @@ pub mod alerting;
 pub mod alertmanager;
 mod check;
 pub mod discovery;
+mod effects;
 mod error;
 mod global;
 mod headers;
@@ -45,6 +46,7 @@ use std::path::{Path, PathBuf};
 
 pub use alerting::{AlertingConfig, AlertmanagersConfig};
 pub use discovery::DiscoveryConfig;
+pub use effects::{SETTING_EFFECTS, SettingEffect};
 pub use error::{ConfigError, ConfigFault, TextPosition};
 pub use global::{QueryCost, ScrapeDefaults};
 pub use histograms::HistogramRules;
@@ -109,6 +111,8 @@ pub struct Config {
     pub warnings: Vec<String>,
     /// The file itself, for display.
     pub shown: RedactedConfig,
+    /// The file that `norn` was taken from, if that is another one. See [`Config::take_norn_from`].
+    pub shown_node: Option<RedactedConfig>,
 }
 
 /// The section `storage.tsdb` of Prometheus's schema.
@@ -255,5 +259,6 @@ fn build(raw: raw::File, sources: ValueSources<'_>, faults: &mut ConfigFaults) -
         norn,
         warnings: faults.take_warnings(),
         shown: RedactedConfig::default(),
+        shown_node: None,
     }
 }

@@ -81,6 +81,8 @@ pub struct ClusterConfig {
     pub raise_level_after_ms: Option<u64>,
     /// The number of series above which a shard is split; 0 for never.
     pub split_series: Option<u64>,
+    /// Whether external labels that the cluster had before no longer mean this cluster.
+    pub forgets_former_labels: bool,
     /// The file with the key that calls between the cluster's processes carry.
     pub key_file: Option<PathBuf>,
     /// The certificates for these calls.
@@ -246,6 +248,7 @@ fn cluster(raw: raw::Cluster, place: &KeyPath, base_dir: &Path, faults: &mut Con
         raise_level_after_ms: faults
             .duration(&place.key("raise_level_after"), raw.raise_level_after.as_ref()),
         split_series: raw.split_series.and_then(|series| series.value),
+        forgets_former_labels: raw.forget_former_labels.unwrap_or(false),
         key_file: text(raw.key_file).map(|path| base_dir.join(path)),
         tls: raw.tls.and_then(|tls| cluster_tls(tls, &place.key("tls"), base_dir, faults)),
     }

@@ -19,12 +19,12 @@ mod metrics;
 mod receiver;
 mod send;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use config::RemoteWrite;
 use model::MetricMetadata;
 use parking_lot::RwLock;
+use selection::ExternalLabels;
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
@@ -49,6 +49,8 @@ pub struct RemoteReceivers {
     /// Registered once there is a receiver.
     metrics: OnceLock<RemoteMetrics>,
     running: RwLock<Vec<RunningReceiver>>,
+    /// `None` for no external labels.
+    external: Option<Box<dyn Fn() -> ExternalLabels + Send + Sync>>,
 }
 
 #[derive(Clone)]
@@ -65,24 +67,24 @@ impl RunningReceiver {
 }
 
 impl RemoteReceivers {
+    /// Creates them without a receiver. `external` returns the labels in force; it is asked at each push.
+    pub fn new(external: impl Fn() -> ExternalLabels + Send + Sync + 'static) -> Self {
+        Self { external: Some(Box::new(external)), ..Self::default() }
+    }
+
     /// Sets the receivers. Unchanged receivers continue undisturbed; removed ones get a short time to flush
     /// their queues.
     ///
     /// # Errors
     /// When the configuration of a receiver is invalid. Then nothing changes.
-    pub fn set(
-        &self,
-        context: &ServiceContext,
-        configs: &[RemoteWrite],
-        external_labels: &BTreeMap<String, String>,
-    ) -> Result<(), RemoteWriteError> {
+    pub fn set(&self, context: &ServiceContext, configs: &[RemoteWrite]) -> Result<(), RemoteWriteError> {
         let mut running = self.running.write();
         let make = |config: &RemoteWrite| {
-            if let Some(same) = running.iter().find(|one| one.receiver.is_for(config, external_labels)) {
+            if let Some(same) = running.iter().find(|one| one.receiver.is_for(config)) {
                 return Ok(same.clone());
             }
             let metrics = self.metrics.get_or_init(|| context.metrics().register(RemoteMetrics::register));
-            let receiver = Arc::new(RemoteReceiver::new(config.clone(), external_labels.clone(), metrics)?);
+            let receiver = Arc::new(RemoteReceiver::new(config.clone(), metrics)?);
             Ok(RunningReceiver { receiver, stop: context.shutdown().child_token() })
         };
         let wanted = configs.iter().map(make).collect::<Result<Vec<_>, RemoteWriteError>>()?;
@@ -102,6 +104,7 @@ impl RemoteReceivers {
     /// Gives samples to all receivers, with the metadata of their families; never waits for them. `items` is called for
     /// each.
     pub fn push<I: Iterator<Item = RemoteItem>>(&self, items: impl Fn() -> I, metadata: &[MetricMetadata]) {
-        self.running.read().iter().for_each(|one| one.receiver.push(items(), metadata));
+        let external = self.external.as_ref().map(|external| external()).unwrap_or_default();
+        self.running.read().iter().for_each(|one| one.receiver.push(items(), &external, metadata));
     }
 }

@@ -1,6 +1,6 @@
 //! A receiver: its queue, and the worker that sends it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use config::{RemoteWrite, RemoteWriteMessage};
 use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};
 use parking_lot::Mutex;
 use scrape::{RelabelResult as Relabeled, relabel};
+use selection::ExternalLabels;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -28,14 +29,21 @@ const FAMILIES_MAX: usize = 20_000;
 /// How long the last requests may take when the process stops.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
 
+/// The labels with which series are sent.
+#[derive(Default)]
+struct SentSeries {
+    /// The external labels that `labels` was made with.
+    external: ExternalLabels,
+    /// Labels as scraped, and as sent; `None` for series that relabeling drops.
+    labels: HashMap<LabelSet, Option<LabelSet>>,
+}
+
 pub(super) struct RemoteReceiver {
     config: RemoteWrite,
-    external_labels: BTreeMap<String, String>,
     sender: RemoteSender,
     metrics: ReceiverMetrics,
     lanes: Mutex<SendQueue>,
-    /// Labels as scraped, and as sent; `None` for series that relabeling drops.
-    series: Mutex<HashMap<LabelSet, Option<LabelSet>>>,
+    series: Mutex<SentSeries>,
     families: Mutex<MetadataByFamily>,
     /// Metadata to send separately, since 1.0 cannot attach it to samples.
     metadata: Mutex<Vec<MetricMetadata>>,
@@ -45,11 +53,7 @@ pub(super) struct RemoteReceiver {
 }
 
 impl RemoteReceiver {
-    pub(super) fn new(
-        config: RemoteWrite,
-        external_labels: BTreeMap<String, String>,
-        metrics: &RemoteMetrics,
-    ) -> Result<Self, RemoteWriteError> {
+    pub(super) fn new(config: RemoteWrite, metrics: &RemoteMetrics) -> Result<Self, RemoteWriteError> {
         let queue = config.queue;
         let deadline = Duration::from_millis(queue.batch_deadline_ms);
         let lanes = SendQueue::new(queue.shards_max, queue.capacity, queue.samples_per_send_max, deadline);
@@ -57,7 +61,6 @@ impl RemoteReceiver {
         Ok(Self {
             sender: RemoteSender::new(config.clone())?,
             metrics: metrics.of(&label),
-            external_labels,
             message: Mutex::new(config.message),
             config,
             lanes: Mutex::new(lanes),
@@ -68,17 +71,27 @@ impl RemoteReceiver {
         })
     }
 
-    /// Returns whether a receiver made of these would be the same.
-    pub(super) fn is_for(&self, config: &RemoteWrite, external_labels: &BTreeMap<String, String>) -> bool {
-        (&self.config, &self.external_labels) == (config, external_labels)
+    /// Returns whether a receiver made of this would be the same.
+    pub(super) fn is_for(&self, config: &RemoteWrite) -> bool {
+        self.config == *config
     }
 
     /// Queues samples; those that do not fit are dropped and counted.
-    pub(super) fn push(&self, items: impl Iterator<Item = RemoteItem>, metadata: &[MetricMetadata]) {
+    pub(super) fn push(
+        &self,
+        items: impl Iterator<Item = RemoteItem>,
+        external: &ExternalLabels,
+        metadata: &[MetricMetadata],
+    ) {
         let now = Instant::now();
         let items = items.filter(|item| self.sends(&item.what));
+        let mut series = self.series.lock();
+        if series.external != *external {
+            *series = SentSeries { external: external.clone(), labels: HashMap::new() };
+        }
+        drop(series);
         let items = items.filter_map(|RemoteItem { labels, what }| {
-            Some(RemoteItem { labels: self.labels(labels)?, what })
+            Some(RemoteItem { labels: self.labels(labels, external)?, what })
         });
         let mut items: Vec<RemoteItem> = items.collect();
         join_exemplars(&mut items);
@@ -102,23 +115,21 @@ impl RemoteReceiver {
     }
 
     /// Returns the labels that a series is sent with; `None` when relabeling drops it.
-    fn labels(&self, labels: LabelSet) -> Option<LabelSet> {
-        if let Some(known) = self.series.lock().get(&labels) {
+    fn labels(&self, labels: LabelSet, external: &ExternalLabels) -> Option<LabelSet> {
+        if let Some(known) = self.series.lock().labels.get(&labels) {
             return known.clone();
         }
-        let mut builder = labels.to_builder();
-        for (name, value) in &self.external_labels {
-            if builder.get(name).is_empty() {
-                builder.set(name, value);
-            }
-        }
+        let mut builder = external.attach(&labels).to_builder();
         let verdict = relabel(&mut builder, &self.config.relabel);
         let sent = (verdict == Relabeled::Keep).then(|| builder.build()).filter(|labels| !labels.is_empty());
         let mut series = self.series.lock();
-        if series.len() >= SERIES_MAX {
-            series.clear();
+        if series.labels.len() >= SERIES_MAX {
+            series.labels.clear();
         }
-        series.insert(labels, sent.clone());
+        // A push with other external labels may have come in between.
+        if series.external == *external {
+            series.labels.insert(labels, sent.clone());
+        }
         sent
     }
 

@@ -1,6 +1,6 @@
 //! Computes which samples of a series are deleted: the only code that matches the selectors of deletes with labels.
 //!
-//! Selectors refer to series with the cluster's external labels, and are matched with exactly those: nothing is
+//! Selectors refer to series with the external labels that the cluster had then, and are matched with exactly those: nothing is
 //! widened, unlike where a selector only looks for candidates.
 
 use std::sync::Arc;
@@ -14,6 +14,8 @@ use crate::ExternalLabels;
 pub struct SeriesDelete {
     /// A series is affected when it satisfies all matchers of one selector, external labels included.
     pub selectors: Vec<Vec<Matcher>>,
+    /// The cluster's labels when the delete was requested.
+    pub external: Arc<ExternalLabels>,
     /// The times at which samples are deleted.
     pub range: TimeRange,
 }
@@ -26,10 +28,13 @@ impl SeriesDelete {
             return Arc::clone(self);
         }
         let range = self.range.whole_slots(resolution_ms);
-        Arc::new(Self { selectors: self.selectors.clone(), range })
+        Arc::new(Self { range, ..Self::clone(self) })
     }
 
-    fn selects(&self, attached: &LabelSet) -> bool {
+    fn selects(&self, stored: &LabelSet) -> bool {
+        let is_concerned = self.selectors.iter().any(|matchers| self.external.concerns(matchers));
+        let attached = is_concerned.then(|| self.external.attach(stored));
+        let attached = attached.as_ref().unwrap_or(stored);
         self.selectors.iter().any(|matchers| ExternalLabels::accepts(matchers, attached))
     }
 }
@@ -37,14 +42,13 @@ impl SeriesDelete {
 /// All deletes that concern some series, such as those of a block.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteSet {
-    external: Arc<ExternalLabels>,
     deletes: Vec<Arc<SeriesDelete>>,
 }
 
 impl DeleteSet {
     /// Creates a set of deletes.
-    pub fn new(external: Arc<ExternalLabels>, deletes: Vec<Arc<SeriesDelete>>) -> Self {
-        Self { external, deletes }
+    pub fn new(deletes: Vec<Arc<SeriesDelete>>) -> Self {
+        Self { deletes }
     }
 
     /// Returns whether nothing is deleted.
@@ -57,9 +61,7 @@ impl DeleteSet {
         if self.deletes.is_empty() {
             return TimeRanges::default();
         }
-        let attached = if self.external.is_empty() { None } else { Some(self.external.attach(labels)) };
-        let attached = attached.as_ref().unwrap_or(labels);
-        let concerning = self.deletes.iter().filter(|delete| delete.selects(attached));
+        let concerning = self.deletes.iter().filter(|delete| delete.selects(labels));
         concerning.map(|delete| delete.range).collect()
     }
 }
@@ -75,12 +77,12 @@ mod tests {
             Matcher::new(*op, *name, *value).expect("it compiles")
         };
         let selectors = vec![matchers.iter().map(matcher).collect()];
-        Arc::new(SeriesDelete { selectors, range: TimeRange::from_ms(start_ms, end_ms) })
+        let external = Arc::new(ExternalLabels::new(&[("cluster".to_owned(), "a".to_owned())].into()));
+        Arc::new(SeriesDelete { selectors, external, range: TimeRange::from_ms(start_ms, end_ms) })
     }
 
     #[test]
     fn selectors_mean_series_with_their_external_labels() {
-        let external = Arc::new(ExternalLabels::new(&[("cluster".to_owned(), "a".to_owned())].into()));
         let plain = LabelSet::from_pairs([("__name__", "up"), ("job", "x")]);
         let own = LabelSet::from_pairs([("__name__", "up"), ("cluster", "b")]);
         for (op, value, of_plain, of_own) in [
@@ -91,8 +93,7 @@ mod tests {
             (MatchOp::Regex, "a|c", true, false),
             (MatchOp::NotRegex, "|b", true, false),
         ] {
-            let deletes =
-                DeleteSet::new(Arc::clone(&external), vec![delete(&[(op, "cluster", value)], 5, 9)]);
+            let deletes = DeleteSet::new(vec![delete(&[(op, "cluster", value)], 5, 9)]);
             assert_eq!(!deletes.of(&plain).is_empty(), of_plain, "{op:?} {value:?}");
             assert_eq!(!deletes.of(&own).is_empty(), of_own, "{op:?} {value:?}");
         }
@@ -103,7 +104,7 @@ mod tests {
         let labels = LabelSet::from_pairs([("a", "b")]);
         let delete = delete(&[], 100, 899);
         let times = |resolution_ms| {
-            let deletes = DeleteSet::new(Arc::default(), vec![delete.at_resolution(resolution_ms)]);
+            let deletes = DeleteSet::new(vec![delete.at_resolution(resolution_ms)]);
             deletes.of(&labels).as_slice().to_vec()
         };
         assert_eq!(times(0), [TimeRange::from_ms(100, 899)]);
@@ -117,7 +118,7 @@ mod tests {
         let down = (MatchOp::Equal, "__name__", "down");
         let all =
             vec![delete(&[up], 20, 29), delete(&[down], 0, 99), delete(&[up], 10, 19), delete(&[], 50, 50)];
-        let deletes = DeleteSet::new(Arc::default(), all);
+        let deletes = DeleteSet::new(all);
         let labels = LabelSet::from_pairs([("__name__", "up")]);
         let times = |deletes: &DeleteSet| -> Vec<(i64, i64)> {
             deletes.of(&labels).as_slice().iter().map(|range| (range.start.0, range.end.0)).collect()

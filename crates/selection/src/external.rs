@@ -3,17 +3,24 @@
 //! A series that has a label of the same name keeps its own value, as Prometheus does when it sends to remote storage: two
 //! series never become one by an external label. So a matcher on such a label has two meanings, one for series that have
 //! the label and one for the rest; [`ExternalLabels::localize`] rewrites it into one matcher over what is stored.
+//!
+//! A label that only names this cluster, as it is called now or was called before, is no part of a series' identity. The
+//! *canonical* form of a series lacks it ([`ExternalLabels::canonical`]), and that form is hashed and stored. Series that were
+//! stored with such a label read as if they had none (decision 0048).
 
 use std::collections::BTreeMap;
 
 use model::{LabelSet, MatchOp, Matcher};
+use storage::StorageError;
 
 /// The external labels of this cluster, without empty values.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExternalLabels {
     labels: BTreeMap<String, String>,
     /// The same labels in the form in which they are attached.
     set: LabelSet,
+    /// Names and values that the cluster had before.
+    former: Vec<(String, String)>,
 }
 
 impl ExternalLabels {
@@ -26,12 +33,61 @@ impl ExternalLabels {
                 .filter(|(_, v)| !v.is_empty())
                 .map(|(n, v)| (n.clone(), v.clone()))
                 .collect(),
+            former: Vec::new(),
         }
     }
 
-    /// Returns whether there are none.
+    /// Adds the names and values that the cluster had before.
+    #[must_use]
+    pub fn with_former(self, former: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self { former: former.into_iter().collect(), ..self }
+    }
+
+    /// Returns whether there are none, and no former ones.
     pub fn is_empty(&self) -> bool {
-        self.labels.is_empty()
+        self.labels.is_empty() && self.former.is_empty()
+    }
+
+    /// Returns the names and values that the cluster had before.
+    pub fn former(&self) -> &[(String, String)] {
+        &self.former
+    }
+
+    /// Returns all names and values that mean this cluster: the present ones, then the former ones.
+    pub fn own_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let former = self.former.iter().map(|(name, value)| (name, value));
+        self.labels.iter().chain(former).map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Returns whether a series has no label that means this cluster.
+    pub fn is_canonical(&self, labels: &LabelSet) -> bool {
+        self.own_pairs().all(|(name, value)| labels.get(name) != value)
+    }
+
+    /// Returns the form in which a series is hashed and stored: without the labels that mean this cluster.
+    pub fn canonical(&self, labels: &LabelSet) -> LabelSet {
+        if self.is_canonical(labels) {
+            return labels.clone();
+        }
+        labels.filtered(|name| !self.own_pairs().any(|pair| pair == (name, labels.get(name))))
+    }
+
+    /// Checks series that were selected from some shards only, as they are stored.
+    ///
+    /// # Errors
+    /// [`StorageError::indivisible`] if one is not canonical: its canonical form has another hash, and may be in another shard.
+    pub fn check_divisible<'a>(
+        &self,
+        stored: impl IntoIterator<Item = &'a LabelSet>,
+    ) -> Result<(), StorageError> {
+        let is_divisible = self.is_empty() || stored.into_iter().all(|labels| self.is_canonical(labels));
+        if is_divisible { Ok(()) } else { Err(StorageError::indivisible()) }
+    }
+
+    /// Returns the value that queries show for a stored value of a label; empty for none.
+    pub fn shown_value<'a>(&'a self, name: &str, stored: &'a str) -> &'a str {
+        let is_own = stored.is_empty() || self.own_pairs().any(|pair| pair == (name, stored));
+        if is_own { self.get(name).unwrap_or_default() } else { stored }
     }
 
     /// Returns all labels, by name.
@@ -54,9 +110,12 @@ impl ExternalLabels {
         self.labels.keys().map(String::as_str)
     }
 
-    /// Returns a series' labels with these added where it has none of that name.
+    /// Returns a series' labels without the former ones, and with these added where it has none of that name.
     pub fn attach(&self, labels: &LabelSet) -> LabelSet {
-        labels.with_defaults(&self.set)
+        if self.former.is_empty() {
+            return labels.with_defaults(&self.set);
+        }
+        self.canonical(labels).with_defaults(&self.set)
     }
 
     /// Rewrites a selector for the stored labels.
@@ -74,35 +133,44 @@ impl ExternalLabels {
 
     /// Returns whether a selector names an external label.
     pub fn concerns(&self, matchers: &[Matcher]) -> bool {
-        matchers.iter().any(|matcher| self.labels.contains_key(&*matcher.name))
+        matchers.iter().any(|matcher| self.has_name(&matcher.name))
     }
 
     /// Returns the matchers that series found by [`ExternalLabels::localize`] may still fail.
     pub fn unchecked(&self, matchers: &[Matcher]) -> Vec<Matcher> {
-        matchers.iter().filter(|matcher| self.labels.contains_key(&*matcher.name)).cloned().collect()
+        matchers.iter().filter(|matcher| self.has_name(&matcher.name)).cloned().collect()
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.own_pairs().any(|(own, _)| own == name)
     }
 
     fn localize_one(&self, matcher: &Matcher) -> Vec<Matcher> {
-        let Some(value) = self.get(&matcher.name) else { return vec![matcher.clone()] };
-        let present =
-            || Matcher::new(MatchOp::NotEqual, matcher.name.clone(), "").expect("no pattern to compile");
-        if !matcher.matches(value) {
-            // Only series with a label of their own can match.
-            let mut own = vec![matcher.clone()];
-            own.extend(matcher.matches_empty().then(present));
-            return own;
-        }
-        if matcher.matches_empty() {
+        if !self.has_name(&matcher.name) {
             return vec![matcher.clone()];
         }
+        let is_wanted = matcher.matches(self.get(&matcher.name).unwrap_or_default());
+        // These stored values are shown as the cluster's value. For some of them the matcher gives the opposite answer.
+        let former = self.former.iter().filter(|(name, _)| **name == *matcher.name);
+        let own = std::iter::once("").chain(former.map(|(_, value)| value.as_str()));
+        let misjudged: Vec<String> =
+            own.filter(|value| matcher.matches(value) != is_wanted).map(escape).collect();
+        if misjudged.is_empty() {
+            return vec![matcher.clone()];
+        }
+        let misjudged = misjudged.join("|");
+        // Without a matcher more series are found, and `accepts` filters them.
+        let new = |op, pattern: String| Matcher::new(op, matcher.name.clone(), pattern).ok();
+        if !is_wanted {
+            let op = if misjudged.is_empty() { MatchOp::NotEqual } else { MatchOp::NotRegex };
+            return std::iter::once(matcher.clone()).chain(new(op, misjudged)).collect();
+        }
         let pattern = match matcher.op {
-            MatchOp::Equal => format!("|{}", escape(&matcher.value)),
-            MatchOp::Regex => format!("|(?:{})", matcher.value),
-            // The remaining matcher accepts the empty value and nearly all others; `accepts` filters the rest.
+            MatchOp::Equal => format!("{misjudged}|{}", escape(&matcher.value)),
+            MatchOp::Regex => format!("{misjudged}|(?:{})", matcher.value),
             MatchOp::NotEqual | MatchOp::NotRegex => return Vec::new(),
         };
-        let widened = Matcher::new(MatchOp::Regex, matcher.name.clone(), pattern);
-        widened.map_or_else(|_| Vec::new(), |widened| vec![widened])
+        new(MatchOp::Regex, pattern).into_iter().collect()
     }
 }
 
@@ -136,10 +204,37 @@ mod tests {
         assert_eq!(attach(&[("__name__", "up"), ("cluster", "own")]), r#"up{cluster="own"}"#);
     }
 
+    fn former(values: &[&str]) -> Vec<(String, String)> {
+        values.iter().map(|value| ("cluster".to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn present_and_former_labels_of_the_cluster_are_no_part_of_a_series() {
+        let external = external().with_former(former(&["old"]));
+        let up =
+            |cluster: &str| LabelSet::from_pairs([("__name__", "up"), ("cluster", cluster), ("z", "old")]);
+        for (sent, stored, shown) in
+            [("", "", "a.b"), ("a.b", "", "a.b"), ("old", "", "a.b"), ("own", "own", "own")]
+        {
+            assert_eq!(external.canonical(&up(sent)), up(stored));
+            assert_eq!(external.attach(&up(sent)), up(shown));
+            assert_eq!(external.shown_value("cluster", sent), shown);
+            assert_eq!(
+                external.check_divisible([&up(sent)]).is_err_and(|e| e.is_indivisible()),
+                sent != stored
+            );
+        }
+    }
+
     #[test]
     fn a_rewritten_selector_finds_what_the_selector_means() {
+        check_selectors(&external());
+        check_selectors(&external().with_former(former(&["axb", "other"])));
+        check_selectors(&ExternalLabels::default().with_former(former(&["a.b"])));
+    }
+
+    fn check_selectors(external: &ExternalLabels) {
         use MatchOp::{Equal, NotEqual, NotRegex, Regex};
-        let external = external();
         let stored: Vec<LabelSet> = ["", "a.b", "axb", "own", "other"]
             .iter()
             .map(|own| LabelSet::from_pairs([("__name__", "up"), ("cluster", *own)]))
@@ -147,6 +242,8 @@ mod tests {
         for (op, value) in [
             (Equal, "a.b"),
             (Equal, "own"),
+            (Equal, "other"),
+            (NotEqual, "other"),
             (Equal, ""),
             (NotEqual, "a.b"),
             (NotEqual, "own"),
@@ -167,7 +264,7 @@ mod tests {
                 let is_meant = ExternalLabels::accepts(&selector, &attached);
                 let is_found = ExternalLabels::accepts(&localized, labels);
                 assert!(is_found || !is_meant, "{selector:?} must find {labels}");
-                let widened = op == NotRegex || (op == NotEqual && value.is_empty());
+                let widened = op == NotRegex;
                 assert!(is_meant || !is_found || widened, "{selector:?} should not find {labels}");
             }
         }

@@ -43,7 +43,7 @@ pub async fn merge_series(
     external: &ExternalLabels,
     matchers: &[Matcher],
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, external.label_set().clone(), external.unchecked(matchers), readable).await
+    merge(parts, external.clone(), external.unchecked(matchers), readable).await
 }
 
 /// Like [`merge_series`], for answers whose series have their external labels already.
@@ -55,7 +55,7 @@ pub async fn merge_attached(
     external: &ExternalLabels,
     matchers: &[Matcher],
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, LabelSet::empty(), external.unchecked(matchers), readable).await
+    merge(parts, ExternalLabels::default(), external.unchecked(matchers), readable).await
 }
 
 /// Like [`merge_series`], for callers that pass encoded series on.
@@ -67,17 +67,17 @@ pub async fn merge_parts(
     external: &ExternalLabels,
     matchers: &[Matcher],
 ) -> Result<Vec<PartSeries>, StorageError> {
-    merge(parts, external.label_set().clone(), external.unchecked(matchers), |parts| parts).await
+    merge(parts, external.clone(), external.unchecked(matchers), |parts| parts).await
 }
 
 async fn merge<T: Send + 'static>(
     parts: Vec<Vec<PartSeries>>,
-    defaults: LabelSet,
+    attached: ExternalLabels,
     unchecked: Vec<Matcher>,
     finish: fn(Vec<PartSeries>) -> Vec<T>,
 ) -> Result<Vec<T>, StorageError> {
     let is_small = parts.iter().map(Vec::len).sum::<usize>() <= INLINE_SERIES_MAX;
-    let merge = move || finish(merged(parts, &defaults, &unchecked));
+    let merge = move || finish(merged(parts, &attached, &unchecked));
     if is_small {
         return Ok(merge());
     }
@@ -94,12 +94,12 @@ fn readable(series: Vec<PartSeries>) -> Vec<QuerySeries> {
     series.into_iter().map(readable).collect()
 }
 
-fn merged(parts: Vec<Vec<PartSeries>>, defaults: &LabelSet, unchecked: &[Matcher]) -> Vec<PartSeries> {
+fn merged(parts: Vec<Vec<PartSeries>>, attached: &ExternalLabels, unchecked: &[Matcher]) -> Vec<PartSeries> {
     let mut parts = parts.into_iter();
     let mut all = parts.next().unwrap_or_default();
     parts.for_each(|part| all.extend(part));
-    if !defaults.is_empty() {
-        all.iter_mut().for_each(|series| series.labels = series.labels.with_defaults(defaults));
+    if !attached.is_empty() {
+        all.iter_mut().for_each(|series| series.labels = attached.attach(&series.labels));
     }
     if !unchecked.is_empty() {
         all.retain(|series| ExternalLabels::accepts(unchecked, &series.labels));
@@ -148,7 +148,7 @@ mod tests {
     fn a_series_of_head_and_block_is_one() {
         let block = vec![part(&[("a", "1")], &[1, 2]), part(&[("a", "2")], &[1])];
         let head = vec![part(&[("a", "1")], &[3]), part(&[("a", "1"), ("b", "1")], &[3])];
-        let series = merged(vec![block, head], &LabelSet::empty(), &[]);
+        let series = merged(vec![block, head], &ExternalLabels::default(), &[]);
         let expected =
             [(r#"{a="1"}"#, vec![1, 2, 3]), (r#"{a="1", b="1"}"#, vec![3]), (r#"{a="2"}"#, vec![1])];
         assert_eq!(shown(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
@@ -162,11 +162,10 @@ mod tests {
             part(&[("a", "1"), ("b", "1")], &[1]),
             part(&[("a", "1"), ("c", "own")], &[1]),
         ];
-        let series = merged(vec![answer.clone()], external.label_set(), &[]);
+        let series = merged(vec![answer.clone()], &external, &[]);
         let labels: Vec<_> = series.iter().map(|series| series.labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
-        let series =
-            merged(vec![answer], external.label_set(), &external.unchecked(&[Matcher::equal("c", "own")]));
+        let series = merged(vec![answer], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
         assert_eq!(shown(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

@@ -1,11 +1,13 @@
 //! Series handles: the labels of a series, and where its shard stores it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use model::{Exemplar, FloatHistogram, LabelSet, SeriesRef, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use storage::SeriesLabels;
+
+use crate::identity::StoredForm;
 
 /// Handle of a series for writers. Cheap to clone; all clones share the reference once it is known.
 ///
@@ -15,7 +17,15 @@ pub struct SeriesHandle(Arc<HandleInner>);
 
 struct HandleInner {
     labels: SeriesLabels,
+    /// What is left out of `labels`. It never changes, so that labels and hash always agree.
+    form: StoredForm,
     hash: u64,
+    /// The id of the last form that was found to leave the labels as they are.
+    unaltered_by: AtomicU64,
+    /// The handle of this series in the last form that altered it.
+    altered: Mutex<Option<SeriesHandle>>,
+    /// Whether the series was stored in another form before, and limits must let it pass.
+    is_renamed: AtomicBool,
     place: Mutex<Option<SeriesPlace>>,
     /// The value of `ControlState::recoveries` for which `place` holds.
     recoveries: AtomicU32,
@@ -28,26 +38,65 @@ impl SeriesHandle {
     /// Creates a handle from labels only.
     pub fn new(labels: LabelSet) -> Self {
         let hash = labels.stable_hash();
-        Self::placed(SeriesLabels::Set(labels), hash, None, 0)
+        Self::placed(SeriesLabels::Set(labels), StoredForm::default(), hash, None, 0)
     }
 
-    /// Creates a handle from valid labels with a known stable hash.
+    /// Creates a handle from valid labels with the known stable hash of their form.
     pub(crate) fn placed(
         labels: SeriesLabels,
+        form: StoredForm,
         hash: u64,
         place: Option<SeriesPlace>,
         recoveries: u32,
     ) -> Self {
-        let recoveries = AtomicU32::new(recoveries);
-        Self(Arc::new(HandleInner { labels, hash, place: Mutex::new(place), recoveries }))
+        Self(Arc::new(HandleInner {
+            labels,
+            unaltered_by: AtomicU64::new(form.id),
+            form,
+            hash,
+            altered: Mutex::new(None),
+            is_renamed: AtomicBool::new(false),
+            place: Mutex::new(place),
+            recoveries: AtomicU32::new(recoveries),
+        }))
     }
 
     /// Returns the labels.
     pub fn labels(&self) -> LabelSet {
-        self.0
-            .labels
-            .decode()
-            .expect("labels of a handle were decoded before it was made, or have the bytes of such")
+        let labels = self.0.labels.decode();
+        self.0.form.apply(
+            labels.expect("labels of a handle were decoded before it was made, or have the bytes of such"),
+        )
+    }
+
+    /// Returns the handle of this series in a form; `None` if it is this one. Reads the labels once for each form.
+    pub(crate) fn in_form(&self, form: &StoredForm) -> Option<Self> {
+        if self.0.unaltered_by.load(Ordering::Relaxed) == form.id {
+            return None;
+        }
+        let mut altered = self.0.altered.lock();
+        if altered.as_ref().is_some_and(|altered| altered.0.form.id == form.id) {
+            return altered.clone();
+        }
+        let labels = self.labels();
+        let stored = form.apply(labels.clone());
+        if stored == labels {
+            self.0.unaltered_by.store(form.id, Ordering::Relaxed);
+            return None;
+        }
+        let handle = Self::placed(SeriesLabels::Set(labels), form.clone(), stored.stable_hash(), None, 0);
+        handle.set_renamed(altered.as_ref().unwrap_or(self).is_kept());
+        Some(altered.insert(handle).clone())
+    }
+
+    /// Returns whether the series was stored in another form, and has not been stored in this one yet.
+    pub(crate) fn is_renamed(&self) -> bool {
+        self.0.is_renamed.load(Ordering::Relaxed)
+    }
+
+    /// Sets what [`SeriesHandle::is_renamed`] returns.
+    pub(crate) fn set_renamed(&self, is_renamed: bool) {
+        self.0.is_renamed.store(is_renamed, Ordering::Relaxed);
     }
 
     /// Returns how many bytes the labels take.
@@ -79,6 +128,9 @@ impl SeriesHandle {
     /// Sets or clears where the series is stored.
     pub(crate) fn set_place(&self, place: Option<SeriesPlace>) {
         *self.0.place.lock() = place;
+        if place.is_some() {
+            self.set_renamed(false);
+        }
     }
 
     /// Forgets a place from before a recovery: the new head gives the same references to other series.
@@ -139,5 +191,33 @@ impl HandleSample {
             let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
             histogram.buckets_len() + spans + histogram.custom_bounds.len()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use selection::ExternalLabels;
+
+    use super::*;
+
+    #[test]
+    fn a_kept_handle_follows_the_form_and_is_renamed_only_if_it_was_stored() {
+        let form = |value: &str| {
+            StoredForm::without(ExternalLabels::new(&[("cluster".to_owned(), value.to_owned())].into()))
+        };
+        let plain = LabelSet::from_pairs([("__name__", "up")]);
+        let scraped = || SeriesHandle::new(LabelSet::from_pairs([("__name__", "up"), ("cluster", "eu")]));
+        assert!(!scraped().in_form(&form("eu")).expect("it has that label").is_renamed());
+        let handle = scraped();
+        assert!(handle.in_form(&form("us")).is_none());
+        handle.set_place(Some((ShardId(1), SeriesRef(7))));
+        let stored = handle.in_form(&form("eu")).expect("it has that label");
+        assert_eq!((stored.hash(), stored.labels(), stored.place()), (plain.stable_hash(), plain, None));
+        assert!(stored.is_renamed());
+        stored.set_place(Some((ShardId(2), SeriesRef(8))));
+        assert!(
+            handle.in_form(&form("eu")).is_some_and(|again| again.is_same(&stored) && !again.is_renamed())
+        );
+        assert!(handle.in_form(&StoredForm::default()).is_none());
     }
 }

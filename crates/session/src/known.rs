@@ -13,6 +13,7 @@ use storage::SeriesLabels;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::handle::{SeriesHandle, SeriesPlace};
+use crate::identity::StoredForm;
 
 /// The number of series at which a generation may end, and at which it must.
 const GENERATION_SERIES: RangeInclusive<usize> = 1_000_000..=7_000_000;
@@ -41,7 +42,7 @@ impl LabelsFingerprint {
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[repr(C, packed(4))]
 pub(crate) struct KnownPlace {
-    /// Stable hash of the labels.
+    /// Stable hash of the labels as they are stored.
     hash: u64,
     reference: SeriesRef,
     shard: ShardId,
@@ -61,11 +62,14 @@ impl KnownPlace {
     pub(crate) fn handle(
         known: Option<Self>,
         labels: SeriesLabels,
+        form: &StoredForm,
         recoveries: u32,
     ) -> Result<SeriesHandle, String> {
-        let hash =
-            known.map_or_else(|| Ok(labels.decode()?.stable_hash()), |known| Ok::<_, String>(known.hash))?;
-        Ok(SeriesHandle::placed(labels, hash, known.map(Self::place), recoveries))
+        let hash = match known {
+            Some(known) => known.hash,
+            None => form.apply(labels.decode()?).stable_hash(),
+        };
+        Ok(SeriesHandle::placed(labels, form.clone(), hash, known.map(Self::place), recoveries))
     }
 }
 
@@ -204,7 +208,8 @@ mod tests {
     /// Creates the handle, sets its location, and stores that in the cache.
     fn push(known: &mut KnownSeries, name: &str, place: Option<SeriesPlace>) -> Option<SeriesPlace> {
         let fingerprint = fingerprint(&sent(name), known.seed());
-        let handle = KnownPlace::handle(known.find(fingerprint), sent(name), 0).expect("the labels decode");
+        let handle = KnownPlace::handle(known.find(fingerprint), sent(name), &StoredForm::default(), 0)
+            .expect("the labels decode");
         let before = handle.place();
         assert_eq!(handle.hash(), handle.labels().stable_hash(), "the hash is that of the labels");
         handle.set_place(place);
@@ -263,7 +268,7 @@ mod tests {
 
     #[test]
     fn labels_that_do_not_decode_have_no_handle() {
-        let reason = KnownPlace::handle(None, sent("bad"), 0).err();
+        let reason = KnownPlace::handle(None, sent("bad"), &StoredForm::default(), 0).err();
         assert_eq!(reason.as_deref(), Some("bad labels"));
     }
 

@@ -1,4 +1,4 @@
-//! Finds the series that a split moves to a new shard.
+//! Finds the series that a split moves to a new shard, or that are stored in a new form.
 //!
 //! They are new to that shard, so its limits would refuse them, though they exist. A writer knows where each of its series
 //! was stored last, and declares those of the parent in a batch without samples, which limits let pass (decision 0031).
@@ -8,23 +8,24 @@ use model::ShardId;
 
 use crate::handle::{HandleSample, SeriesHandle};
 
-/// Returns the series of samples for `shard` that were last stored in its parent.
+/// Returns the series of samples for `shard` that were last stored in its parent, or in another form.
 ///
-/// Only samples in the first window after the border count. The parent drops the series after that, and a writer may remember
-/// them for much longer.
+/// After a split, only samples in the first window after the border count. The parent drops the series after that, and a writer
+/// may remember them for much longer.
 pub(crate) fn moved_series(
     map: &ShardMap,
     window_ms: i64,
     shard: ShardId,
     samples: &[&HandleSample],
 ) -> Vec<SeriesHandle> {
-    let Some(&SplitOrigin { parent, from_ms: Some(from_ms), .. }) = map.origins.get(&shard) else {
-        return Vec::new();
+    let origin = map.origins.get(&shard);
+    let is_split_off = |sample: &HandleSample| {
+        let Some(&SplitOrigin { parent, from_ms: Some(from_ms), .. }) = origin else { return false };
+        sample.time_ms < from_ms.saturating_add(window_ms) && sample.series.reference_in(parent).is_some()
     };
-    let end_ms = from_ms.saturating_add(window_ms);
     let mut moved: Vec<SeriesHandle> = samples
         .iter()
-        .filter(|sample| sample.time_ms < end_ms && sample.series.reference_in(parent).is_some())
+        .filter(|sample| sample.series.is_renamed() || is_split_off(sample))
         .map(|sample| sample.series.clone())
         .collect();
     moved.dedup_by(|next, last| next.is_same(last));
@@ -58,5 +59,7 @@ mod tests {
         };
         assert_eq!(moved(2), [steady.series.labels(), rare.series.labels()]);
         assert!(moved(1).is_empty(), "it has no parent");
+        new.series.set_renamed(true);
+        assert_eq!(moved(1), [new.series.labels()]);
     }
 }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use storage::{AppendOutcome, SeriesWrite, WriteRequest};
 
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesPlace, WideValue};
+use crate::identity::StoredForm;
 use crate::known::{KnownPlace, KnownSeries, LabelsFingerprint, fingerprint};
 use crate::parts::AppendData;
 
@@ -18,12 +19,14 @@ pub(crate) struct PushedSeriesPlaces {
     known: Mutex<KnownSeries>,
     /// Seed of the fingerprints in `known`.
     seed: u64,
+    /// The ids of the last two forms, the present one first.
+    forms: Mutex<[u64; 2]>,
 }
 
 impl Default for PushedSeriesPlaces {
     fn default() -> Self {
         let known = KnownSeries::default();
-        Self { seed: known.seed(), known: Mutex::new(known) }
+        Self { seed: known.seed(), known: Mutex::new(known), forms: Mutex::default() }
     }
 }
 
@@ -41,12 +44,15 @@ impl PushedSeriesPlaces {
     pub(crate) fn resolve(
         &self,
         request: WriteRequest,
+        form: &StoredForm,
         recoveries: u32,
         outcome: &mut AppendOutcome,
     ) -> (AppendData, Vec<PushedSeries>) {
         let WriteRequest { series, metadata } = request;
-        // With another seed, locations from before a recovery are not found, and age out.
-        let seed = self.seed ^ u64::from(recoveries);
+        // With another seed, locations from before a recovery or of another form are not found, and age out.
+        let seed_of = |form_id: u64| self.seed ^ u64::from(recoveries) ^ form_id;
+        let seed = seed_of(form.id);
+        let seed_before = seed_of(self.form_before(form));
         let fingerprints: Vec<LabelsFingerprint> =
             series.iter().map(|series| fingerprint(&series.labels, seed)).collect();
         let count = |series: &SeriesWrite| series.samples.len() + series.histograms.len();
@@ -59,8 +65,12 @@ impl PushedSeriesPlaces {
         drop(remembered);
         for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
             let SeriesWrite { labels, samples: floats, histograms, starts, exemplars: own } = series;
-            match KnownPlace::handle(known, labels, recoveries) {
+            let is_renamed = known.is_none()
+                && seed_before != seed
+                && self.known.lock().find(crate::known::fingerprint(&labels, seed_before)).is_some();
+            match KnownPlace::handle(known, labels, form, recoveries) {
                 Ok(handle) => {
+                    handle.set_renamed(is_renamed);
                     push_samples(&mut samples, &handle, floats, histograms, &starts);
                     let exemplar = |exemplar| HandleExemplar { series: handle.clone(), exemplar };
                     exemplars.extend(own.into_iter().map(exemplar));
@@ -73,6 +83,15 @@ impl PushedSeriesPlaces {
             }
         }
         (AppendData { samples, exemplars, metadata }, pushed)
+    }
+
+    /// Notes the present form, and returns the id of the one before it.
+    fn form_before(&self, form: &StoredForm) -> u64 {
+        let mut forms = self.forms.lock();
+        if forms[0] != form.id {
+            *forms = [form.id, forms[0]];
+        }
+        forms[1]
     }
 
     /// Remembers the locations learned by an append.
@@ -125,6 +144,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_known_series_is_hashed_anew_when_its_label_becomes_the_clusters() {
+        let places = PushedSeriesPlaces::default();
+        let push = |name: &str, form: &StoredForm| {
+            let series =
+                vec![SeriesWrite::new(LabelSet::from_pairs([("__name__", name), ("cluster", "eu")]))];
+            let request = WriteRequest { series, metadata: Vec::new() };
+            let pushed = places.resolve(request, form, 0, &mut AppendOutcome::default()).1;
+            let handle = &pushed[0].handle;
+            assert_eq!(handle.hash(), handle.labels().stable_hash());
+            let seen = (handle.labels().to_string(), handle.is_kept(), handle.is_renamed());
+            handle.set_place(Some((ShardId(1), SeriesRef(7))));
+            places.learn(&pushed);
+            seen
+        };
+        let labels = [("cluster".to_owned(), "eu".to_owned())].into();
+        let eu = StoredForm::without(selection::ExternalLabels::new(&labels));
+        assert_eq!(push("up", &StoredForm::default()), (r#"up{cluster="eu"}"#.to_owned(), false, false));
+        assert_eq!(push("up", &eu), ("up".to_owned(), false, true));
+        assert_eq!(push("up", &eu), ("up".to_owned(), true, false));
+        assert_eq!(push("new", &eu), ("new".to_owned(), false, false));
+    }
+
+    #[test]
     fn references_from_before_a_recovery_are_not_used() {
         let places = PushedSeriesPlaces::default();
         let push = |recoveries| {
@@ -136,7 +178,7 @@ mod tests {
                 exemplars: Vec::new(),
             };
             let request = WriteRequest { series: vec![series], metadata: Vec::new() };
-            places.resolve(request, recoveries, &mut AppendOutcome::default()).1
+            places.resolve(request, &StoredForm::default(), recoveries, &mut AppendOutcome::default()).1
         };
         let place = Some((ShardId(1), SeriesRef(7)));
         let first = push(1);

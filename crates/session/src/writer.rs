@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::append_stream::AppendStream;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
+use crate::identity::StoredForm;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 use crate::membership::ClusterSession;
 use crate::moved::moved_series;
@@ -132,6 +133,17 @@ impl ShardWriter {
         }
     }
 
+    /// Gives the series of data their canonical form. Callers that keep handles call this before [`divide`].
+    pub fn canonicalize(&self, data: &mut AppendData) {
+        let form = StoredForm::of(&self.session.state());
+        let of_samples = data.samples.iter_mut().map(|sample| &mut sample.series);
+        for series in of_samples.chain(data.exemplars.iter_mut().map(|exemplar| &mut exemplar.series)) {
+            if let Some(altered) = series.in_form(&form) {
+                *series = altered;
+            }
+        }
+    }
+
     /// Appends to all shards that own something of the data.
     async fn append_everywhere(&self, data: AppendData) -> Result<AppendOutcome, StorageError> {
         let deadline = Instant::now() + self.config.deadline;
@@ -207,7 +219,7 @@ impl ShardWriter {
         Err(StorageError::new(ErrorKind::Internal, format!("shard {shard} does not accept declared series")))
     }
 
-    /// Adds the series that a split has moved to their new shard, regardless of its limits. See [`crate::moved`].
+    /// Adds the series that have moved to their new shard, regardless of its limits. See [`crate::moved`].
     async fn declare_moved(
         &self,
         shard: ShardId,
@@ -398,7 +410,8 @@ impl ShardWriter {
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         let mut outcome = AppendOutcome::default();
-        let (data, pushed) = self.pushes.resolve(request, self.recoveries(), &mut outcome);
+        let form = StoredForm::of(&self.session.state());
+        let (data, pushed) = self.pushes.resolve(request, &form, self.recoveries(), &mut outcome);
         let appended = self.append_everywhere(data).await;
         // Even a failed append may have stored some series and returned their locations.
         self.pushes.learn(&pushed);

@@ -15,6 +15,11 @@ pub struct StorageError {
     pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
 }
 
+/// The source of [`StorageError::indivisible`].
+#[derive(Debug, thiserror::Error)]
+#[error("a selected series may have samples in another partition")]
+struct Indivisible;
+
 impl StorageError {
     /// Creates an error without a source.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
@@ -26,6 +31,17 @@ impl StorageError {
         let message =
             format!("a selector matches more series than the {series_max} that --query.max-series allows");
         Self::new(ErrorKind::TooManySeries, message)
+    }
+
+    /// Creates the error of a select from one [`crate::SeriesPartition`] that found a series which another one may have too.
+    /// The engine then evaluates the query over all series.
+    pub fn indivisible() -> Self {
+        Self::with_source(ErrorKind::Internal, Indivisible.to_string(), Indivisible)
+    }
+
+    /// Returns whether [`StorageError::indivisible`] made this error.
+    pub fn is_indivisible(&self) -> bool {
+        self.source.as_ref().is_some_and(|source| source.is::<Indivisible>())
     }
 
     /// Creates an error that keeps its source.

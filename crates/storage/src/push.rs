@@ -29,7 +29,8 @@ impl Seam {
     }
 }
 
-/// A part of all series. The divisions of one view have no series in common, and together they have all.
+/// A part of all series. The divisions of one view have no series in common, and together they have all. A select
+/// that cannot promise this for a series fails with [`StorageError::indivisible`].
 pub struct SeriesPartition {
     /// The boundaries between evaluators, ascending.
     pub seams: Vec<Seam>,

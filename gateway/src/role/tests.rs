@@ -157,6 +157,8 @@ impl GatewayBench {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         assert_eq!(
             self.apply(ControlCommand::Establish { settings, ingesters: vec![] }),
@@ -396,6 +398,7 @@ async fn deleted_samples_are_left_out_at_once() {
         let selectors = vec![vec![matcher(pod)]];
         let order = cluster::DeleteOrder {
             id: cluster::DeleteId(id),
+            labels: None,
             selectors,
             start_ms: TimestampMs(start_ms),
             end_ms: TimestampMs(end_ms),

@@ -197,6 +197,8 @@ mod tests {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state

@@ -148,6 +148,8 @@ mod tests {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         apply(machine, &ControlCommand::Establish { settings, ingesters: Vec::new() }.encode());
         let join = ControlCommand::Join {

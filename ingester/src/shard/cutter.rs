@@ -195,7 +195,7 @@ impl WindowCutter {
             parents: Vec::new(),
             resolution_ms: 0,
             sort_range: model::SortRange::ALL,
-            external_labels: self.settings.external_labels.clone(),
+            external_labels: self.settings.founding_labels().clone(),
             metadata: head.metadata(None),
         };
         let spool_dir = self.spool_dir.clone();
@@ -259,6 +259,8 @@ mod tests {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         }
     }
 

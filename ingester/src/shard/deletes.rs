@@ -31,6 +31,7 @@ pub(crate) struct TakenDelete {
 /// The most recently applied deletes of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct ShardDeletes {
+    /// The labels that the cluster was founded with, for orders that name none. They are the same whenever a log is applied.
     external: Arc<ExternalLabels>,
     /// The latest last.
     taken: VecDeque<(DeleteId, TakenDelete)>,
@@ -59,7 +60,8 @@ impl ShardDeletes {
             return Ok(*taken);
         }
         let selectors = order.compile()?;
-        let external = &self.external;
+        let of_order = session::labels_of_delete(&order);
+        let external = of_order.as_ref().unwrap_or(&self.external);
         let localized: Vec<Vec<Matcher>> = selectors.iter().map(|m| external.localize(m)).collect();
         let accepts = |labels: &LabelSet| {
             let attached = external.attach(labels);
@@ -146,8 +148,14 @@ mod tests {
     fn order(id: u128, name: &str, op: &str, value: &str) -> Vec<u8> {
         let matcher = MatcherText { name: name.into(), op: op.into(), value: value.into() };
         let selectors = vec![vec![matcher]];
-        DeleteOrder { id: DeleteId(id), selectors, start_ms: TimestampMs(0), end_ms: TimestampMs(100) }
-            .encode()
+        DeleteOrder {
+            id: DeleteId(id),
+            selectors,
+            labels: None,
+            start_ms: TimestampMs(0),
+            end_ms: TimestampMs(100),
+        }
+        .encode()
     }
 
     fn write(head: &Head, time_ms: i64) {
@@ -214,6 +222,19 @@ mod tests {
             deletes.apply(&head, &order(1, "cluster", op, value), HERE);
             let seen: Vec<String> = seen(&head).into_iter().map(|(cluster, _)| cluster).collect();
             assert_eq!(seen, left, "{op} {value}");
+        }
+    }
+
+    #[test]
+    fn selectors_mean_the_labels_of_their_order() {
+        for (former, left) in [("a", &["b"][..]), ("b", &[])] {
+            let (head, mut deletes) = bench();
+            let mut renamed = DeleteOrder::decode(&order(1, "cluster", "=", "new")).expect("as encoded");
+            let pair = |value: &str| ("cluster".to_owned(), value.to_owned());
+            renamed.labels =
+                Some(cluster::DeleteLabels { external: [pair("new")].into(), former: vec![pair(former)] });
+            deletes.apply(&head, &renamed.encode(), HERE);
+            assert_eq!(seen(&head).into_iter().map(|(cluster, _)| cluster).collect::<Vec<_>>(), left);
         }
     }
 

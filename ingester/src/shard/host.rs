@@ -183,7 +183,7 @@ impl ShardHost {
             series_max: self.series_max,
             exemplars_max: settings.exemplars_max.div_ceil(settings.shards.max(1)),
         };
-        let external = ExternalLabels::new(&settings.external_labels);
+        let external = ExternalLabels::new(settings.founding_labels());
         let level = self.session.config().software.level;
         let (machine, shared) =
             ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);

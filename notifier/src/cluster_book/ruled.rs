@@ -40,6 +40,11 @@ impl RuledAlerts {
         }
     }
 
+    /// Returns whether the alerts were made with these external labels.
+    pub(super) fn has_labels(&self, external_labels: &BTreeMap<String, String>) -> bool {
+        self.external_labels == *external_labels
+    }
+
     /// Counts the time for which alerts keep firing from `now` on.
     pub(super) fn prolong(&mut self, now: TimestampMs) {
         self.since = now;

@@ -50,6 +50,7 @@ impl ClusterBook {
                 connected_at = now;
             }
             let labels = self.external_labels();
+            is_changed |= !alerts.has_labels(&labels);
             if let Some(notices) = alarms.update(&self.session.alarm_causes(), &self.external_url, now) {
                 let alert = |notice| Arc::new(PostedAlert::of_rule(notice, &self.external_url, &labels, now));
                 alerts.set_alarms(notices.into_iter().map(alert).collect());

@@ -94,7 +94,10 @@ impl OwnCluster {
     async fn look_at(&self, range: TimeRange) -> Option<()> {
         let names = self.known()?.external;
         let view = self.views.pinned(Completeness::Strict);
+        // The external labels may have changed: what is known of a name holds only while it is scanned.
+        self.own_values.write().retain(|name, _| names.contains_key(name));
         for name in names.into_keys() {
+            let range = if self.own_values.read().contains_key(&name) { range } else { TimeRange::ALL };
             if matches!(self.own_values.read().get(&name), Some(None)) {
                 continue;
             }

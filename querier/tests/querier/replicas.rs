@@ -156,6 +156,7 @@ async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
     let matcher = MatcherText { name: "__name__".into(), op: "=".into(), value: "up".into() };
     let order = DeleteOrder {
         id: DeleteId(1),
+        labels: None,
         selectors: vec![vec![matcher]],
         start_ms: TimestampMs(0),
         end_ms: TimestampMs(1),

@@ -190,6 +190,7 @@ impl World {
             vec![MatcherText { name: "i".to_owned(), op: "=".to_owned(), value: labels.get("i").to_owned() }];
         let order = DeleteOrder {
             id: DeleteId(self.changes),
+            labels: None,
             selectors: vec![selector],
             start_ms: TimestampMs(start_ms),
             end_ms: TimestampMs(end_ms),

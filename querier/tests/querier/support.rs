@@ -50,6 +50,8 @@ impl TestCluster {
                 replicas: 2,
                 exemplars_max: 0,
                 founder_level: cluster::ClusterLevel::NEWEST,
+                out_of_order_is_set: false,
+                earlier_labels: None,
             },
             ingesters: Vec::new(),
         });

@@ -42,4 +42,21 @@ pub struct ShownConfig {
     pub loaded_ms: TimestampMs,
     /// Whether a later one was refused.
     pub is_outdated: bool,
+    /// Settings of the files or flags that are not in force.
+    pub not_applied: Vec<UnappliedSetting>,
+    /// External labels that the cluster had before, and that still mean it.
+    pub former_labels: Vec<(String, String)>,
+    /// Flags for which the cluster has a value of its own, with that value.
+    pub flags: BTreeMap<String, String>,
+}
+
+/// A setting that is not in force.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnappliedSetting {
+    /// Its key in the configuration.
+    pub key: &'static str,
+    /// One word for programs.
+    pub reason: &'static str,
+    /// Cause and remedy, for people.
+    pub message: String,
 }

@@ -32,6 +32,7 @@ fn order(id: u128, start_ms: i64, end_ms: i64) -> DeleteOrder {
     DeleteOrder {
         id: DeleteId(id),
         selectors: vec![vec![matcher]],
+        labels: None,
         start_ms: TimestampMs(start_ms),
         end_ms: TimestampMs(end_ms),
     }
@@ -59,6 +60,8 @@ impl DeletesBench {
             replicas: 1,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]; 2]) });

@@ -24,6 +24,8 @@ fn founded() -> ControlState {
         replicas: 1,
         exemplars_max: 0,
         founder_level: cluster::ClusterLevel::NEWEST,
+        out_of_order_is_set: false,
+        earlier_labels: None,
     };
     let mut state = ControlState::default();
     assert_eq!(

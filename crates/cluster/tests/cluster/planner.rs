@@ -37,6 +37,8 @@ impl PlannedCluster {
             replicas: 3,
             exemplars_max: 0,
             founder_level: cluster::ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         let first = |(number, _): (usize, &&str)| FirstIngester {
             node: NodeId(number as u64 + 1),

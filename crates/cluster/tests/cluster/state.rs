@@ -21,10 +21,12 @@ fn settings() -> ClusterSettings {
         replicas: 1,
         exemplars_max: 0,
         founder_level: cluster::ClusterLevel::NEWEST,
+        out_of_order_is_set: false,
+        earlier_labels: None,
     }
 }
 
-fn founded() -> ControlState {
+pub(crate) fn founded() -> ControlState {
     let mut state = ControlState::default();
     let first = FirstIngester { node: NodeId(1), name: "i".to_owned(), grpc_address: "a:1".to_owned() };
     assert_eq!(
@@ -34,7 +36,7 @@ fn founded() -> ControlState {
     state
 }
 
-fn join(name: &str, role: MemberRole, disk_id: &str) -> ControlCommand {
+pub(crate) fn join(name: &str, role: MemberRole, disk_id: &str) -> ControlCommand {
     let text = str::to_owned;
     ControlCommand::Join {
         name: text(name),
@@ -47,7 +49,7 @@ fn join(name: &str, role: MemberRole, disk_id: &str) -> ControlCommand {
     }
 }
 
-fn joined(response: ControlResponse) -> (NodeId, Epoch) {
+pub(crate) fn joined(response: ControlResponse) -> (NodeId, Epoch) {
     match response {
         ControlResponse::Joined { node, epoch } => (node, epoch),
         other => panic!("expected a membership, got {other:?}"),

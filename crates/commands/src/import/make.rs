@@ -66,11 +66,17 @@ pub(super) fn build(
 ) -> Result<Option<BuiltBlock>, MakeError> {
     let fault = RefCell::new(None);
     let mut cursor = source.series();
-    let inputs = series.iter().filter_map(|reference| {
+    // Series that differ only in a label of the cluster become one.
+    let mut forms = BTreeMap::<LabelSet, Vec<u32>>::new();
+    for reference in series {
+        let labels = added.to(&cursor.series_at(u64::from(*reference))?.labels);
+        forms.entry(labels).or_default().push(*reference);
+    }
+    let inputs = forms.into_iter().filter_map(|(labels, references)| {
         if fault.borrow().is_some() {
             return None;
         }
-        match read(&mut cursor, *reference, added, spec.range) {
+        match read(&mut cursor, labels, &references, spec.range) {
             Ok(input) => input,
             Err(error) => {
                 *fault.borrow_mut() = Some(error);
@@ -85,16 +91,31 @@ pub(super) fn build(
     }
 }
 
+/// Reads series of the source as one; of two samples with one timestamp the first stays.
 fn read(
     cursor: &mut SeriesCursor<'_>,
-    reference: u32,
-    added: &AddedLabels,
+    labels: LabelSet,
+    references: &[u32],
     range: BlockRange,
 ) -> Result<Option<DecodedSeries>, TsdbError> {
-    let entry = cursor.series_at(u64::from(reference))?;
     let mut samples = Samples::default();
-    cursor.read(&entry, range.closed(), &mut samples)?;
-    Ok((!samples.is_empty()).then(|| DecodedSeries { labels: added.to(&entry.labels), samples }))
+    for reference in references {
+        let entry = cursor.series_at(u64::from(*reference))?;
+        let mut more = Samples::default();
+        cursor.read(&entry, range.closed(), &mut more)?;
+        samples = if samples.is_empty() { more } else { merged(samples, &more) };
+    }
+    Ok((!samples.is_empty()).then_some(DecodedSeries { labels, samples }))
+}
+
+fn merged(mut all: Samples, more: &Samples) -> Samples {
+    all.extend_from(more, 0..more.len());
+    let mut order: Vec<usize> = (0..all.len()).collect();
+    order.sort_by_key(|at| all.timestamps[*at]);
+    order.dedup_by_key(|at| all.timestamps[*at]);
+    let mut merged = Samples::default();
+    merged.extend_from(&all, order.into_iter());
+    merged
 }
 
 /// Returns the parameters of a block apart from its series.
@@ -114,7 +135,7 @@ pub(super) fn spec(
         parents: Vec::new(),
         resolution_ms: 0,
         sort_range: SortRange::ALL,
-        external_labels: settings.external_labels.clone(),
+        external_labels: settings.founding_labels().clone(),
         // Blocks of Prometheus do not say what their metrics are.
         metadata: Vec::new(),
     }
@@ -215,6 +236,8 @@ mod tests {
                 external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
                 exemplars_max: 0,
                 founder_level: cluster::ClusterLevel::NEWEST,
+                out_of_order_is_set: false,
+                earlier_labels: None,
                 block_duration_ms: WINDOW_MS,
                 out_of_order_window_ms: 0,
                 shards: 3,
@@ -224,7 +247,11 @@ mod tests {
                 ("site".to_owned(), "x".to_owned()),
                 ("cluster".to_owned(), "eu".to_owned()),
             ]);
-            let added = AddedLabels::new(source.meta(), &given, &settings.external_labels);
+            let added = AddedLabels::new(
+                source.meta(),
+                &given,
+                selection::ExternalLabels::new(&settings.external_labels),
+            );
             let shards = ShardMap::even(vec![vec![NodeId(1)]; 3]);
             let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
             let mut found = BTreeMap::new();

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ImportUnit;
-use model::{BlockRange, InsertAll as _, LabelSet};
+use model::{BlockRange, LabelSet};
+use selection::ExternalLabels;
 use tsdb::TsdbMeta;
 
 /// How many sets of external labels an error lists.
@@ -64,32 +65,24 @@ pub(super) fn sets_of_labels(metas: &[TsdbMeta]) -> String {
     if shown.is_empty() { "none".to_owned() } else { shown }
 }
 
-/// Labels that all series of a block get: its own external labels and those given on the command line, except for the cluster's
-/// own external labels.
+/// Labels that all series of a block get: its own external labels and those given on the command line.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AddedLabels(BTreeMap<String, String>);
+pub(super) struct AddedLabels {
+    added: LabelSet,
+    cluster: ExternalLabels,
+}
 
 impl AddedLabels {
-    pub(super) fn new(
-        meta: &TsdbMeta,
-        given: &BTreeMap<String, String>,
-        cluster: &BTreeMap<String, String>,
-    ) -> Self {
+    pub(super) fn new(meta: &TsdbMeta, given: &BTreeMap<String, String>, cluster: ExternalLabels) -> Self {
         let mut labels = external_labels(meta);
         labels.extend(given.clone());
-        labels.retain(|name, value| !value.is_empty() && cluster.get(name) != Some(value));
-        Self(labels)
+        Self { added: LabelSet::from_pairs(labels), cluster }
     }
 
-    /// Adds these labels to those of a series; a series that already has a label of that name keeps its own value.
+    /// Returns the canonical form of a series with these labels; a series that already has a label of that name keeps its own
+    /// value.
     pub(super) fn to(&self, labels: &LabelSet) -> LabelSet {
-        if self.0.is_empty() {
-            return labels.clone();
-        }
-        let mut pairs: BTreeMap<&str, &str> =
-            self.0.iter().map(|(n, v)| (n.as_str(), v.as_str())).insert_all();
-        pairs.extend(labels.iter());
-        LabelSet::from_sorted(pairs).expect("sorted by the map, unique and without empty values")
+        self.cluster.canonical(&labels.with_defaults(&self.added))
     }
 }
 
@@ -167,11 +160,12 @@ mod tests {
         let given =
             BTreeMap::from([("replica".to_owned(), String::new()), ("team".to_owned(), "t".to_owned())]);
         let cluster = BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]);
-        let added = AddedLabels::new(&source, &given, &cluster);
+        let added = AddedLabels::new(&source, &given, ExternalLabels::new(&cluster));
         let check = |from: &[(&str, &str)], expected: &str| {
             assert_eq!(added.to(&LabelSet::from_pairs(from.iter().copied())).to_string(), expected);
         };
         check(&[("__name__", "up")], r#"up{site="x", team="t"}"#);
+        check(&[("__name__", "up"), ("cluster", "eu")], r#"up{site="x", team="t"}"#);
         check(&[("__name__", "up"), ("site", "own")], r#"up{site="own", team="t"}"#);
     }
 }

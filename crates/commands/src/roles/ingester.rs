@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
-use cluster::{ClusterSettings, MemberRole, SeriesLimits};
-use config::ValueSources;
+use cluster::{ClusterSettings, MemberRole, SeriesLimits, WantedSettings};
 use config::discovery::KubernetesServer;
+use config::{Config, ValueSources};
 use discovery::kubernetes::OwnSet;
 use proto::guard::KeylessCalls;
 use service::ServiceContext;
@@ -75,6 +75,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     };
     let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
     let ingester = Arc::new(ingester.map_err(|error| FatalError::of("ingester", &error))?);
+    ingester.want_settings(wanted_settings(&settings.config));
     serve_otlp(settings, ingester.otlp_routes(), builder.context).await?;
     Ok(BuiltRole {
         http: ingester.http_routes(),
@@ -95,6 +96,15 @@ pub(crate) fn series_limits(config: Option<&config::norn::SeriesLimits>) -> Seri
     })
 }
 
+/// Returns the settings of a configuration that the cluster can change.
+pub(crate) fn wanted_settings(config: &Config) -> WantedSettings {
+    WantedSettings {
+        external_labels: config.global.external_labels.clone(),
+        forgets_former_labels: config.norn.cluster.forgets_former_labels,
+        out_of_order_window_ms: config.out_of_order_window_ms().map(|ms| ms as i64),
+    }
+}
+
 /// Returns the settings for founding the cluster, in case this node founds it.
 fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, FatalError> {
     let uuid = access::random_hex::<16>();
@@ -108,6 +118,9 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
         replicas: settings.cluster.replicas,
         exemplars_max: settings.cluster.exemplars_max,
         founder_level: cluster::ClusterLevel::NEWEST,
+        // A cluster is founded at level 0. The ingesters set this once it has level 4.
+        out_of_order_is_set: false,
+        earlier_labels: None,
     })
 }
 

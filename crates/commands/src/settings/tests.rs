@@ -33,7 +33,7 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
     assert_eq!(made.retention.hour_ms, Some(three_days_ms), "not longer unless somebody says so");
     let made = settings("norn standalone", "").expect("valid");
     assert_eq!(made.cluster.block_duration_ms, BLOCK_DURATION_MS);
-    assert_eq!(made.cluster.out_of_order_window_ms, BLOCK_DURATION_MS / OUT_OF_ORDER_PART);
+    assert_eq!(made.cluster.out_of_order_window_ms, BLOCK_DURATION_MS / 4);
     assert_eq!(made.retention.time_ms, Some(retention::RETENTION_MS));
     let five_minutes_after_ms = Some(144_000_000);
     let hour_after_ms = Some(864_000_000);

@@ -79,6 +79,7 @@ section! {
         replace_after: SpannedText,
         raise_level_after: SpannedText,
         split_series: Spanned<Option<u64>>,
+        forget_former_labels: bool,
         key_file: SpannedText,
         tls: ClusterTls,
     }

@@ -103,7 +103,8 @@ impl Engine {
     }
 
     /// Selects and evaluates tasks. `plan` is that of the tasks; decoded samples count in the budget. The result cannot
-    /// be merged with that of others when a series has another value of an external label than `cluster` says.
+    /// be merged with that of others when a series has another value of an external label than `cluster` says, or
+    /// when others may have samples of it.
     pub(super) async fn evaluate_part(
         &self,
         data: Arc<dyn Queryable>,
@@ -113,7 +114,10 @@ impl Engine {
         cluster: &ClusterLabels,
         budget: Arc<QueryBudget>,
     ) -> Result<PartialResult, QueryError> {
-        let SelectedSets { sets, warnings, series } = select(data.as_ref(), &plan, &budget).await?;
+        let SelectedSets { sets, warnings, series } = match select(data.as_ref(), &plan, &budget).await {
+            Err(QueryError::Storage(error)) if error.is_indivisible() => return Ok(unmergeable(&plan)),
+            selected => selected?,
+        };
         if !has_labels(&sets, cluster) {
             return Ok(unmergeable(&plan));
         }

@@ -75,6 +75,8 @@ fn founded(shards: u32) -> ControlState {
         replicas: 1,
         exemplars_max: 0,
         founder_level: cluster::ClusterLevel::NEWEST,
+        out_of_order_is_set: false,
+        earlier_labels: None,
     };
     let node = NodeId(1);
     let name = "ingester-0".to_owned();

@@ -1,0 +1,142 @@
+//! The settings that can change, and how ingesters with different files agree on them (decision 0047).
+//!
+//! Each ingester reports what its file says. The settings change when all live ingesters ask for the same, and these are more
+//! than half of all ingesters. Two such sets always overlap, so restarts and elections alone never change them back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::{Epoch, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ClusterLevel, ClusterSettings, ControlResponse, ControlState, DeleteLabels, MemberRole, StateError,
+};
+
+/// How many former external labels are remembered; beyond it the oldest is forgotten.
+pub const FORMER_LABELS_MAX: usize = 64;
+/// The default out-of-order allowance, as a fraction of a window: writers whose clocks or queues lag a little must not lose
+/// samples whenever a window is cut.
+pub const OUT_OF_ORDER_PART: i64 = 4;
+/// How late a sample may be unless the user says otherwise: a sender may be away for a day.
+const LATE_WINDOW_MS: i64 = 24 * 3_600_000;
+
+/// The changeable settings, as one ingester's file has them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WantedSettings {
+    /// Labels that identify the cluster's series.
+    pub external_labels: BTreeMap<String, String>,
+    /// Whether [`EarlierLabels::former`] stays empty.
+    pub forgets_former_labels: bool,
+    /// `None` if the file does not set it.
+    pub out_of_order_window_ms: Option<i64>,
+}
+
+/// The external labels that a cluster had before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierLabels {
+    /// Those that it was founded with.
+    pub founding: BTreeMap<String, String>,
+    /// Names and values that it no longer has, the oldest first. On a series they still mean this cluster.
+    pub former: Vec<(String, String)>,
+}
+
+impl ClusterSettings {
+    /// Returns the labels for the metadata of blocks. They never change: every leader must write the same bytes for a
+    /// window, and only blocks with equal labels are merged.
+    pub fn founding_labels(&self) -> &BTreeMap<String, String> {
+        self.earlier_labels.as_ref().map_or(&self.external_labels, |earlier| &earlier.founding)
+    }
+
+    /// Returns [`EarlierLabels::former`].
+    pub fn former_labels(&self) -> &[(String, String)] {
+        self.earlier_labels.as_ref().map_or(&[], |earlier| &earlier.former)
+    }
+
+    /// Returns [`crate::DeleteOrder::labels`] for a delete that is requested now.
+    pub fn delete_labels(&self) -> Option<DeleteLabels> {
+        let former = self.earlier_labels.as_ref()?.former.clone();
+        Some(DeleteLabels { external: self.external_labels.clone(), former })
+    }
+
+    /// Returns the out-of-order window if the user has set one. Before level 4 only its value shows that.
+    pub fn given_window_ms(&self) -> Option<i64> {
+        let is_default = self.out_of_order_window_ms == self.block_duration_ms / OUT_OF_ORDER_PART;
+        (self.out_of_order_is_set || !is_default).then_some(self.out_of_order_window_ms)
+    }
+
+    /// Returns how late a sample may be, ms: the user's window, or else 24 hours.
+    pub fn late_window_ms(&self) -> i64 {
+        self.given_window_ms().unwrap_or(LATE_WINDOW_MS)
+    }
+
+    /// Returns the settings after a change.
+    fn changed_to(&self, wanted: &WantedSettings) -> Self {
+        let mut next = self.clone();
+        if wanted.external_labels != self.external_labels {
+            let mut former = self.former_labels().to_vec();
+            former.extend(self.external_labels.clone());
+            former
+                .retain(|(name, value)| !value.is_empty() && wanted.external_labels.get(name) != Some(value));
+            former.drain(..former.len().saturating_sub(FORMER_LABELS_MAX));
+            next.earlier_labels = Some(EarlierLabels { founding: self.founding_labels().clone(), former });
+            next.external_labels = wanted.external_labels.clone();
+        }
+        if let Some(earlier) = next.earlier_labels.as_mut().filter(|_| wanted.forgets_former_labels) {
+            earlier.former.clear();
+        }
+        if wanted.out_of_order_window_ms != self.given_window_ms() {
+            next.out_of_order_is_set = wanted.out_of_order_window_ms.is_some();
+            next.out_of_order_window_ms =
+                wanted.out_of_order_window_ms.unwrap_or(self.block_duration_ms / OUT_OF_ORDER_PART);
+        }
+        next
+    }
+}
+
+impl ControlState {
+    /// Returns whether an ingester's [`crate::ControlCommand::WantSettings`] would change anything.
+    pub fn awaits_settings_of(&self, node: NodeId, wanted: &WantedSettings) -> bool {
+        // The ingesters may also come to agree because the last one with another file has left.
+        self.level >= ClusterLevel::CHANGEABLE_SETTINGS
+            && (self.wanted_settings.get(&node) != self.is_change(wanted).then_some(wanted)
+                || self.agreed_settings().is_some())
+    }
+
+    pub(crate) fn want_settings(
+        &mut self,
+        node: NodeId,
+        epoch: Epoch,
+        wanted: WantedSettings,
+    ) -> Result<ControlResponse, StateError> {
+        self.check_membership(node, epoch)?;
+        if self.live(MemberRole::Ingester).all(|member| member.node != node) {
+            return Err(StateError::Conflict(format!(
+                "node {node} is no ingester: it has no say in the settings"
+            )));
+        }
+        if self.is_change(&wanted) {
+            self.wanted_settings.insert(node, wanted);
+        } else {
+            self.wanted_settings.remove(&node);
+        }
+        if let (Some(agreed), Some(settings)) = (self.agreed_settings(), &self.settings) {
+            self.settings = Some(Arc::new(settings.changed_to(agreed)));
+            self.wanted_settings.clear();
+        }
+        Ok(ControlResponse::Done)
+    }
+
+    fn is_change(&self, wanted: &WantedSettings) -> bool {
+        self.settings.as_deref().is_some_and(|settings| settings.changed_to(wanted) != *settings)
+    }
+
+    fn agreed_settings(&self) -> Option<&WantedSettings> {
+        let wanted = self.wanted_settings.values().next()?;
+        let ingesters = self.members.values().filter(|member| member.role == MemberRole::Ingester).count();
+        let is_unanimous = self
+            .live(MemberRole::Ingester)
+            .all(|member| self.wanted_settings.get(&member.node) == Some(wanted));
+        (is_unanimous && 2 * self.wanted_settings.len() > ingesters).then_some(wanted)
+    }
+}

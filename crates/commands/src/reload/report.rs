@@ -1,0 +1,162 @@
+//! Keeps the status API, a metric and the log up to date on which settings are in force, and which are not.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::{ShownConfig, UnappliedSetting};
+use cluster::{ClusterSettings, ControlState};
+use config::Config;
+use model::TimestampMs;
+use model::time::format_duration_ms;
+use parking_lot::{Mutex, RwLock};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use service::ServiceContext;
+use session::ClusterSession;
+use tracing::{info, warn};
+
+use super::unapplied::{self, LoadedSettings, REASONS};
+use crate::settings::ProcessSettings;
+
+/// How long the ingesters may take to agree before that is logged: they reload one after the other.
+const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The report of one process.
+pub(super) struct SettingsReport {
+    /// `None` in a querier without a cluster.
+    session: Option<Arc<ClusterSession>>,
+    shown: Arc<RwLock<ShownConfig>>,
+    counts: Family<[(&'static str, &'static str); 1], Gauge>,
+    memory: Mutex<ReportMemory>,
+}
+
+struct ReportMemory {
+    settings: LoadedSettings,
+    /// The cluster's settings at the last update.
+    in_force: Option<Arc<ClusterSettings>>,
+    logged: Vec<UnappliedSetting>,
+}
+
+impl SettingsReport {
+    /// Reports the settings of the start, and spawns the worker that follows those of the cluster.
+    pub(super) fn start(
+        settings: &ProcessSettings,
+        session: Option<Arc<ClusterSession>>,
+        context: &ServiceContext,
+    ) -> Arc<Self> {
+        let counts = Family::default();
+        let help =
+            "Settings of this process that are not in force; the log and /api/v1/status/config name them";
+        context
+            .metrics()
+            .register(|registry| registry.register("norn_config_settings_not_applied", help, counts.clone()));
+        let loaded = LoadedSettings {
+            started: settings.config.clone(),
+            current: settings.config.clone(),
+            block_duration_flag_ms: settings.cluster.block_duration_flag_ms,
+            mode: settings.mode,
+        };
+        let memory = Mutex::new(ReportMemory { settings: loaded, in_force: None, logged: Vec::new() });
+        let report = Arc::new(Self { session, shown: Arc::clone(&settings.shown), counts, memory });
+        report.loaded(&settings.config);
+        if let Some(session) = report.session.clone() {
+            let follow = Arc::clone(&report).follow(session);
+            let shutdown = context.shutdown();
+            context.spawn("settings in force", async move {
+                shutdown.run_until_cancelled(follow).await;
+                Ok::<(), Infallible>(())
+            });
+        }
+        report
+    }
+
+    /// Returns whether the files say what they said when they were last loaded.
+    pub(super) fn has(&self, config: &Config) -> bool {
+        let current = &self.memory.lock().settings.current;
+        (&config.shown, &config.shown_node, &config.norn)
+            == (&current.shown, &current.shown_node, &current.norn)
+    }
+
+    /// Notes a configuration that was loaded.
+    pub(super) fn loaded(&self, config: &Config) {
+        self.memory.lock().settings.current = config.clone();
+        self.update();
+        let mut shown = self.shown.write();
+        shown.loaded_ms = TimestampMs::now();
+        shown.is_outdated = false;
+    }
+
+    /// Notes that a configuration was refused.
+    pub(super) fn refused(&self) {
+        self.shown.write().is_outdated = true;
+    }
+
+    async fn follow(self: Arc<Self>, session: Arc<ClusterSession>) {
+        let mut states = session.watch();
+        let mut ticks = tokio::time::interval(AGREEMENT_PATIENCE);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut seen = Arc::<ControlState>::default();
+        let mut waiting = Vec::new();
+        loop {
+            let state = states.borrow_and_update().clone();
+            if (&state.settings, state.level, &state.wanted_settings)
+                != (&seen.settings, seen.level, &seen.wanted_settings)
+            {
+                self.update();
+            }
+            seen = state;
+            tokio::select! {
+                Ok(()) = states.changed() => {}
+                _ = ticks.tick() => {
+                    let before = std::mem::replace(&mut waiting, self.shown.read().not_applied.clone());
+                    self.memory.lock().log(waiting.iter().filter(|setting| before.contains(setting)));
+                }
+            }
+        }
+    }
+
+    fn update(&self) {
+        let mut memory = self.memory.lock();
+        let state = self.session.as_ref().map(|session| session.state()).unwrap_or_default();
+        let not_applied = memory.settings.unapplied(&state);
+        for reason in REASONS {
+            let count = not_applied.iter().filter(|setting| setting.reason == reason).count();
+            self.counts.get_or_create(&[("reason", reason)]).set(count as i64);
+        }
+        memory.logged.retain(|setting| not_applied.contains(setting));
+        memory.log(not_applied.iter().filter(|setting| setting.reason != unapplied::AGREEMENT));
+        let before = std::mem::replace(&mut memory.in_force, state.settings.clone());
+        if let Some(now) = state.settings.as_ref().filter(|now| before.is_some_and(|before| before != **now))
+        {
+            info!(
+                external_labels = ?now.external_labels, former_labels = ?now.former_labels(),
+                out_of_order_window_ms = now.out_of_order_window_ms, "the cluster's settings changed"
+            );
+        }
+        let config = memory.settings.in_force(&state);
+        let settings = state.settings.as_deref();
+        let flag = |settings: &ClusterSettings| {
+            ("storage.block-duration".to_owned(), format_duration_ms(settings.block_duration_ms as u64))
+        };
+        let mut shown = self.shown.write();
+        shown.yaml = config.yaml;
+        shown.jobs = config.jobs;
+        shown.not_applied = not_applied;
+        shown.former_labels = settings.map(|settings| settings.former_labels().to_vec()).unwrap_or_default();
+        shown.flags = BTreeMap::from_iter(settings.map(flag));
+    }
+}
+
+impl ReportMemory {
+    /// Logs each setting once.
+    fn log<'a>(&mut self, settings: impl Iterator<Item = &'a UnappliedSetting>) {
+        for setting in settings {
+            if !self.logged.contains(setting) {
+                warn!(key = setting.key, "setting not applied: {}", setting.message);
+                self.logged.push(setting.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Compares the settings of a process with those in force: in the process since its start, and in the cluster. Pure.
+
+use std::collections::BTreeMap;
+
+use api::UnappliedSetting;
+use cluster::{ClusterLevel, ClusterSettings, ControlState, MemberRole};
+use config::{Config, RedactedConfig, SETTING_EFFECTS, SettingEffect};
+use model::labels::quote;
+use model::time::format_duration_ms;
+
+use crate::settings::ProcessMode;
+
+/// The process must restart.
+const RESTART: &str = "restart";
+/// It is fixed when the cluster is founded.
+const FOUNDING: &str = "founding";
+/// The ingesters do not all have this value.
+pub(super) const AGREEMENT: &str = "agreement";
+/// The cluster level is too low.
+const LEVEL: &str = "level";
+/// It is read from the other one of two files.
+const OTHER_FILE: &str = "other_file";
+/// All values of [`UnappliedSetting::reason`].
+pub(super) const REASONS: [&str; 5] = [RESTART, FOUNDING, AGREEMENT, LEVEL, OTHER_FILE];
+
+/// What the files and flags of a process say.
+pub(super) struct LoadedSettings {
+    pub(super) started: Config,
+    pub(super) current: Config,
+    pub(super) block_duration_flag_ms: Option<u64>,
+    pub(super) mode: ProcessMode,
+}
+
+/// A setting that the cluster keeps. Its values are YAML; `None` if the key is not set.
+struct ClusterValue {
+    key: &'static str,
+    own: Option<String>,
+    in_force: Option<String>,
+}
+
+impl LoadedSettings {
+    /// Returns the settings that are not in force.
+    pub(super) fn unapplied(&self, state: &ControlState) -> Vec<UnappliedSetting> {
+        let mut found = Vec::new();
+        let mut add = |key, reason, message: String| found.push(UnappliedSetting { key, reason, message });
+        for (key, effect) in self.current.changed_keys(&self.started) {
+            match effect {
+                SettingEffect::Restart => {
+                    add(
+                        key,
+                        RESTART,
+                        "it takes effect when this process restarts, unless a flag overrides it".to_owned(),
+                    );
+                }
+                SettingEffect::ReloadInPart(rest)
+                    if self.runs_any(&[MemberRole::Ingester, MemberRole::Querier]) =>
+                {
+                    add(
+                        key,
+                        RESTART,
+                        format!("it is in force, except for {rest}: restart this process for that"),
+                    );
+                }
+                _ => {}
+            }
+        }
+        for key in self.current.unread_keys() {
+            let flag = if key.starts_with("norn.") { "--config.file" } else { "--config.prometheus-file" };
+            add(key, OTHER_FILE, format!("this process reads it only from the file of {flag}"));
+        }
+        for ClusterValue { key, own, in_force } in self.differing(state) {
+            let has = format!("the cluster has {}", in_force.as_deref().unwrap_or("the default"));
+            match SETTING_EFFECTS.iter().find(|(known, _)| *known == key) {
+                Some((_, SettingEffect::Founding(why))) if own.is_some() => {
+                    add(key, FOUNDING, format!("{has}, which is fixed since its founding: {why}"));
+                }
+                Some((_, SettingEffect::Cluster)) if self.asks_cluster(own.as_deref()) => {
+                    let (reason, remedy) = obstacle(state);
+                    add(key, reason, format!("{has}: {remedy}"));
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
+    /// Returns the configuration with the values in force.
+    pub(super) fn in_force(&self, state: &ControlState) -> RedactedConfig {
+        let is_shown = |value: &ClusterValue| {
+            // The defaults of what is fixed, and the file of `norn`, are not shown.
+            let is_changeable = SETTING_EFFECTS.contains(&(value.key, SettingEffect::Cluster));
+            let is_in_file = self.current.shown_node.is_none() || !value.key.starts_with("norn.");
+            is_in_file && (is_changeable || value.own.is_some())
+        };
+        let values: Vec<_> =
+            self.differing(state).filter(is_shown).map(|value| (value.key, value.in_force)).collect();
+        self.current.in_force_since(&self.started, &values)
+    }
+
+    fn runs_any(&self, roles: &[MemberRole]) -> bool {
+        match self.mode {
+            ProcessMode::Standalone => true,
+            ProcessMode::Role(role) => roles.contains(&role),
+        }
+    }
+
+    /// Returns whether this process's value of a changeable setting of the cluster is meant to be in force.
+    fn asks_cluster(&self, own: Option<&str>) -> bool {
+        // An ingester without the key asks for the default. Gateways and compactors are usually not reloaded.
+        self.runs_any(&[MemberRole::Ingester])
+            || (own.is_some() && !self.runs_any(&[MemberRole::Gateway, MemberRole::Compactor]))
+    }
+
+    fn differing(&self, state: &ControlState) -> impl Iterator<Item = ClusterValue> {
+        let values =
+            state.settings.as_deref().map(|settings| self.cluster_values(settings)).unwrap_or_default();
+        values.into_iter().filter(|value| value.own != value.in_force)
+    }
+
+    fn cluster_values(&self, settings: &ClusterSettings) -> Vec<ClusterValue> {
+        // All fields are named, so that a new one cannot be forgotten here.
+        let ClusterSettings {
+            name,
+            external_labels,
+            block_duration_ms,
+            shards,
+            exemplars_max,
+            earlier_labels: _,
+            out_of_order_window_ms: _,
+            out_of_order_is_set: _,
+            uuid: _,
+            replicas: _,
+            founder_level: _,
+        } = settings;
+        let config = &self.current;
+        let norn = &config.norn;
+        let window_key = match norn.storage.out_of_order_window_ms {
+            Some(_) => "norn.storage.out_of_order_time_window",
+            None => "storage.tsdb.out_of_order_time_window",
+        };
+        let block_ms = self.block_duration_flag_ms.or(norn.storage.block_duration_ms);
+        let duration = |ms: i64| format_duration_ms(ms as u64);
+        // The cluster keeps only the labels, not the wish to forget them.
+        let forgets = norn.cluster.forgets_former_labels.then(|| true.to_string());
+        let has_forgotten = forgets.as_ref().map(|_| settings.former_labels().is_empty().to_string());
+        let value = |key, own, in_force| ClusterValue { key, own, in_force };
+        vec![
+            value(
+                "global.external_labels",
+                yaml_of(&config.global.external_labels),
+                yaml_of(external_labels),
+            ),
+            value(
+                window_key,
+                config.out_of_order_window_ms().map(format_duration_ms),
+                settings.given_window_ms().map(duration),
+            ),
+            value("norn.cluster.forget_former_labels", forgets, has_forgotten),
+            value("norn.cluster.name", norn.cluster.name.as_deref().map(quote), Some(quote(name))),
+            value(
+                "norn.cluster.shards",
+                norn.cluster.shards.map(|own| own.to_string()),
+                Some(shards.to_string()),
+            ),
+            value(
+                "norn.storage.block_duration",
+                block_ms.map(format_duration_ms),
+                Some(duration(*block_duration_ms)),
+            ),
+            value(
+                "storage.exemplars.max_exemplars",
+                config.exemplars_max.map(|own| own.to_string()),
+                Some(exemplars_max.to_string()),
+            ),
+        ]
+    }
+}
+
+/// Returns why a changeable setting of the cluster has not changed, and the remedy.
+fn obstacle(state: &ControlState) -> (&'static str, String) {
+    let needed = ClusterLevel::CHANGEABLE_SETTINGS;
+    if state.level < needed {
+        return (LEVEL, format!("it can change from cluster level {needed} on, see norn admin level"));
+    }
+    let asking = state.wanted_settings.keys().filter_map(|node| state.members.get(node));
+    let asking: Vec<&str> = asking.map(|member| member.name.as_str()).collect();
+    let asking = if asking.is_empty() { "none".to_owned() } else { asking.join(", ") };
+    let rule =
+        "it changes when all running ingesters, and more than half of all, have loaded the same settings";
+    (AGREEMENT, format!("{rule}; those that ask for a change: {asking}"))
+}
+
+fn yaml_of(labels: &BTreeMap<String, String>) -> Option<String> {
+    let pairs: Vec<String> =
+        labels.iter().map(|(name, value)| format!("{}: {}", quote(name), quote(value))).collect();
+    (!pairs.is_empty()).then(|| format!("{{{}}}", pairs.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use config::ValueSources;
+
+    use super::*;
+
+    fn parse(text: &str) -> Config {
+        config::parse(text, ValueSources { base_dir: Path::new("/"), variable: &|_| None }).expect(text)
+    }
+
+    fn cluster(level: u32) -> ControlState {
+        let settings = ClusterSettings {
+            name: "norn".to_owned(),
+            uuid: String::new(),
+            external_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
+            earlier_labels: Some(cluster::EarlierLabels {
+                founding: BTreeMap::new(),
+                former: vec![("cluster".to_owned(), "old".to_owned())],
+            }),
+            block_duration_ms: 7_200_000,
+            out_of_order_window_ms: 1_800_000,
+            out_of_order_is_set: false,
+            shards: 4,
+            replicas: 3,
+            exemplars_max: 100,
+            founder_level: ClusterLevel::FIRST,
+        };
+        let mut state = ControlState::default();
+        state.level = ClusterLevel(level);
+        state.settings = Some(Arc::new(settings));
+        state
+    }
+
+    fn reloaded(text: &str, role: MemberRole) -> LoadedSettings {
+        let mode = ProcessMode::Role(role);
+        LoadedSettings { started: parse(""), current: parse(text), block_duration_flag_ms: None, mode }
+    }
+
+    fn reasons(settings: &LoadedSettings, level: u32) -> Vec<(&'static str, &'static str)> {
+        settings.unapplied(&cluster(level)).iter().map(|setting| (setting.key, setting.reason)).collect()
+    }
+
+    #[test]
+    fn each_setting_that_the_cluster_keeps_is_compared() {
+        for (key, effect) in SETTING_EFFECTS {
+            let reason = match effect {
+                SettingEffect::Cluster => AGREEMENT,
+                SettingEffect::Founding(_) => FOUNDING,
+                _ => continue,
+            };
+            let texts = ["7", "7s", "true", "{a: b}"].map(|value| {
+                key.rsplit('.').fold(value.to_owned(), |inner, name| format!("{{{name}: {inner}}}"))
+            });
+            let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
+            let text = texts.iter().find(|text| config::parse(text, sources).is_ok()).expect(key);
+            let settings = reloaded(text, MemberRole::Ruler);
+            assert_eq!(reasons(&settings, 4), [(*key, reason)]);
+            let shown = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);
+            assert_eq!(
+                reasons(&shown, 4).iter().find(|(_, reason)| *reason != RESTART),
+                None,
+                "{key} is shown as in force"
+            );
+        }
+    }
+
+    #[test]
+    fn what_a_process_reports_depends_on_its_roles_and_the_level() {
+        let text = "global: {evaluation_interval: 7s}";
+        assert_eq!(reasons(&reloaded(text, MemberRole::Ruler), 3), []);
+        let expected = [("global.evaluation_interval", RESTART), ("global.external_labels", LEVEL)];
+        assert_eq!(reasons(&reloaded(text, MemberRole::Ingester), 3), expected);
+        assert_eq!(reasons(&reloaded("global: {external_labels: {a: b}}", MemberRole::Gateway), 4), []);
+        let flagged =
+            LoadedSettings { block_duration_flag_ms: Some(1000), ..reloaded("", MemberRole::Ruler) };
+        assert_eq!(reasons(&flagged, 4), [("norn.storage.block_duration", FOUNDING)]);
+    }
+}

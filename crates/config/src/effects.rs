@@ -1,0 +1,228 @@
+//! When each key of the configuration takes effect, and which keys differ from those that a process started with.
+//!
+//! Not here: applying them, and the values that the cluster has in force.
+
+use SettingEffect::{Cluster, Founding, Reload, ReloadInPart, Restart};
+
+use crate::in_force::{YamlNode, read};
+use crate::objstore::ObjstoreSource;
+use crate::{Config, RedactedConfig};
+
+/// When a changed value takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettingEffect {
+    /// At a reload.
+    Reload,
+    /// At a reload, except for what the text names: that follows when ingesters and queriers restart.
+    ReloadInPart(&'static str),
+    /// When the process restarts.
+    Restart,
+    /// In the whole cluster at once, when the ingesters have loaded the same value.
+    Cluster,
+    /// Never after the cluster was founded, for the reason that the text gives.
+    Founding(&'static str),
+}
+
+/// Every key, or a section whose keys are all alike. A test fails for a key that is missing.
+pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
+    ("global.external_labels", Cluster),
+    (
+        "global.scrape_interval",
+        ReloadInPart("how often pushed groups are stored, and the estimates of query costs"),
+    ),
+    ("global.evaluation_interval", ReloadInPart("the default step of subqueries")),
+    ("global.scrape_timeout", Reload),
+    ("global.scrape_protocols", Reload),
+    ("global.rule_query_offset", Reload),
+    ("global.scrape_failure_log_file", Reload),
+    ("global.query_log_file", Reload),
+    ("global.query_max_series", Reload),
+    ("global.query_max_samples_read", Reload),
+    ("global.query_max_duration", Reload),
+    ("global.body_size_limit", Reload),
+    ("global.sample_limit", Reload),
+    ("global.label_limit", Reload),
+    ("global.label_name_length_limit", Reload),
+    ("global.label_value_length_limit", Reload),
+    ("global.target_limit", Reload),
+    ("global.keep_dropped_targets", Reload),
+    ("global.metric_name_validation_scheme", Reload),
+    ("global.metric_name_escaping_scheme", Reload),
+    ("global.extra_scrape_metrics", Reload),
+    ("global.scrape_native_histograms", Reload),
+    ("global.always_scrape_classic_histograms", Reload),
+    ("global.convert_classic_histograms_to_nhcb", Reload),
+    ("rule_files", Reload),
+    ("scrape_configs", Reload),
+    ("scrape_config_files", Reload),
+    ("alerting", Reload),
+    ("remote_write", Reload),
+    ("remote_read", Reload),
+    ("tracing", Reload),
+    ("runtime.log_level", Reload),
+    ("otlp", Restart),
+    ("storage.tsdb.out_of_order_time_window", Cluster),
+    ("storage.tsdb.retention", Restart),
+    ("storage.exemplars.max_exemplars", Founding("all replicas of a shard must keep the same exemplars")),
+    ("norn.cluster.name", Founding("the bucket and other clusters know the cluster by it")),
+    ("norn.cluster.shards", Founding("shards split by themselves, see norn.cluster.split_series")),
+    ("norn.cluster.forget_former_labels", Cluster),
+    ("norn.cluster.ingesters", Restart),
+    ("norn.cluster.replace_after", Restart),
+    ("norn.cluster.raise_level_after", Restart),
+    ("norn.cluster.split_series", Restart),
+    ("norn.cluster.key_file", Restart),
+    ("norn.cluster.tls", Restart),
+    ("norn.node", Restart),
+    ("norn.storage.block_duration", Founding("the borders of all windows and splits follow from it")),
+    ("norn.storage.out_of_order_time_window", Cluster),
+    ("norn.storage.path", Restart),
+    ("norn.storage.heads_memory", Restart),
+    ("norn.storage.retention_time", Restart),
+    ("norn.storage.retention_5m", Restart),
+    ("norn.storage.retention_1h", Restart),
+    ("norn.storage.retention_size", Restart),
+    ("norn.storage.downsample_5m_after", Restart),
+    ("norn.storage.downsample_1h_after", Restart),
+    ("norn.objstore", Restart),
+    ("norn.objstore_file", Restart),
+    ("norn.gateway", Restart),
+    ("norn.operator", Restart),
+    ("norn.alertmanager.config_file", Restart),
+    ("norn.global", Restart),
+    ("norn.limits", Reload),
+    ("norn.rules", Reload),
+];
+
+/// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
+const IN_EITHER_FILE: [&str; 3] = ["norn.limits", "norn.rules", "norn.alertmanager.config_file"];
+
+/// The values of a configuration as they are written.
+struct WrittenFiles {
+    main: Option<YamlNode>,
+    node: Option<YamlNode>,
+}
+
+impl WrittenFiles {
+    fn of(config: &Config) -> Self {
+        Self {
+            main: read(&config.shown.yaml),
+            node: config.shown_node.as_ref().and_then(|node| read(&node.yaml)),
+        }
+    }
+
+    /// Returns the value of a key in the file that it is read from, and in the other file.
+    fn values(&self, key: &str) -> (Option<&YamlNode>, Option<&YamlNode>) {
+        let main = self.main.as_ref().and_then(|file| file.at(key));
+        match &self.node {
+            Some(node) if key.starts_with("norn.") => (node.at(key), main),
+            Some(node) => (main, node.at(key)),
+            None => (main, None),
+        }
+    }
+}
+
+impl Config {
+    /// Takes the section `norn` from another file. Its limits and rules count only if this one has none.
+    pub fn take_norn_from(&mut self, node: Self) {
+        let own = std::mem::replace(&mut self.norn, node.norn);
+        self.norn.limits = own.limits.or(self.norn.limits.take());
+        self.norn.rules = own.rules.or(self.norn.rules);
+        self.shown_node = Some(node.shown);
+    }
+
+    /// Returns the out-of-order window, under either of its keys, if one is set.
+    pub fn out_of_order_window_ms(&self) -> Option<u64> {
+        self.norn.storage.out_of_order_window_ms.or(self.tsdb.out_of_order_window_ms)
+    }
+
+    /// Returns the keys of [`SETTING_EFFECTS`] that are written otherwise than in an earlier configuration.
+    pub fn changed_keys(&self, earlier: &Self) -> Vec<(&'static str, SettingEffect)> {
+        let (now, before) = (WrittenFiles::of(self), WrittenFiles::of(earlier));
+        // The written values lack secrets.
+        let has_other_secret = |key: &str| match key {
+            "norn.objstore" => {
+                matches!(self.norn.objstore, Some(ObjstoreSource::Inline(_)))
+                    && self.norn.objstore != earlier.norn.objstore
+            }
+            "norn.operator" => self.norn.operator != earlier.norn.operator,
+            _ => false,
+        };
+        let is_changed = |key: &str| now.values(key).0 != before.values(key).0 || has_other_secret(key);
+        SETTING_EFFECTS.iter().copied().filter(|(key, _)| is_changed(key)).collect()
+    }
+
+    /// Returns the keys that are set in the one of two files from which they are not read.
+    pub fn unread_keys(&self) -> Vec<&'static str> {
+        let files = WrittenFiles::of(self);
+        let is_unread = |key: &&str| {
+            let (counted, other) = files.values(key);
+            other.is_some() && other != counted && !IN_EITHER_FILE.contains(key)
+        };
+        SETTING_EFFECTS.iter().map(|(key, _)| *key).filter(is_unread).collect()
+    }
+
+    /// Like [`Config::in_force`], in a process that began with `started`: keys that need a restart have their values of
+    /// then, and keys that are not read are left out. Each of `of_cluster` is a key and its value in force, as YAML.
+    pub fn in_force_since(&self, started: &Self, of_cluster: &[(&str, Option<String>)]) -> RedactedConfig {
+        let before = WrittenFiles::of(started);
+        let unread = self.unread_keys();
+        self.in_force_with(|file| {
+            for (key, effect) in SETTING_EFFECTS {
+                let is_of_node = self.shown_node.is_some() && key.starts_with("norn.");
+                if is_of_node && unread.contains(key) {
+                    file.set_at(key, None);
+                } else if !is_of_node && *effect == Restart {
+                    file.set_at(key, before.values(key).0.cloned());
+                }
+            }
+            for (key, yaml) in of_cluster {
+                file.set_at(key, yaml.as_deref().and_then(read));
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::ValueSources;
+
+    fn parse(text: &str) -> Config {
+        crate::parse(text, ValueSources { base_dir: Path::new("/"), variable: &|_| None }).expect(text)
+    }
+
+    #[test]
+    fn a_key_that_needs_a_restart_is_shown_as_it_was() {
+        let started = parse("otlp: {keep_identifying_resource_attributes: true}\nrule_files: [a]");
+        let now = parse("rule_files: [b]\nnorn: {gateway: {cache_size: 1GB}}");
+        assert_eq!(
+            now.changed_keys(&started),
+            [("rule_files", Reload), ("otlp", Restart), ("norn.gateway", Restart)]
+        );
+        let labels = ("global.external_labels", Some("{cluster: \"eu\"}".to_owned()));
+        let shown = parse(&now.in_force_since(&started, &[labels]).yaml);
+        assert_eq!((shown.otlp, shown.norn, shown.rule_files), (started.otlp, started.norn, now.rule_files));
+        assert_eq!(shown.global.external_labels["cluster"], "eu");
+    }
+
+    #[test]
+    fn a_changed_secret_is_a_change() {
+        let with = |secret: &str| {
+            parse(&format!("norn: {{objstore: {{type: S3, config: {{secret_key: {secret}}}}}}}"))
+        };
+        assert_eq!(with("a").changed_keys(&with("b")), [("norn.objstore", Restart)]);
+    }
+
+    #[test]
+    fn keys_in_the_wrong_one_of_two_files_are_named() {
+        let mut config =
+            parse("norn: {storage: {retention_time: 1d}, limits: {series_total: 7}, node: {name: a}}");
+        config.take_norn_from(parse("global: {external_labels: {a: b}}\nnorn: {node: {name: a}}"));
+        assert_eq!(config.unread_keys(), ["global.external_labels", "norn.storage.retention_time"]);
+        assert_eq!(config.norn.limits.as_ref().map(|limits| limits.series_total), Some(7));
+        assert!(!config.in_force_since(&config, &[]).yaml.contains("retention_time"));
+    }
+}
