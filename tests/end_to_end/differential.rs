@@ -17,7 +17,7 @@ mod answer;
 mod clusters;
 pub(crate) mod data;
 mod grammar;
-mod random;
+pub(crate) mod random;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -13,7 +13,7 @@ mod remote;
 mod target;
 mod wait;
 
-pub(crate) use api::{ApiClient, ResultSample};
+pub(crate) use api::{ApiClient, ResultLabels, ResultSample};
 pub(crate) use inbox::{InboxAnswers, ReceivedRequest, WebhookInbox, time_ms};
 pub(crate) use load::SteadyLoad;
 pub(crate) use local_cluster::{ListedProcess, LocalCluster, NO_SCRAPES};
