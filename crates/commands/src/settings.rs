@@ -294,11 +294,10 @@ pub(crate) fn role(
     flags: &RoleFlags,
     shown: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
-    let file = flags.config_file.as_path();
     let config = config_of_role(flags)?;
     let norn = config.norn.clone();
     let missing = |key: &str, advice: &str| {
-        FatalError::usage(format!("{}: {key} is missing: {advice}", file.display()))
+        FatalError::usage(format!("{}: {key} is missing: {advice}", flags.config_file.display()))
     };
     let standing = standing_of(role, &norn);
     if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
