@@ -253,6 +253,8 @@ metaMonitoring:
   serviceMonitor: {enabled: false, labels: {}, interval: "", endpoint: {}}
   prometheusRule: {enabled: false, labels: {}, runbookUrl: ""}
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
+  # A data source for Grafana's sidecar, which asks for partial results while a cluster is away; it has no credentials
+  dataSource: {enabled: false, labels: {grafana_datasource: "1"}}
 
 recovery:
   # -- Found a new cluster on the blocks that a lost one left in the bucket

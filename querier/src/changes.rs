@@ -35,14 +35,14 @@ pub(crate) async fn since(
     mark: &DataMark,
     selects: &[SelectRequest],
 ) -> Option<DataChanges> {
-    if view.partial || selects.iter().any(|select| view.reads_slots(select)) {
+    if selects.iter().any(|select| view.reads_slots(select)) {
         return None;
     }
     let heads = view.plan(TimeRange::ALL).ok()?.heads;
     let shards = heads.len();
     let answers = tokio::time::timeout(PATIENCE, ask(view, mark, heads)).await.ok()?.ok()?;
     let era = era(&view.state);
-    let mut now = DataMark { era, shards: BTreeMap::new() };
+    let mut now = DataMark { era, ..DataMark::default() };
     let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
     for ShardChanges { now: of_shard, unchanged_until_ms: until_ms } in answers {
         let ChangeMark { shard, memory, count } = of_shard?;

@@ -16,9 +16,8 @@
 //!
 //! Finished steps of range queries are reused while no sample behind them has changed (`changes`).
 //!
-//! Thanos stores are read alongside Norn's clusters (`thanos_stores`), and Thanos reads Norn (`thanos`).
-//!
-//! Other clusters are read together with the local one (`clusters`); a querier may also have none of its own.
+//! Other clusters (`clusters`), Thanos stores (`thanos_stores`) and servers of `remote_read` are read together with the own cluster,
+//! which a querier need not have. Each is a source (`sources`), and one `fan_out` joins them. Thanos also reads Norn (`thanos`).
 //!
 //! The querier also forwards requests (`forward`): pushes to ingesters, Alertmanager's API to notifiers.
 //!
@@ -32,6 +31,7 @@ mod config;
 mod deletes;
 mod error;
 mod families;
+mod fan_out;
 mod fleet;
 mod forward;
 mod heads;
@@ -52,6 +52,7 @@ mod rules;
 mod seams;
 mod select;
 mod silence;
+mod sources;
 mod targets;
 mod thanos;
 mod thanos_stores;

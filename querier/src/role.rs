@@ -20,7 +20,8 @@ use session::ClusterSession;
 use tonic::service::Routes;
 
 use crate::clusters::{
-    AllRules, AllTargets, ClusterSet, ClusterStanding, ClustersService, OwnCluster, follow, read_all,
+    AllRules, AllTargets, ClusterSet, ClusterStanding, ClustersService, FanOutLimits, OwnCluster, follow,
+    read_all,
 };
 use crate::config::AdminApi;
 use crate::deletes::SeriesDeletes;
@@ -100,7 +101,8 @@ impl QuerierRole {
         let thanos =
             ThanosStores::new(context, &config.global.config, patience).map_err(QuerierError::Clusters)?;
         let engine_of_own = config.engine.clone();
-        let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, patience, engine_of_own));
+        let limits = FanOutLimits { patience, series_max: config.series_max };
+        let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
         let configs = read_all(&config.global.config);
         configs.and_then(|configs| clusters.set(context, configs)).map_err(QuerierError::Clusters)?;
         let queries = Queries::new(QueryPorts {

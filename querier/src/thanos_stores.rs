@@ -5,14 +5,14 @@
 //!    cut off at the time from which Norn holds it ([`HeldCluster`]), so that nothing is counted twice.
 //! 3. A selector is sent to the stores that may have matching data (`select`). Replicas become one series by Thanos's own rule,
 //!    so that a query gives the same result in Norn and Thanos (`samples`, `selection::merge_replicas`). `lists` asks for labels.
-//! 4. [`ViewWithStores`] merges the result with Norn's data (`view`).
+//! 4. A store that does not answer is not missed while its replica does (`twins`).
 
 mod endpoint;
 mod lists;
 mod queried;
 mod samples;
 mod select;
-mod view;
+mod twins;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,10 @@ use api::{OtherCluster, Reach};
 use config::norn::{GlobalConfig, ThanosSource};
 use model::{LabelSet, TimestampMs};
 use service::ServiceContext;
-use storage::Queryable;
 
 use self::endpoint::FollowedSource;
-pub(crate) use self::queried::HeldCluster;
-use self::queried::QueriedStores;
-use self::view::ViewWithStores;
+pub(crate) use self::queried::QueriedStores;
+use crate::clusters::HeldCluster;
 
 /// Thanos endpoints whose series are read.
 pub(crate) struct ThanosStores {
@@ -91,13 +89,8 @@ impl ThanosStores {
         self.sources.iter().map(|source| source.shown())
     }
 
-    /// Returns a view that merges Norn's data with that of the stores.
-    pub(crate) fn beside(
-        &self,
-        own: Arc<dyn Queryable>,
-        held: Vec<HeldCluster>,
-        reach: &Reach,
-    ) -> Arc<dyn Queryable> {
-        Arc::new(ViewWithStores { own, stores: QueriedStores::new(&self.sources, held, reach) })
+    /// Returns the stores as one query reads them.
+    pub(crate) fn queried(&self, held: Arc<[HeldCluster]>, reach: &Reach) -> QueriedStores {
+        QueriedStores::new(&self.sources, held, reach)
     }
 }

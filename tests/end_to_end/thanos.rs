@@ -265,9 +265,13 @@ async fn a_cluster_that_moved_is_one_line_over_the_seam() {
         assert_eq!(values.expect("it answers"), serde_json::json!(expected));
     }
     drop(seamed);
-    // Without a time, the cluster is Norn's alone.
-    let found = querier("").await.api().instant("served_total{pod=\"0\"}", Some(end_ms)).await;
-    assert_eq!(found.expect("it answers")[0].1, 59_000.0);
+    // Without a time, the cluster is Norn's alone, and the answer says so.
+    let unseamed = querier("").await;
+    for query in ["served_total{pod='0'}", "sum(served_total{pod='0',cluster='eu'})"] {
+        let answer = crate::sources::ask(&unseamed, query, &[]).await;
+        assert_eq!(answer["data"]["result"][0]["value"][1], "59000");
+        assert!(answer["warnings"].to_string().contains("set since for that cluster"), "{answer}");
+    }
 }
 
 #[tokio::test]

@@ -48,6 +48,7 @@ networkPolicy: {enabled: true, grpcFrom: [{namespaceSelector: {matchLabels: {nam
 metaMonitoring:
   serviceMonitor: {enabled: true, labels: {release: prod}, interval: 15s, endpoint: {scheme: https, tlsConfig: {insecureSkipVerify: true}}}
   prometheusRule: {enabled: true, runbookUrl: "https://example.com/runbooks/"}
+  dataSource: {enabled: true}
   dashboards: {enabled: true, annotations: {grafana_folder: Norn}}
 web:
   configSecret: norn-web

@@ -68,6 +68,31 @@ spec:
     {{- toYaml $groups | nindent 4 }}
 {{- end }}
 {{- end }}
+{{- with .Values.metaMonitoring.dataSource }}
+{{- if .enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "norn.metadata" (dict "root" $ "name" (printf "%s-data-source" $name) "component" "metrics") | nindent 2 }}
+    {{- with .labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+data:
+  norn-data-source.yaml: |
+    apiVersion: 1
+    datasources:
+      - name: {{ $name | quote }}
+        type: prometheus
+        access: proxy
+        url: {{ include "norn.scheme" $ }}://{{ default (include "norn.fullname" $) $.Values.service.name }}.{{ $.Release.Namespace }}:{{ $.Values.service.port }}
+        jsonData:
+          httpMethod: POST
+          prometheusType: Prometheus
+          prometheusVersion: 3.5.0
+          customQueryParameters: partial_response=true
+{{- end }}
+{{- end }}
 {{- with .Values.metaMonitoring.dashboards }}
 {{- if .enabled }}
 ---

@@ -120,7 +120,10 @@ where
     F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
     let served = Arc::clone(served);
-    answering(methods, Arc::new(move |params| Box::pin(handler(Arc::clone(&served), params))))
+    answering(
+        methods,
+        Arc::new(move |params| Box::pin(handler(Arc::clone(&served), served.with_defaults(params)))),
+    )
 }
 
 fn answering(methods: MethodFilter, handler: BoxedHandler) -> MethodRouter {

@@ -53,6 +53,13 @@ impl Params {
         self.pairs.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
     }
 
+    /// Gives a parameter a value unless it has one.
+    pub(crate) fn set_default(&mut self, name: &str, value: &str) {
+        if self.get(name).is_empty() {
+            self.pairs.insert(0, (name.to_owned(), value.to_owned()));
+        }
+    }
+
     /// Returns all values of a parameter.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())

@@ -29,6 +29,14 @@ pub struct QueryApi {
 }
 
 impl QueryApi {
+    /// Returns the parameters with the defaults that this process sets.
+    pub(crate) fn with_defaults(&self, mut params: Params) -> Params {
+        if self.queries.limits().allows_partial {
+            params.set_default("partial_response", "true");
+        }
+        params
+    }
+
     /// Returns the selectors of `match[]`, parsed with the engine's options; `invalid` makes the error from a message.
     pub(crate) async fn selectors(
         &self,

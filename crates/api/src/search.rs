@@ -83,7 +83,8 @@ type Hit = (String, f64);
 pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> MethodRouter {
     let served = Arc::clone(served);
     let serve = async move |request: Request| {
-        let answer = async { search(&served, sought, &Params::read(request).await?).await };
+        let answer =
+            async { search(&served, sought, &served.with_defaults(Params::read(request).await?)).await };
         match answer.await {
             Ok(body) => {
                 ([(header::CONTENT_TYPE, "application/x-ndjson; charset=utf-8")], body).into_response()

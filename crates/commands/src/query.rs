@@ -70,12 +70,15 @@ async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write
         let step_ms = flags.step.map_or((range_ms / STEPS).max(1), |step| step.as_millis() as i64);
         (flags.time_ms - range_ms, step_ms)
     });
+    let partial =
+        flags.partial_response.map(|is_on| ("partial_response", if is_on { "true" } else { "false" }));
+    let common: Vec<(&str, &str)> = [("query", &*flags.query)].into_iter().chain(partial).collect();
     let body = match range {
-        None => server.ask("/api/v1/query", &[("query", &flags.query), ("time", &end)]).await,
+        None => server.ask("/api/v1/query", &[common, vec![("time", &*end)]].concat()).await,
         Some((start_ms, step_ms)) => {
             let start = seconds(start_ms);
             let step = (step_ms as f64 / 1000.0).to_string();
-            let parameters = [("query", &*flags.query), ("start", &start), ("end", &end), ("step", &step)];
+            let parameters = [common, vec![("start", &*start), ("end", &*end), ("step", &*step)]].concat();
             server.ask("/api/v1/query_range", &parameters).await
         }
     };

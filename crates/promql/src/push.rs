@@ -33,7 +33,7 @@ use storage::{
 pub(crate) use self::apart::ClusterKeys;
 use self::fragment::PushdownFragment;
 pub(crate) use self::mark::{NodeToPush, is_per_series, pushable};
-use self::matched::{SeriesBounds, matched};
+use self::matched::{SeriesBounds, least_matched, matched};
 pub use self::report::{PushReport, PushedRun};
 use self::runs::{Cuts, SpanPlan};
 use crate::ast::Expr;
@@ -70,6 +70,8 @@ pub(crate) struct PushdownResults {
     /// Everything but the tables, one per evaluation.
     pub(crate) parts: Vec<PartialResult>,
     pub(crate) report: PushReport,
+    /// By node: how many series a selector matched at least, in all divisions together.
+    pub(crate) selected: Vec<u64>,
 }
 
 /// The tasks of one evaluator, and its answer.
@@ -119,7 +121,8 @@ impl QueryPushdown<'_> {
             SeriesBounds { most, .. } if most > series_max => return Ok(None),
             _ => {}
         }
-        let answers = gather(nodes, answers);
+        let selected = (0..self.plan.nodes.len()).map(|node| least_matched(&divisions, node)).collect();
+        let answers = PushdownResults { selected, ..gather(nodes, answers) };
         // Only all parts together know the order that such sums depend on.
         let is_lost = answers.nodes.iter().any(|pushed| is_order_sensitive(&pushed.pieces));
         Ok((!is_lost).then_some(answers))
@@ -292,11 +295,8 @@ fn series_of(parts: &[PartialResult], node: &NodePlan) -> u64 {
 fn gather(nodes: &[NodeToPush], answers: Vec<FragmentAnswer>) -> PushdownResults {
     let pushed =
         |NodeToPush { node, form }: &NodeToPush| PushedNode { node: *node, form: *form, pieces: Vec::new() };
-    let mut gathered = PushdownResults {
-        nodes: nodes.iter().map(pushed).collect(),
-        parts: Vec::new(),
-        report: PushReport::default(),
-    };
+    let mut gathered =
+        PushdownResults { nodes: nodes.iter().map(pushed).collect(), ..PushdownResults::default() };
     for FragmentAnswer { tasks, parts, run, .. } in answers {
         gathered.report.runs.push(run);
         for mut part in parts {

@@ -1,6 +1,6 @@
 //! `remote_read`: queries also read the samples of other servers.
 //!
-//! 1. [`RemoteReads`] knows the servers of the configuration, and puts them beside a view of the local data (`joined`).
+//! 1. [`RemoteReads`] knows the servers of the configuration, and gives each query those in force ([`ReadServers`]).
 //! 2. For each selector every server that may have data is queried (`server`): matchers and times follow from its
 //!    section.
 //! 3. Its answer comes as samples or in chunks (`answer`), and stays encoded until the engine reads it (`samples`).
@@ -11,9 +11,9 @@
 //! Source: Prometheus `storage/remote/read.go` and `client.go`.
 
 mod answer;
-mod joined;
 mod samples;
 mod server;
+mod servers;
 
 use std::sync::Arc;
 
@@ -21,10 +21,9 @@ use config::RemoteRead;
 use model::TimestampMs;
 use parking_lot::RwLock;
 use selection::ExternalLabels;
-use storage::Queryable;
 
-use crate::joined::JoinedQueryable;
 use crate::server::ReadServer;
+pub use crate::servers::ReadServers;
 
 /// The servers that are asked.
 #[derive(Debug, Default)]
@@ -46,19 +45,9 @@ impl RemoteReads {
         self.servers.read().is_empty()
     }
 
-    /// Returns a view of the local data together with the servers' data; the local view if there are no
-    /// servers. `own_start_ms` is the time of the oldest local samples, `None` if unknown.
-    pub fn beside(
-        &self,
-        own: Arc<dyn Queryable>,
-        external: Arc<ExternalLabels>,
-        own_start_ms: Option<TimestampMs>,
-    ) -> Arc<dyn Queryable> {
-        let servers = Arc::clone(&self.servers.read());
-        if servers.is_empty() {
-            return own;
-        }
-        Arc::new(JoinedQueryable { own, servers, external, own_start_ms })
+    /// Returns the servers for one query. `own_start_ms` is the time of the oldest local samples, `None` if unknown.
+    pub fn servers(&self, external: Arc<ExternalLabels>, own_start_ms: Option<TimestampMs>) -> ReadServers {
+        ReadServers { servers: Arc::clone(&self.servers.read()), external, own_start_ms }
     }
 }
 

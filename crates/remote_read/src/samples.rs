@@ -1,4 +1,4 @@
-//! Samples from other servers, and merging them with local ones.
+//! Samples from other servers, and merging two copies of a series.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl SampleSource for OtherSamples {
     }
 }
 
-/// Local and remote samples; of equal timestamps the local one is used.
+/// Two copies of a series; of equal timestamps `own` is used.
 pub(crate) struct JoinedSamples {
     pub(crate) own: Arc<dyn SampleSource>,
     pub(crate) other: Arc<dyn SampleSource>,

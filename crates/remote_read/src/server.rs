@@ -107,7 +107,7 @@ impl ReadServer {
     }
 
     /// Returns the times that the server is asked for: without `read_recent` only those before the local data begins.
-    fn range(&self, asked: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
+    pub(crate) fn range(&self, asked: TimeRange, own_start_ms: Option<TimestampMs>) -> Option<TimeRange> {
         match own_start_ms.filter(|_| !self.config.reads_recent) {
             Some(own_start) if asked.start > own_start => None,
             Some(own_start) => Some(TimeRange { end: asked.end.min(own_start), ..asked }),
@@ -116,7 +116,7 @@ impl ReadServer {
     }
 
     /// Returns whether a selector has all `required_matchers`.
-    fn is_meant(&self, matchers: &[Matcher]) -> bool {
+    pub(crate) fn is_meant(&self, matchers: &[Matcher]) -> bool {
         self.config.required_labels.iter().all(|(name, value)| {
             let is_it = |m: &Matcher| m.op == MatchOp::Equal && *m.name == **name && *m.value == **value;
             matchers.iter().any(is_it)
@@ -166,7 +166,7 @@ impl ReadServer {
 }
 
 /// Merges sorted series with the same labels: with and without external labels a server may have two.
-fn unique(series: &[QuerySeries]) -> Vec<QuerySeries> {
+pub(crate) fn unique(series: &[QuerySeries]) -> Vec<QuerySeries> {
     let one =
         |same: &[QuerySeries]| QuerySeries { labels: same[0].labels.clone(), samples: joined_source(same) };
     series.chunk_by(|a, b| a.labels == b.labels).map(one).collect()

@@ -13,27 +13,10 @@ use proto::prometheus::{
     Chunk, ChunkedReadResponse, ChunkedSeries, Label, QueryResult, ReadRequest, ReadResponse, Sample,
     TimeSeries,
 };
-use selection::{PartSeries, SelectOnlyStorage, SeriesSelector, merge_series};
-use storage::{QueryMemory, ResolutionRange, SelectRequest, SeriesSet, StorageError, WantedSamples};
+use storage::{QueryMemory, ResolutionRange, SelectRequest, StorageError, WantedSamples};
 use tokio::net::TcpListener;
 
 use super::*;
-
-/// Local data: `up{instance="own"}` with samples at 20 and 30.
-struct LocalData;
-
-#[async_trait::async_trait]
-impl SeriesSelector for LocalData {
-    async fn select(&self, request: &SelectRequest, _: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        let labels = LabelSet::from_pairs([("__name__", "up"), ("instance", "own")]);
-        let part = PartSeries {
-            labels,
-            chunks: vec![chunk::encode(&[TimestampMs(20), TimestampMs(30)], &[2.0, 3.0])],
-        };
-        let series = merge_series(vec![vec![part]], &external(), &request.matchers).await?;
-        Ok(SeriesSet { series, ..SeriesSet::default() })
-    }
-}
 
 fn external() -> Arc<ExternalLabels> {
     Arc::new(ExternalLabels::new(&[("site".to_owned(), "here".to_owned())].into()))
@@ -93,9 +76,9 @@ async fn start(media_type: &'static str, body: Vec<u8>) -> (String, Arc<Mutex<Ve
     (url, asked)
 }
 
-/// Selects `up` from 0 to 40 with the local data and one server; returns series with their samples, and warnings.
+/// Selects `up` from 0 to 40 from one server; returns series with their samples, and warnings.
 async fn select(section: &str, own_start_ms: i64) -> (Vec<String>, Vec<String>) {
-    select_within(section, own_start_ms, QueryMemory::unlimited()).await.expect("the own data answer")
+    select_within(section, own_start_ms, QueryMemory::unlimited()).await.expect("no limit is reached")
 }
 
 /// Runs the same select with a memory limit.
@@ -108,8 +91,7 @@ async fn select_within(
     let config = config::parse(&format!("remote_read: [{section}]"), sources).expect(section);
     let reads = RemoteReads::default();
     reads.set(&config.remote_read);
-    let view =
-        reads.beside(Arc::new(SelectOnlyStorage(LocalData)), external(), Some(TimestampMs(own_start_ms)));
+    let view = reads.servers(external(), Some(TimestampMs(own_start_ms)));
     let request = SelectRequest {
         matchers: vec![Matcher::equal("__name__", "up")],
         range: TimeRange::from_ms(0, 40),
@@ -176,12 +158,12 @@ async fn answers_that_explode_end_the_query_and_not_the_process() {
 }
 
 #[tokio::test]
-async fn both_forms_are_read_among_own_samples() {
+async fn both_forms_are_read() {
     let streamed = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
     for (media_type, body) in [("application/x-protobuf", sampled()), (streamed, chunked())] {
         let (url, asked) = start(media_type, body).await;
         let (series, warnings) = select(&format!("{{url: '{url}', read_recent: true}}"), 20).await;
-        assert_eq!(series, ["other -1@10", "own -1@10 2@20 3@30"], "{media_type}");
+        assert_eq!(series, ["other -1@10", "own -1@10 -1@20"], "{media_type}");
         assert_eq!(warnings, Vec::<String>::new());
         assert_eq!(*asked.lock().expect("no panic under it"), ["0-40 __name__=up,site=here"]);
     }
@@ -200,7 +182,7 @@ async fn a_series_that_is_sent_many_times_is_one() {
     let (url, _) = start("application/x-protobuf", body).await;
     let (mut series, warnings) = select(&format!("{{url: '{url}', read_recent: true}}"), 20).await;
     series.sort();
-    assert_eq!(series, [" 0@0 1@1 2@2", "own 2@20 3@30"], "{warnings:?}");
+    assert_eq!(series, [" 0@0 1@1 2@2"], "{warnings:?}");
 }
 
 #[tokio::test]
@@ -236,7 +218,7 @@ async fn who_does_not_answer_is_a_warning() {
     ] {
         let (url, _) = start(media_type, body).await;
         let (series, warnings) = select(&format!("{{url: '{url}', read_recent: true, {keys}}}"), 0).await;
-        assert_eq!(series, ["own 2@20 3@30"]);
+        assert_eq!(series, Vec::<String>::new());
         assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
     }
 }

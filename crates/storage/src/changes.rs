@@ -11,6 +11,8 @@ pub struct DataMark {
     pub era: u64,
     /// How far the changes of each shard were counted.
     pub shards: BTreeMap<ShardId, ShardMark>,
+    /// For a view of several clusters: the mark of each, by its uuid.
+    pub clusters: BTreeMap<String, DataMark>,
 }
 
 /// How far one replica had counted the changes of its shard.

@@ -9,6 +9,7 @@ use proto::clusters as wire;
 use storage::SelectRequest;
 
 use super::watch::{EntryHealth, WatchedStatus};
+use crate::sources::{Prospect, Selection};
 
 /// The maximum number of values announced per external label that series also carry themselves. Beyond it, no list is announced.
 pub(super) const OWN_VALUES_MAX: usize = 100;
@@ -30,11 +31,39 @@ pub(crate) struct KnownCluster {
     pub(crate) since_ms: Option<TimestampMs>,
     /// The time before which its samples are used, ms, if another such cluster has newer ones.
     pub(crate) until_ms: Option<TimestampMs>,
+    /// Whether it can say which samples have changed. Release 0.2.0 cannot, nor can it pass the question on.
+    pub(crate) reports_changes: bool,
 }
 
 impl KnownCluster {
-    /// Returns whether the cluster may have samples in `range` that match the selector.
-    pub(crate) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+    /// Returns what stands for the clusters of an entry that has announced nothing yet. `configured` are its labels, if any.
+    fn unannounced(uuid: String, entry: &str, configured: &BTreeMap<String, String>) -> Self {
+        Self {
+            uuid,
+            name: entry.to_owned(),
+            // Only clusters that are ready have labels that count for `since` and `mirror_of`.
+            ready: !configured.is_empty(),
+            external: configured.clone(),
+            own_values: configured.keys().map(|name| (name.clone(), Some(BTreeSet::new()))).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the cluster has series for a selector.
+    pub(crate) fn prospect(&self, wanted: &Selection) -> Prospect {
+        if self.times().intersect(&wanted.range).is_empty() {
+            Prospect::Excluded
+        } else if !self.ready && self.external.is_empty() {
+            Prospect::Unknown
+        } else if self.may_have(&wanted.matchers, wanted.range) {
+            Prospect::Likely
+        } else {
+            Prospect::Unlikely
+        }
+    }
+
+    /// Returns whether the cluster may have samples in `range` that match the selector, by its announcement.
+    pub(super) fn may_have(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         self.start_ms.is_none_or(|start_ms| start_ms <= range.end)
             && !self.times().intersect(&range).is_empty()
             && matchers.iter().all(|matcher| self.may_match(matcher))
@@ -61,7 +90,7 @@ impl KnownCluster {
     }
 
     /// Returns why the cluster has nothing that a query selects; `None` if it may have something.
-    pub(super) fn left_out(&self, selects: &[SelectRequest]) -> Option<String> {
+    pub(crate) fn left_out(&self, selects: &[SelectRequest]) -> Option<String> {
         if selects.iter().any(|select| self.may_have(&select.matchers, select.range)) {
             return None;
         }
@@ -71,13 +100,6 @@ impl KnownCluster {
             Some((name, value)) => format!("the query excludes {name}={}", quote(value)),
             None => "it has no samples that old".to_owned(),
         })
-    }
-
-    /// Returns whether the cluster may have samples in `range` that match one of the selectors. Without selectors, any sample
-    /// matches.
-    pub(crate) fn may_have_any(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> bool {
-        let has = |matchers: &Vec<Matcher>| self.may_have(matchers, range);
-        if selectors.is_empty() { self.may_have(&[], range) } else { selectors.iter().any(has) }
     }
 }
 
@@ -104,6 +126,7 @@ impl From<&KnownCluster> for wire::Cluster {
             path: known.path.clone(),
             since_ms: known.since_ms.map(|time| time.0),
             until_ms: known.until_ms.map(|time| time.0),
+            reports_changes: known.reports_changes,
         }
     }
 }
@@ -121,6 +144,7 @@ impl From<wire::Cluster> for KnownCluster {
             path: wire.path,
             since_ms: wire.since_ms.map(TimestampMs),
             until_ms: wire.until_ms.map(TimestampMs),
+            reports_changes: wire.reports_changes,
         }
     }
 }
@@ -129,7 +153,7 @@ impl From<wire::Cluster> for KnownCluster {
 /// paths, `own` its local cluster.
 ///
 /// Prefers an entry that answers, then the shorter path, then the first entry. An entry that has never announced anything is
-/// assumed to have a cluster that may hold any data, so that it is queried, and reported if it fails.
+/// assumed to have one cluster, with the configured labels or with any data, so that it is queried, and reported if it fails.
 pub(super) fn ways(
     name: &str,
     own: Option<&str>,
@@ -140,11 +164,7 @@ pub(super) fn ways(
     for (entry, (entry_name, status)) in entries.iter().enumerate() {
         let Some(clusters) = &status.clusters else {
             let uuid = format!("{name}/{entry_name}");
-            ways[entry].push(KnownCluster {
-                uuid,
-                name: (*entry_name).to_owned(),
-                ..KnownCluster::default()
-            });
+            ways[entry].push(KnownCluster::unannounced(uuid, entry_name, &status.configured_labels));
             continue;
         };
         let is_unreachable = matches!(status.health, EntryHealth::Away { .. });
@@ -202,9 +222,17 @@ mod tests {
         let matchers = vec![Matcher::equal("cluster", "asia")];
         assert!(eu.may_have(&matchers, TimeRange::ALL), "it may have any value");
         eu.own_values = [("cluster".to_owned(), own(&[]))].into();
-        assert!(!eu.may_have_any(std::slice::from_ref(&matchers), TimeRange::ALL));
-        assert!(
-            eu.may_have_any(&[matchers, Vec::new()], TimeRange::ALL) && eu.may_have_any(&[], TimeRange::ALL)
+        let prospect = |known: &KnownCluster| {
+            known.prospect(&Selection { matchers: matchers.clone(), range: TimeRange::ALL })
+        };
+        assert_eq!(prospect(&eu), Prospect::Unlikely);
+        assert_eq!(
+            prospect(&KnownCluster::unannounced(String::new(), "eu", &eu.external)),
+            Prospect::Unlikely
+        );
+        assert_eq!(
+            prospect(&KnownCluster::unannounced(String::new(), "eu", &BTreeMap::new())),
+            Prospect::Unknown
         );
     }
 
@@ -237,6 +265,7 @@ mod tests {
         sent.external = [("cluster".to_owned(), "eu".to_owned())].into();
         sent.own_values =
             [("cluster".to_owned(), None), ("x".to_owned(), Some(["y".to_owned()].into()))].into();
+        sent.reports_changes = true;
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
         assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);
     }

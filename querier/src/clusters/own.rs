@@ -63,6 +63,7 @@ impl OwnCluster {
             own_values: external.keys().map(own).collect(),
             external,
             start_ms: start_ms(&state).filter(|_| all_published),
+            reports_changes: true,
             ..KnownCluster::default()
         })
     }
@@ -70,7 +71,16 @@ impl OwnCluster {
     /// Scans for values that series themselves carry under external label names, until shutdown.
     pub(crate) async fn look(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         let mut last_full = None;
+        let mut last_basis = None;
         loop {
+            // An import brings old series, and a new external label has not been looked for in them.
+            let state = self.views.fleet.session.state();
+            let basis = Some((state.catalogue.imports_done(), self.known().map(|known| known.external)));
+            drop(state);
+            if basis != last_basis {
+                last_full = None;
+                last_basis = basis;
+            }
             let is_full = last_full.is_none_or(|at: Instant| at.elapsed() >= FULL_LOOK_INTERVAL);
             let range = if is_full {
                 TimeRange::ALL

@@ -12,17 +12,21 @@ use api::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::try_join_all;
 use model::{LabelSet, Matcher};
-use proto::clusters::{RulesRequest, TargetsRequest};
+use proto::clusters::{RulesRequest, Scope, TargetsRequest};
+use proto::pack::PackableMessage;
 use proto::rules::{Group, GroupsResponse};
 use proto::scrape::{Target, TargetsResponse};
 use selection::ExternalLabels;
 use storage::StorageError;
 
 use super::ClusterSet;
-use super::remote::RemoteClient;
-use super::view::GlobalView;
+use super::choice::ChosenClusters;
+use super::remote::{PendingList, RemoteClient, RemoteQuerier};
+use crate::fan_out::{ReadKind, check_names};
 use crate::rules::{RulersPort, groups_from_wire};
+use crate::sources::partial_warning;
 use crate::targets::{ScrapersPort, active};
 
 /// The rules of all clusters.
@@ -37,18 +41,32 @@ pub(crate) struct AllTargets {
     pub(crate) own: ScrapersPort,
 }
 
-impl GlobalView {
+impl ChosenClusters {
+    /// Requests a list from each entry, in order. That of a missing entry is empty, and has a warning.
+    async fn remote_lists<W: Clone + Send + Sync, M: PackableMessage>(
+        &self,
+        request: impl Fn(Scope) -> W,
+        call: fn(RemoteClient, W) -> PendingList,
+    ) -> Result<Vec<(M, Vec<String>)>, StorageError> {
+        check_names(self.unknown.as_deref())?;
+        let mut asked = Vec::with_capacity(self.remotes.len());
+        for remote in &self.remotes {
+            asked.push(list_or_warning(remote, request(remote.scope()), call));
+        }
+        try_join_all(asked).await
+    }
+
     /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
     pub(super) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
         let without_alerts = alerts == AlertList::LeftOut;
         let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
         let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
-        let parts = self.lists(|_| true, wire, call, |found: GroupsResponse| Ok(found.groups)).await?;
+        let parts = self.remote_lists::<_, GroupsResponse>(wire, call).await?;
         let mut groups = Vec::new();
         let mut warnings = Vec::new();
-        for ((remote, _), part) in self.asked(|_| true).zip(parts) {
-            warnings.extend(part.warnings);
-            groups.extend(part.values.into_iter().map(|group| {
+        for (remote, (found, missing)) in self.remotes.iter().zip(parts) {
+            warnings.extend(missing);
+            groups.extend(found.groups.into_iter().map(|group| {
                 let file = format!("{}:{}", remote.name(), group.file);
                 Group { file, ..group }
             }));
@@ -62,21 +80,32 @@ impl GlobalView {
         let wire = |scope| TargetsRequest { scope: Some(scope) };
         let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
         let mut active = Vec::new();
-        for part in self.lists(|_| true, wire, call, |found: TargetsResponse| Ok(vec![found])).await? {
-            targets.warnings.extend(part.warnings);
-            for found in part.values {
-                active.extend(found.active);
-                targets.add_unlisted(found.unlisted_dropped);
-            }
+        for (found, warnings) in self.remote_lists::<_, TargetsResponse>(wire, call).await? {
+            targets.warnings.extend(warnings);
+            active.extend(found.active);
+            targets.add_unlisted(found.unlisted_dropped);
         }
         Ok(active)
+    }
+}
+
+async fn list_or_warning<W: Clone + Send + Sync, M: PackableMessage>(
+    remote: &RemoteQuerier,
+    request: W,
+    call: fn(RemoteClient, W) -> PendingList,
+) -> Result<(M, Vec<String>), StorageError> {
+    match remote.list(request, call).await {
+        Err(error) if ReadKind::List.excuses(remote.terms.completeness, &error) => {
+            Ok((M::default(), vec![partial_warning(&error)]))
+        }
+        answer => answer,
     }
 }
 
 #[async_trait]
 impl RulesSource for AllRules {
     async fn groups(&self, alerts: AlertList, clusters: &[String]) -> Result<RuleGroups, StorageError> {
-        let view = self.clusters.chosen(Completeness::Strict, clusters);
+        let view = self.clusters.named(Completeness::Strict, clusters);
         let (mut groups, mut warnings) =
             if view.own.is_some() { self.own.reported(alerts).await } else { (Vec::new(), Vec::new()) };
         if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
@@ -96,7 +125,7 @@ impl RulesSource for AllRules {
 #[async_trait]
 impl TargetsSource for AllTargets {
     async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError> {
-        let view = self.clusters.chosen(Completeness::Strict, clusters);
+        let view = self.clusters.named(Completeness::Strict, clusters);
         let mut targets =
             if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;

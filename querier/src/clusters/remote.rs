@@ -1,34 +1,33 @@
-//! One entry as a query sees it: the requests sent to it, and what happens when it does not answer.
+//! One entry as a query sees it: the requests sent to it, and which of its queriers gets them.
 
+mod evaluate;
 mod list;
 
+use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::{Completeness, OtherCluster, ReadCluster};
-use async_trait::async_trait;
-use bytes::Bytes;
 use cluster::RELEASE;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, TryFutureExt as _};
 use model::labels::quote;
-use model::{ErrorKind, TimeRange, TimestampMs};
+use model::{ErrorKind, TimestampMs};
+use parking_lot::Mutex;
 use proto::clusters::clusters_client::ClustersClient;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
-    EvaluatePart, EvaluateRequest, ListResponse, Packed, Scope, SelectPart,
+    ChangesRequest, ChangesResponse, ListResponse, Packed, Scope, SelectPart,
     SelectRequest as WireSelectRequest,
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
-use proto::error::kind_of_status;
-use proto::pack::{PackableMessage, UnpackError, unpack, unpack_bytes};
+use proto::pack::{PackableMessage, UnpackError, unpack};
 use proto::store;
 use storage::{
-    ClusterRead, DownsampledSpan, FragmentEvaluator, FragmentResult, MemoryError, QueryMemory, SelectRequest,
-    StorageError, WantedSamples,
+    ClusterRead, DownsampledSpan, MemoryError, QueryMemory, SelectRequest, StorageError, WantedSamples,
 };
 use tokio::sync::Notify;
 use tonic::{Response, Status, Streaming};
@@ -41,21 +40,22 @@ use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
 use crate::answer::AnyAnswer;
 use crate::fleet::{CallError, is_unreachable, kind_of};
 use crate::select::{convert, in_time, size_bytes};
+use crate::sources::SourceTerms;
 use crate::view::PartSet;
 
 /// How many bytes of samples one entry may send for one query.
 const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
-/// How many bytes of results and states one entry may send for one query.
-const STATES_BYTES_MAX: u64 = 64 << 20;
+/// How long an entry has to say what has changed: without its answer a query is evaluated in full.
+const CHANGES_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A request to one remote querier.
 type RemoteCall<'a> = dyn Fn(RemoteClient) -> BoxFuture<'a, Result<AnyAnswer, CallError>> + Sync + 'a;
 
 /// The gRPC client for one remote querier.
-pub(super) type RemoteClient = ClustersClient<Channel>;
+pub(crate) type RemoteClient = ClustersClient<Channel>;
 /// A list request in flight.
-pub(super) type PendingList = BoxFuture<'static, Result<Response<ListResponse>, Status>>;
+pub(crate) type PendingList = BoxFuture<'static, Result<Response<ListResponse>, Status>>;
 
 /// A configured cluster, as one query reads it.
 pub(crate) struct RemoteQuerier {
@@ -63,8 +63,10 @@ pub(crate) struct RemoteQuerier {
     status: EntryStatus,
     /// The clusters that are read through this entry.
     pub(crate) clusters: Vec<KnownCluster>,
-    completeness: Completeness,
+    pub(crate) terms: Arc<SourceTerms>,
     patience: Duration,
+    /// By uuid: the versions that the query's change marks are from. Another querier of the cluster may not have them yet.
+    marked_versions: Mutex<HashMap<String, u64>>,
     /// Bytes of samples received for the query.
     received: AtomicU64,
     /// Why the entry failed to evaluate the query. Once this is set, it is not asked for samples either.
@@ -74,15 +76,27 @@ pub(crate) struct RemoteQuerier {
     usage: ClusterUsage,
 }
 
-/// The missing part of a partial response: an error that became a warning.
-pub(super) type MissingPart = String;
+/// Returns a select as other clusters get it.
+pub(crate) fn select_to_wire(request: &SelectRequest) -> store::SelectRequest {
+    store::SelectRequest {
+        scope: None,
+        matchers: matchers_to_wire(&request.matchers),
+        start_ms: request.range.start.0,
+        end_ms: request.range.end.0,
+        series_limit: request.series_limit.unwrap_or_default() as u64,
+        newest_only: request.wanted == WantedSamples::Newest,
+        aggregate: request.aggregate.code(),
+        resolution_wish_ms: request.resolution.preferred_ms,
+        resolution_most_ms: request.resolution.coarsest_ms,
+    }
+}
 
 impl RemoteQuerier {
     pub(super) fn new(
         entry: Arc<FollowedEntry>,
         status: EntryStatus,
         clusters: Vec<KnownCluster>,
-        completeness: Completeness,
+        terms: Arc<SourceTerms>,
         patience: Duration,
     ) -> Self {
         let received = AtomicU64::default();
@@ -91,8 +105,9 @@ impl RemoteQuerier {
             entry,
             status,
             clusters,
-            completeness,
+            terms,
             patience,
+            marked_versions: Mutex::default(),
             received,
             failed,
             has_declined: AtomicBool::new(false),
@@ -104,7 +119,7 @@ impl RemoteQuerier {
     pub(super) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
         let entry = Arc::clone(&self.entry);
         let status = self.status.clone();
-        Self::new(entry, status, clusters, self.completeness, self.patience)
+        Self::new(entry, status, clusters, Arc::clone(&self.terms), self.patience)
     }
 
     /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
@@ -126,13 +141,13 @@ impl RemoteQuerier {
     }
 
     /// Returns the entry's name in the configuration.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.entry.config.name
     }
 
-    /// Returns whether the entry has ever said which clusters it has.
-    pub(super) fn has_announced(&self) -> bool {
-        self.status.clusters.is_some()
+    /// Returns whether the entry's labels are announced or configured.
+    pub(super) fn has_labels(&self) -> bool {
+        self.status.clusters.is_some() || !self.status.configured_labels.is_empty()
     }
 
     /// Returns the entry's status, for display.
@@ -152,14 +167,14 @@ impl RemoteQuerier {
     }
 
     /// Reports the entry's part in a query with these selects.
-    pub(super) fn read_for(&self, selects: &[SelectRequest]) -> ClusterRead {
+    pub(crate) fn read_for(&self, selects: &[SelectRequest]) -> ClusterRead {
         let reasons: Option<Vec<String>> =
             self.clusters.iter().map(|known| known.left_out(selects)).collect();
         ClusterRead {
             name: self.name().to_owned(),
             evaluator: self.evaluator_name(),
             left_out: reasons.and_then(|reasons| reasons.into_iter().next()),
-            missing: self.usage.missing(),
+            missing: None,
             bytes: self.usage.bytes(),
             took: self.usage.took(),
         }
@@ -175,37 +190,28 @@ impl RemoteQuerier {
         format!("cluster {}: {warning}", quote(&self.entry.config.name))
     }
 
-    /// Returns the scope of a request; `None` if none of the clusters can have matching data.
-    pub(super) fn scope(&self, may_have: impl Fn(&KnownCluster) -> bool) -> Option<Scope> {
-        let clusters: Vec<&KnownCluster> = self.clusters.iter().filter(|known| may_have(known)).collect();
-        (!clusters.is_empty()).then(|| self.scope_of(&clusters))
+    /// Returns the scope of a request to all its clusters.
+    pub(crate) fn scope(&self) -> Scope {
+        self.scope_of(&self.clusters)
     }
 
-    /// Returns the clusters that may have matching data, split so that no list has two with the same external labels.
-    pub(super) fn distinguishable(
-        &self,
-        may_have: impl Fn(&KnownCluster) -> bool,
-    ) -> Vec<Vec<&KnownCluster>> {
-        let mut lists: Vec<Vec<&KnownCluster>> = Vec::new();
-        for known in self.clusters.iter().filter(|known| may_have(known)) {
-            let is_other = |other: &&KnownCluster| !other.ready || other.external != known.external;
-            match lists.iter_mut().find(|list| !known.ready || list.iter().all(is_other)) {
-                Some(list) => list.push(known),
-                None => lists.push(vec![known]),
-            }
-        }
-        lists
-    }
-
-    /// Returns the scope of a request to these clusters.
-    pub(super) fn scope_of(&self, clusters: &[&KnownCluster]) -> Scope {
-        let clusters = clusters.iter().map(|known| known.uuid.clone()).collect();
-        let completeness = match self.completeness {
+    fn scope_of(&self, clusters: &[KnownCluster]) -> Scope {
+        let completeness = match self.terms.completeness {
             Completeness::Exact => WireCompleteness::Exact,
             Completeness::Strict => WireCompleteness::Strict,
             Completeness::Partial => WireCompleteness::Partial,
         };
-        Scope { clusters, completeness: completeness.into() }
+        let marked = self.marked_versions.lock();
+        let version = |known: &KnownCluster| {
+            let version = marked.get(&known.uuid).or_else(|| self.terms.versions.get(&known.uuid))?;
+            Some((known.uuid.clone(), *version))
+        };
+        Scope {
+            clusters: clusters.iter().map(|known| known.uuid.clone()).collect(),
+            completeness: completeness.into(),
+            series_max: self.terms.series_max as u64,
+            versions: clusters.iter().filter_map(version).collect(),
+        }
     }
 
     /// Tries queriers in order until one is reachable.
@@ -275,52 +281,41 @@ impl RemoteQuerier {
                 reason = self.entry.away() => Err(self.unreachable(&reason)),
             }
         };
-        if self.completeness != Completeness::Partial {
+        if self.terms.completeness != Completeness::Partial {
             return answer.await;
         }
         let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.patience));
         tokio::time::timeout(self.patience, answer).await.map_err(late)?
     }
 
-    /// Turns the error of an entry that does not answer into a warning, where that is allowed.
-    fn allow<T>(&self, answer: Result<T, StorageError>) -> Result<Result<T, MissingPart>, StorageError> {
-        match answer {
-            Ok(answer) => Ok(Ok(answer)),
-            Err(error) if self.completeness == Completeness::Partial && is_missing(&error) => {
-                let text = error.to_string();
-                self.usage.lacks(text.strip_prefix(&self.named("")).unwrap_or(&text));
-                Ok(Err(format!("partial result: {error}")))
-            }
-            Err(error) => Err(error),
-        }
+    /// Asks what has changed; `None` without an answer in time.
+    pub(crate) async fn ask_for_changes(&self, request: ChangesRequest) -> Option<ChangesResponse> {
+        let call = |mut client: RemoteClient| {
+            let request = request.clone();
+            async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
+        };
+        let asked = self.usage.timed(self.ask(HedgePolicy::WhenLost, call));
+        let answer = tokio::time::timeout(CHANGES_PATIENCE, asked).await.ok()?.ok()?;
+        self.marked_versions.lock().extend(answer.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
+        Some(answer)
     }
 
-    /// Selects from the clusters of a scope.
-    pub(super) async fn select(
+    /// Selects from some of the entry's clusters.
+    pub(crate) async fn select_from(
         &self,
-        scope: Scope,
+        clusters: &[KnownCluster],
         request: &SelectRequest,
         memory: &QueryMemory,
-    ) -> Result<Result<PartSet, MissingPart>, StorageError> {
-        let wire = WireSelectRequest {
-            scope: Some(scope),
-            select: Some(store::SelectRequest {
-                scope: None,
-                matchers: matchers_to_wire(&request.matchers),
-                start_ms: request.range.start.0,
-                end_ms: request.range.end.0,
-                series_limit: request.series_limit.unwrap_or_default() as u64,
-                newest_only: request.wanted == WantedSamples::Newest,
-                aggregate: request.aggregate.code(),
-                resolution_wish_ms: request.resolution.preferred_ms,
-                resolution_most_ms: request.resolution.coarsest_ms,
-            }),
-        };
+    ) -> Result<PartSet, StorageError> {
+        // Release 0.2.0 does not read the limit in the scope.
+        let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max) as u64;
+        let select = store::SelectRequest { series_limit, ..select_to_wire(request) };
+        let wire = WireSelectRequest { scope: Some(self.scope_of(clusters)), select: Some(select) };
         let call = |mut client: RemoteClient| {
             let wire = wire.clone();
             async move { self.read(client.select(wire).await?, request, memory).await }
         };
-        self.allow(self.usage.timed(self.ask(HedgePolicy::WhenLost, call)).await)
+        self.usage.timed(self.ask(HedgePolicy::WhenLost, call)).await
     }
 
     async fn read(
@@ -381,66 +376,14 @@ impl RemoteQuerier {
         Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)))
     }
 
-    /// Evaluates a query fragment remotely. `None` if the entry does not support it.
-    async fn evaluate(
+    /// Requests a list; returns it with its warnings.
+    pub(crate) async fn list<W: Clone + Sync, M: PackableMessage>(
         &self,
-        scope: &Scope,
-        fragment: &Bytes,
-        memory: &QueryMemory,
-    ) -> Result<Option<FragmentResult>, StorageError> {
-        let wire = EvaluateRequest { scope: Some(scope.clone()), fragment: fragment.clone() };
-        let call = |mut client: RemoteClient| {
-            let wire = wire.clone();
-            async move { self.frames(client.evaluate(wire).await.map_err(own_fault)?, memory).await }
-        };
-        let answer = self.usage.timed(self.ask(HedgePolicy::WhenSilent, call)).await;
-        self.has_declined.fetch_or(matches!(answer, Ok(None)), Ordering::Relaxed);
-        if let Err(error) = answer.as_ref()
-            && is_missing(error)
-        {
-            // The first error is kept.
-            let _ = self.failed.set((error.kind, error.message.clone()));
-        }
-        answer
-    }
-
-    async fn frames(
-        &self,
-        answer: Response<Streaming<EvaluatePart>>,
-        memory: &QueryMemory,
-    ) -> Result<Option<FragmentResult>, CallError> {
-        let mut parts = answer.into_inner();
-        let mut frames = Vec::new();
-        let mut held = memory.empty();
-        let mut received = 0;
-        // The first part arrives only after the whole evaluation has finished.
-        let mut next = parts.message().await.map_err(own_fault)?;
-        while let Some(EvaluatePart { frame }) = next {
-            let packed = frame.unwrap_or_default();
-            received += packed.zstd.len() as u64;
-            self.usage.received(packed.zstd.len());
-            if received > STATES_BYTES_MAX {
-                let text = format!(
-                    "more than {} MiB of results: aggregate more, or ask for fewer steps",
-                    STATES_BYTES_MAX >> 20
-                );
-                return Err(CallError::Local(self.error(ErrorKind::LimitExceeded, &text)));
-            }
-            held.grow(packed.size).map_err(|error| CallError::Local(error.into()))?;
-            frames.push(unpack_bytes(&packed).map_err(|error| self.malformed(error))?.into());
-            next = in_time(parts.message()).await?;
-        }
-        let origin = format!("cluster {}", quote(&self.entry.config.name));
-        Ok((!frames.is_empty()).then(|| FragmentResult { frames, memory: Some(Arc::new(held)), origin }))
-    }
-
-    /// Requests a list. A missing answer is a warning, as with targets, unless the caller cannot pass warnings on.
-    pub(super) async fn list<M: PackableMessage>(
-        &self,
-        call: impl Fn(RemoteClient) -> PendingList + Sync,
+        request: W,
+        call: fn(RemoteClient, W) -> PendingList,
     ) -> Result<(M, Vec<String>), StorageError> {
         let call = |client: RemoteClient| {
-            let listing = call(client);
+            let listing = call(client, request.clone());
             async move {
                 let ListResponse { list, warnings } = in_time(listing).await?.into_inner();
                 let packed = list.unwrap_or_default();
@@ -450,46 +393,6 @@ impl RemoteQuerier {
                 Ok((list, warnings.iter().map(|warning| self.named(warning)).collect()))
             }
         };
-        match self.ask(HedgePolicy::WhenSilent, call).await {
-            Err(error) if self.completeness != Completeness::Exact && is_missing(&error) => {
-                Ok((M::default(), vec![format!("partial result: {error}")]))
-            }
-            answer => answer,
-        }
+        self.ask(HedgePolicy::WhenSilent, call).await
     }
-}
-
-/// Reports an error in the query itself as a local one would read; an error for a remote limit names its cluster.
-fn own_fault(status: Status) -> CallError {
-    match kind_of_status(&status) {
-        ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),
-        _ => CallError::Status(status),
-    }
-}
-
-/// Evaluates over some clusters of an entry.
-pub(super) struct FarQuerier {
-    pub(super) remote: Arc<RemoteQuerier>,
-    pub(super) scope: Scope,
-}
-
-#[async_trait]
-impl FragmentEvaluator for FarQuerier {
-    fn name(&self) -> String {
-        self.remote.evaluator_name()
-    }
-
-    async fn evaluate(
-        &self,
-        fragment: Bytes,
-        _needed: TimeRange,
-        memory: &QueryMemory,
-    ) -> Result<Option<FragmentResult>, StorageError> {
-        self.remote.evaluate(&self.scope, &fragment, memory).await
-    }
-}
-
-fn is_missing(error: &StorageError) -> bool {
-    matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled)
-        && !MemoryError::caused(error)
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Completeness, Reach};
+use api::{Completeness, Reach, ViewSource as _};
 use cluster::ClusterLevel;
 use model::{LabelSet, MatchOp, Matcher};
 use proto::query::RuleScope;
@@ -34,16 +34,11 @@ impl ClusterSet {
         state.settings.as_ref().is_some_and(|settings| settings.founder_level < ClusterLevel::OWN_RULE_SCOPE)
     }
 
-    fn reads_others(&self) -> bool {
-        !self.entries.read().is_empty() || !self.thanos.is_empty()
-    }
-
     /// Returns the view for a rule's query.
     pub(crate) fn view_for_rule(&self, rule: &RuleReach<'_>) -> Arc<dyn Queryable> {
         let completeness = if rule.is_partial { Completeness::Partial } else { Completeness::Exact };
         let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else {
-            let reach = Completeness::Exact.into();
-            return self.with_other_systems(self.all(&reach), &reach);
+            return self.view(Completeness::Exact);
         };
         let clusters = match rule.scope {
             RuleScope::All => Vec::new(),
@@ -57,16 +52,16 @@ impl ClusterSet {
                 self.own_and_named(&matchers)
             }
         };
-        let mut view = self.chosen(completeness, &clusters);
-        if let Some((view, _)) = &mut view.own {
-            *view = own.views.pinned(Completeness::Exact);
+        let mut chosen = self.named(completeness, &clusters);
+        if let Some(source) = &mut chosen.own {
+            source.view = own.views.pinned(Completeness::Exact);
         }
-        self.with_other_systems(Arc::new(view), &Reach { completeness, clusters, is_own: false })
+        self.with_other_systems(chosen, &Reach { completeness, clusters, is_own: false })
     }
 
     /// Returns the names of the own cluster, of those that hold its past, and of those that the matchers name.
     fn own_and_named(&self, matchers: &[&Matcher]) -> Vec<String> {
-        let (own, remotes) = self.parties(Completeness::Exact);
+        let (own, remotes) = self.parties();
         let own = own.unwrap_or_default();
         let is_named = |entry: &str, labels: Option<&LabelSet>| {
             matchers.iter().any(|matcher| match labels {
@@ -78,7 +73,7 @@ impl ClusterSet {
         for remote in &remotes {
             for known in &remote.clusters {
                 let is_own_past = known.external == own.external && known.until_ms.is_some();
-                let labels = remote.has_announced().then(|| LabelSet::from_pairs(&known.external));
+                let labels = remote.has_labels().then(|| LabelSet::from_pairs(&known.external));
                 if is_own_past || is_named(remote.name(), labels.as_ref()) {
                     names.push(known.uuid.clone());
                 }

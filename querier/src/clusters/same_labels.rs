@@ -1,20 +1,14 @@
 //! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or
-//! continues where the other ended ([`set_times`]); else both are read, and their series are merged as replicas ([`merge`]).
+//! continues where the other ended ([`set_times`]); else both are read, and their series are merged as replicas, with a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::Arc;
 
+use model::TimestampMs;
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, Samples, SharedSort as _, TimeRange, TimestampMs};
-use selection::{
-    ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series,
-};
-use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, StorageError};
 
 use super::known::KnownCluster;
 use super::watch::{EntryHealth, WatchedStatus};
-use crate::seams::{DecodedSamples, SAMPLE_BYTES, SamplePart, seamed};
 
 /// Among entries that mirror one another, keeps the clusters of the first that answers. `mirror_of` holds, for each entry, the
 /// name of the entry that it mirrors.
@@ -61,165 +55,34 @@ pub(super) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster
     }
 }
 
-/// Clusters that have the same external labels.
-pub(super) struct AlikeClusters<'a> {
-    pub(super) external: &'a BTreeMap<String, String>,
-    /// Each with the name of its entry.
-    members: Vec<(&'a str, &'a KnownCluster)>,
+/// Returns whether any of the clusters share external labels. Each comes with the name of its entry.
+pub(crate) fn are_alike<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> bool {
+    let mut seen = BTreeSet::new();
+    clusters.filter(|(_, known)| known.ready).any(|(_, known)| !seen.insert(&known.external))
 }
 
-/// Returns the clusters that share external labels. Each comes with the name of its entry.
-pub(super) fn alike<'a>(
-    clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>,
-) -> Vec<AlikeClusters<'a>> {
-    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+/// Returns warnings that name the clusters whose series are merged as replicas. Each cluster comes with the name of its entry.
+pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> Vec<String> {
+    let mut replicas: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (entry, known) in clusters.filter(|(_, known)| known.ready) {
-        groups.entry(&known.external).or_default().push((entry, known));
+        replicas.entry((&known.external, known.since_ms)).or_default().push(entry);
     }
-    let groups = groups.into_iter().filter(|(_, members)| members.len() > 1);
-    groups.map(|(external, members)| AlikeClusters { external, members }).collect()
-}
-
-impl AlikeClusters<'_> {
-    /// Returns a warning that names the clusters merged as replicas, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
-        let mut replicas: BTreeMap<Option<TimestampMs>, Vec<String>> = BTreeMap::new();
-        for (entry, known) in &self.members {
-            replicas.entry(known.since_ms).or_default().push(quote(entry));
-        }
-        let names = replicas.into_values().find(|names| names.len() > 1)?.join(" and ");
-        Some(format!(
+    let warning = |entries: Vec<&str>| {
+        let names = entries.into_iter().map(quote).collect::<Vec<_>>().join(" and ");
+        format!(
             "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
              of its own in global.external_labels, or set mirror_of or since for one of them"
-        ))
-    }
-}
-
-/// The time range in which a cluster's samples are used, when another cluster has the same external labels.
-pub(super) struct CountedSpan {
-    external: BTreeMap<String, String>,
-    times: TimeRange,
-}
-
-impl CountedSpan {
-    pub(super) fn new(known: &KnownCluster) -> Self {
-        Self { external: known.external.clone(), times: known.times() }
-    }
-
-    fn has(&self, labels: &LabelSet) -> bool {
-        self.external.iter().all(|(name, value)| labels.get(name) == value)
-    }
-}
-
-/// Merges answers. For each answer, `counted` says which of its series other answers may also contain.
-pub(super) async fn merge(
-    answers: Vec<Vec<PartSeries>>,
-    counted: Vec<Vec<CountedSpan>>,
-    request: &SelectRequest,
-    mut memory: MemoryReservation,
-) -> Result<(Vec<QuerySeries>, MemoryReservation), StorageError> {
-    let mut lists = Vec::with_capacity(answers.len());
-    for answer in answers {
-        lists.push(merge_series(vec![answer], &ExternalLabels::default(), &[]).await?);
-    }
-    let range = request.range;
-    let kind = SeriesKind::from(request.aggregate);
-    let merged = tokio::task::spawn_blocking(move || {
-        let series = join(lists.into_iter().zip(counted), range, kind, &mut memory)?;
-        Ok((series, memory))
-    });
-    merged.await.map_err(|error| {
-        StorageError::with_source(ErrorKind::Internal, "series of clusters were not merged", error)
-    })?
-}
-
-fn join(
-    lists: impl Iterator<Item = (Vec<QuerySeries>, Vec<CountedSpan>)>,
-    range: TimeRange,
-    kind: SeriesKind,
-    memory: &mut MemoryReservation,
-) -> Result<Vec<QuerySeries>, StorageError> {
-    /// The copies of one series.
-    #[derive(Default)]
-    struct SeriesCopies {
-        /// Keyed by the time range in which they are used.
-        replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<Arc<dyn SampleSource>>>,
-        /// Copies from clusters with other external labels.
-        federated: Vec<SamplePart>,
-    }
-    let mut all: BTreeMap<LabelSet, SeriesCopies> = BTreeMap::new();
-    for (list, counted) in lists {
-        for QuerySeries { labels, samples } in list {
-            let times = counted.iter().find(|one| one.has(&labels)).map(|one| one.times);
-            let copies = all.entry(labels).or_default();
-            match times {
-                Some(TimeRange { start, end }) => {
-                    copies.replicas.entry((start, end)).or_default().push(samples);
-                }
-                None => copies.federated.push((TimeRange::ALL, samples)),
-            }
-        }
-    }
-    let mut series = Vec::with_capacity(all.len());
-    for (labels, SeriesCopies { replicas, federated }) in all {
-        let mut parts = Vec::with_capacity(replicas.len() + federated.len());
-        for ((start_ms, end_ms), mut copies) in replicas {
-            let times = TimeRange::new(start_ms, end_ms);
-            let samples = match copies.len() {
-                1 => copies.remove(0),
-                _ => as_one(&copies, range, times, kind, memory)?,
-            };
-            parts.push((times, samples));
-        }
-        parts.extend(federated);
-        series.push(QuerySeries { labels, samples: seamed(parts) });
-    }
-    Ok(series)
-}
-
-/// Merges replicas by Thanos's rule. `times` is the range in which they are used.
-fn as_one(
-    copies: &[Arc<dyn SampleSource>],
-    range: TimeRange,
-    times: TimeRange,
-    kind: SeriesKind,
-    memory: &mut MemoryReservation,
-) -> Result<Arc<dyn SampleSource>, StorageError> {
-    let mut replicas = Vec::with_capacity(copies.len());
-    for copy in copies {
-        let mut samples = Samples::default();
-        copy.read(range.intersect(&times), &mut samples)?;
-        memory.grow(samples.len() as u64 * SAMPLE_BYTES)?;
-        replicas.push(samples);
-    }
-    replicas.sort_shared_by_key(|samples| samples.timestamps.first().copied());
-    let mut samples = merge_replicas(replicas, ReplicaDedup::Penalty, kind);
-    // Another cluster continues from there; a copy that itself continues another must keep its beginning.
-    let is_first = times.start <= range.start && times.end < range.end;
-    if kind == SeriesKind::Counter
-        && is_first
-        && let Some(last_ms) = samples.timestamps.last()
-        && let Some(shown) = shown_at(copies, *last_ms)?
-    {
-        samples = ending_at(&samples, shown);
-    }
-    Ok(Arc::new(DecodedSamples { samples, _memory: None }))
-}
-
-/// Returns the value at `time_ms` of the first copy that has a sample at that time.
-fn shown_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
-    for copy in copies {
-        let mut samples = Samples::default();
-        copy.read(TimeRange::new(time_ms, time_ms), &mut samples)?;
-        if let Some(value) = samples.floats.first().filter(|value| !value.is_nan()) {
-            return Ok(Some(*value));
-        }
-    }
-    Ok(None)
+        )
+    };
+    replicas.into_values().filter(|entries| entries.len() > 1).map(warning).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use model::TimeRange;
+
     use super::*;
 
     fn known(cluster: &str) -> KnownCluster {
@@ -293,16 +156,15 @@ mod tests {
             oldest.may_have(&[], TimeRange::from_ms(9, 20))
                 && !oldest.may_have(&[], TimeRange::from_ms(10, 20))
         );
-        let found = alike(clusters.iter().map(|known| ("entry", known)));
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].warning(), None);
+        let named = || clusters.iter().map(|known| ("entry", known));
+        assert!(are_alike(named()));
+        assert_eq!(alike_warnings(named()), Vec::<String>::new());
     }
 
     #[test]
     fn clusters_that_count_at_the_same_times_are_named() {
         let clusters = [known("eu"), known("us"), known("eu")];
-        let found = alike(["a", "b", "c"].into_iter().zip(&clusters));
-        let warnings: Vec<_> = found.iter().filter_map(AlikeClusters::warning).collect();
+        let warnings = alike_warnings(["a", "b", "c"].into_iter().zip(&clusters));
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].starts_with("clusters \"a\" and \"c\" have the same"), "{warnings:?}");
     }

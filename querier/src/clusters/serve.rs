@@ -12,9 +12,9 @@ use model::{ErrorKind, SlotAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
-    Announcement, CardinalityRequest, Cluster, EvaluatePart, EvaluateRequest, ExemplarsRequest,
-    LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope, SelectPart,
-    SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
+    Announcement, CardinalityRequest, ChangesRequest, ChangesResponse, Cluster, EvaluatePart,
+    EvaluateRequest, ExemplarsRequest, LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope,
+    SelectPart, SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
 };
 use proto::convert::{cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, metadata_to_wire};
 use proto::error::status;
@@ -26,16 +26,20 @@ use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
 use selection::PartSeries;
 use service::WorkSize;
-use storage::{LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples};
+use storage::{
+    DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use super::ClusterSet;
+use super::choice::ChosenClusters;
 use super::known::KnownCluster;
 use super::pages::{label_alerts, label_targets};
-use super::view::GlobalView;
+use crate::fan_out::FanOut;
 use crate::rules::RulersPort;
+use crate::sources::{ClusterMark, SourceChanges, SourceTerms, mark_from_wire, mark_to_wire};
 use crate::targets::{ScrapersPort, distinct_dropped};
 use crate::view::PartSet;
 
@@ -43,6 +47,8 @@ use crate::view::PartSet;
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a keepalive is sent.
 const LIFE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a request waits for a control state that another querier of the cluster already has.
+const VERSION_PATIENCE: Duration = Duration::from_secs(2);
 /// A part is sent as soon as it holds this many bytes; a single series is never divided.
 const FRAME_BYTES: usize = 1 << 20;
 /// Larger frames of a result are compressed on other threads.
@@ -100,22 +106,48 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 }
 
 impl ClustersService {
+    fn chosen(&self, scope: &Scope) -> Result<ChosenClusters, String> {
+        let terms = self.clusters.terms(completeness(scope));
+        let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
+        let series_max = terms.series_max.min(wanted.unwrap_or(usize::MAX));
+        self.clusters.with_uuids(
+            &scope.clusters,
+            SourceTerms { series_max, versions: scope.versions.clone(), ..terms },
+        )
+    }
+
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-    fn view(&self, scope: Option<Scope>) -> Result<GlobalView, Status> {
+    fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
         let scope = scope.ok_or_else(|| missing("for which clusters it is"))?;
-        let view = self.clusters.of(&scope.clusters, completeness(&scope));
-        view.map_err(|text| status(ErrorKind::Unavailable, text))
+        self.chosen(&scope).map_err(|text| status(ErrorKind::Unavailable, text))
+    }
+
+    /// Waits for the control state that the caller's change mark is from. An answer from an older one would be cached as current.
+    async fn reach_version(&self, scope: &Scope) -> Result<(), Status> {
+        let Some(own) = self.clusters.own.as_ref().filter(|_| !scope.versions.is_empty()) else {
+            return Ok(());
+        };
+        let Some(version) = own.known().and_then(|known| scope.versions.get(&known.uuid).copied()) else {
+            return Ok(());
+        };
+        let mut states = own.views.fleet.session.watch();
+        let reached = async { states.wait_for(|state| state.version >= version).await.is_ok() };
+        if tokio::time::timeout(VERSION_PATIENCE, reached).await.unwrap_or(false) {
+            return Ok(());
+        }
+        Err(status(ErrorKind::Unavailable, "this querier's control state is behind that of the others"))
     }
 
     /// Runs a read over the clusters of a scope, once the query limits admit it.
     async fn read<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
         scope: Option<Scope>,
-        run: impl Fn(Arc<GlobalView>) -> F,
+        run: impl Fn(Arc<FanOut>) -> F,
     ) -> Result<T, Status> {
         let scope = scope.ok_or_else(|| missing("for which clusters it is"))?;
-        let view = || self.clusters.of(&scope.clusters, completeness(&scope)).map(Arc::new);
-        let run = |view: Result<Arc<GlobalView>, String>| {
+        self.reach_version(&scope).await?;
+        let view = || self.chosen(&scope).map(|chosen| Arc::new(chosen.fan_out(Vec::new())));
+        let run = |view: Result<Arc<FanOut>, String>| {
             let running = view.map(&run);
             async move {
                 match running {
@@ -131,7 +163,7 @@ impl ClustersService {
 /// Returns the announcements of the clusters behind this querier.
 fn announced(clusters: &ClusterSet) -> Vec<Cluster> {
     let (name, _) = clusters.identity();
-    let (own, remotes) = clusters.parties(Completeness::Strict);
+    let (own, remotes) = clusters.parties();
     let all = own.into_iter().chain(remotes.into_iter().flat_map(|remote| remote.clusters));
     let passed_on = |mut known: KnownCluster| {
         known.path.insert(0, name.clone());
@@ -172,6 +204,15 @@ fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
         Some(SelectPart { frame: Some(frame), ..SelectPart::default() })
     };
     std::iter::once(first).chain(std::iter::from_fn(next))
+}
+
+fn changes_to_wire(changes: SourceChanges) -> ChangesResponse {
+    let mark = |one: ClusterMark| proto::clusters::ClusterMark {
+        version: one.version,
+        ..mark_to_wire(&one.uuid, &one.mark)
+    };
+    let now = changes.now.into_iter().map(mark).collect();
+    ChangesResponse { known: true, now, unchanged_until_ms: changes.unchanged_until_ms.0 }
 }
 
 fn listed(list: &impl PackableMessage, warnings: Vec<String>) -> Response<ListResponse> {
@@ -218,7 +259,7 @@ impl ClustersApi for ClustersService {
         let WireSelectRequest { scope, select } = request.into_inner();
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
         let memory = self.queries.engine().query_memory();
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let request = &request;
             let memory = &memory;
             async move { view.select_parts(request, memory).await }
@@ -232,7 +273,7 @@ impl ClustersApi for ClustersService {
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let EvaluateRequest { scope, fragment } = request.into_inner();
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let engine = self.queries.engine();
             let fragment = &fragment;
             async move {
@@ -251,10 +292,26 @@ impl ClustersApi for ClustersService {
         Ok(Response::new(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed()))
     }
 
+    async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
+        let ChangesRequest { scope, selects: wire, since } = request.into_inner();
+        let mut selects = Vec::with_capacity(wire.len());
+        for select in &wire {
+            selects.push(select_request(select).await?);
+        }
+        let marks = since.into_iter().map(mark_from_wire).map(|one| (one.uuid, one.mark));
+        let since = DataMark { clusters: marks.collect(), ..DataMark::default() };
+        let run = |view: Arc<FanOut>| {
+            let since = &since;
+            let selects = &selects;
+            async move { Ok(view.cluster_changes(since, selects).await) }
+        };
+        Ok(Response::new(self.read(scope, run).await?.map(changes_to_wire).unwrap_or_default()))
+    }
+
     async fn label_names(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
         let request = label_request(&labels.unwrap_or_default()).await?;
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let request = &request;
             async move { view.label_names(request).await }
         };
@@ -266,7 +323,7 @@ impl ClustersApi for ClustersService {
         let LabelsRequest { scope, labels } = request.into_inner();
         let labels = labels.unwrap_or_default();
         let request = label_request(&labels).await?;
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let request = &request;
             let name = &labels.name;
             async move { view.label_values(name, request).await }
@@ -278,7 +335,7 @@ impl ClustersApi for ClustersService {
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
         let request = label_request(&labels.unwrap_or_default()).await?;
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let request = &request;
             async move { view.series(request).await }
         };
@@ -289,7 +346,7 @@ impl ClustersApi for ClustersService {
 
     async fn metadata(&self, request: Request<MetadataRequest>) -> Result<Response<ListResponse>, Status> {
         let MetadataRequest { scope, family } = request.into_inner();
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let family = Some(family.as_str()).filter(|family| !family.is_empty());
             async move { view.metadata(family).await }
         };
@@ -304,7 +361,7 @@ impl ClustersApi for ClustersService {
         let range = TimeRange::from_ms(wire.start_ms, wire.end_ms);
         let request =
             LabelRequest { selectors: selectors_from_wire(&wire.selectors).await?, range, limit: None };
-        let run = |view: Arc<GlobalView>| {
+        let run = |view: Arc<FanOut>| {
             let request = &request;
             async move { view.exemplars(request).await }
         };
@@ -318,9 +375,9 @@ impl ClustersApi for ClustersService {
         let view = self.view(scope)?;
         let mut groups = Vec::new();
         let mut warnings = Vec::new();
-        if let Some((own, _)) = &view.own {
+        if let Some(own) = &view.own {
             (groups, warnings) = self.rulers.reported(alerts).await;
-            label_alerts(&mut groups, &own.external);
+            label_alerts(&mut groups, &own.view.external);
         }
         let (others, missing) = view.rules(alerts).await.map_err(|error| refused(&error.into()))?;
         groups.extend(others);
@@ -332,11 +389,11 @@ impl ClustersApi for ClustersService {
         let view = self.view(request.into_inner().scope)?;
         let mut active = Vec::new();
         let mut rest = Targets::default();
-        if let Some((own, _)) = &view.own {
+        if let Some(own) = &view.own {
             let (reported, warnings) = self.scrapers.reported().await;
             rest = Targets { dropped: distinct_dropped(reported.dropped), warnings, ..rest };
             active = reported.active;
-            label_targets(&mut active, &own.external);
+            label_targets(&mut active, &own.view.external);
         }
         active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);
         let unlisted_dropped = rest.dropped_counts().into_iter().collect();
@@ -348,7 +405,7 @@ impl ClustersApi for ClustersService {
         request: Request<CardinalityRequest>,
     ) -> Result<Response<ListResponse>, Status> {
         let CardinalityRequest { scope, entries_max } = request.into_inner();
-        let run = async |view: Arc<GlobalView>| view.cardinality(entries_max as usize).await;
+        let run = async |view: Arc<FanOut>| view.cardinality(entries_max as usize).await;
         Ok(listed(&cardinality_to_wire(self.read(scope, run).await?), Vec::new()))
     }
 }

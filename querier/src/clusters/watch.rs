@@ -3,6 +3,7 @@
 //! One querier at a time is watched and queried; when it stops responding, the next takes over. The entry is unreachable once
 //! no querier has answered in a round. Its last announcement is kept.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
@@ -60,6 +61,8 @@ pub(crate) struct WatchedStatus {
     pub(crate) addresses: Arc<Vec<String>>,
     /// The clusters behind the entry; `None` until it has announced them.
     pub(crate) clusters: Option<Arc<Vec<KnownCluster>>>,
+    /// The external labels that stand in for an announcement; empty if none are configured.
+    pub(crate) configured_labels: Arc<BTreeMap<String, String>>,
     /// The release of the querier that announced them.
     pub(crate) release: String,
     /// When its last message arrived.
@@ -98,7 +101,9 @@ impl FollowedEntry {
             pings: Pings::Sent,
         };
         let connector = called.connector(context, over.clone())?;
-        let (sender, status) = watch::channel(WatchedStatus::default());
+        let configured_labels = Arc::new(config.external_labels.clone());
+        let (sender, status) =
+            watch::channel(WatchedStatus { configured_labels, ..WatchedStatus::default() });
         let follower = EntryFollower { config: config.clone(), connector: connector.clone(), status: sender };
         let ended = over.clone();
         context.spawn(format!("cluster {}", config.name), async move {
@@ -259,6 +264,22 @@ impl EntryFollower {
         }
     }
 
+    /// Warns if the configured labels are wrong, since queries rely on them after a restart.
+    fn compare_labels(&self, clusters: &[KnownCluster]) {
+        let configured = &self.config.external_labels;
+        let differs = |known: &&KnownCluster| {
+            known.ready && configured.iter().any(|(name, value)| known.external.get(name) != Some(value))
+        };
+        if let Some(known) = clusters.iter().find(differs) {
+            warn!(
+                cluster = self.config.name,
+                ?configured,
+                announced = ?known.external,
+                "a cluster announces other labels than its entry has: correct external_labels in norn.global.clusters"
+            );
+        }
+    }
+
     fn heard(&self, address: &str, announcement: Announcement) {
         self.status.send_if_modified(|status| {
             let was_live = matches!(status.health, EntryHealth::Live);
@@ -273,7 +294,8 @@ impl EntryFollower {
                 Arc::make_mut(&mut status.addresses).rotate_left(place);
             }
             if !announcement.unchanged {
-                let clusters = announcement.clusters.into_iter().map(KnownCluster::from).collect();
+                let clusters: Vec<_> = announcement.clusters.into_iter().map(KnownCluster::from).collect();
+                self.compare_labels(&clusters);
                 status.clusters = Some(Arc::new(clusters));
                 status.release = announcement.release;
             }

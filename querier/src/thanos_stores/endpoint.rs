@@ -1,7 +1,7 @@
 //! One configured source: the addresses of its stores, and what each announces.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use api::{OtherCluster, ReadCluster};
@@ -37,9 +37,11 @@ const NO_ADDRESS: &str = "no address";
 pub(super) struct StoreEndpoint {
     pub(super) address: String,
     /// The times of its samples; `None` if it has no StoreAPI.
-    times: Option<TimeRange>,
+    pub(super) times: Option<TimeRange>,
     /// The external labels of its series. An empty set stands for any.
     label_sets: Arc<[LabelSet]>,
+    /// Whether it is a receiver, which has only a share of the series with its labels.
+    pub(super) is_receiver: bool,
     /// When it last answered, and how long that took.
     heard: Option<(Instant, Duration)>,
     /// Why it does not answer.
@@ -48,11 +50,12 @@ pub(super) struct StoreEndpoint {
 
 impl StoreEndpoint {
     /// Returns a store of which nothing is known, so that it may have anything.
-    fn new(address: String) -> Self {
+    pub(super) fn new(address: String) -> Self {
         Self {
             address,
             times: Some(TimeRange::ALL),
             label_sets: [LabelSet::empty()].into(),
+            is_receiver: false,
             heard: None,
             fault: None,
         }
@@ -67,7 +70,7 @@ impl StoreEndpoint {
         Self { fault: Some("nothing is known yet".into()), ..Self::new(NO_ADDRESS.to_owned()) }
     }
 
-    fn announced(address: String, info: &InfoResponse, asked: Instant) -> Self {
+    pub(super) fn announced(address: String, info: &InfoResponse, asked: Instant) -> Self {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let labels = |set: &wire::LabelSet| {
             LabelSet::from_pairs(set.labels.iter().map(|label| (text(&label.name), text(&label.value))))
@@ -77,6 +80,7 @@ impl StoreEndpoint {
             address,
             times: info.store.as_ref().map(|store| TimeRange::from_ms(store.min_time, store.max_time)),
             label_sets: info.label_sets.iter().map(labels).chain(any).collect(),
+            is_receiver: info.component_type == "receive",
             heard: Some((Instant::now(), asked.elapsed())),
             fault: None,
         }
@@ -104,6 +108,8 @@ pub(super) struct FollowedSource {
     pub(super) config: ThanosSource,
     /// How long a query that may be partial waits for a store.
     pub(super) patience: Duration,
+    /// Logs once that the stores have history which is not read.
+    pub(super) history_warning: Once,
     connector: Connector,
     /// Never empty: without an address there is one that stands for all, and has a fault.
     endpoints: watch::Sender<Arc<Vec<StoreEndpoint>>>,
@@ -126,7 +132,14 @@ impl FollowedSource {
         };
         let connector = called.connector(context, context.shutdown())?;
         let endpoints = watch::Sender::new(Arc::new(vec![StoreEndpoint::unresolved()]));
-        Ok(Self { config, patience, connector, endpoints, looked_at: CancellationToken::new() })
+        Ok(Self {
+            config,
+            patience,
+            history_warning: Once::new(),
+            connector,
+            endpoints,
+            looked_at: CancellationToken::new(),
+        })
     }
 
     pub(super) fn endpoints(&self) -> Arc<Vec<StoreEndpoint>> {

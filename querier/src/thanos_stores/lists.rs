@@ -1,4 +1,4 @@
-//! Asks stores for label names, label values and series. A store that does not answer is a warning.
+//! Asks stores for label names, label values and series. A store that does not answer, or refuses, is a warning.
 
 use api::Completeness;
 use model::{ErrorKind, LabelSet, TimeRange};
@@ -16,6 +16,7 @@ use tonic::Status;
 use super::endpoint::StoreEndpoint;
 use super::queried::{QueriedSource, QueriedStores};
 use super::select;
+use crate::sources::Selection;
 
 /// Size of a listed series without its labels: its place in the list, and the counts of its shared bytes.
 const SERIES_BYTES: usize = size_of::<LabelSet>() + 2 * size_of::<usize>();
@@ -52,7 +53,7 @@ impl ListCall<'_> {
 
 impl QueriedStores {
     /// Returns the label names of all stores, in no order.
-    pub(super) async fn label_names(
+    pub(crate) async fn list_names(
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
@@ -73,7 +74,7 @@ impl QueriedStores {
     }
 
     /// Returns a label's values of all stores, in no order.
-    pub(super) async fn label_values(
+    pub(crate) async fn list_values(
         &self,
         name: &str,
         request: &LabelRequest,
@@ -97,7 +98,7 @@ impl QueriedStores {
     }
 
     /// Returns the series of all stores, in no order.
-    pub(super) async fn series(
+    pub(crate) async fn list_series(
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
@@ -147,13 +148,18 @@ impl QueriedStores {
         request: &LabelRequest,
         ask: impl Fn(ListCall<'a>) -> F,
     ) -> Result<LabelResponse<T>, StorageError> {
-        let everything = [Vec::new()];
-        let selectors = if request.selectors.is_empty() { &everything[..] } else { &request.selectors[..] };
+        let wanted = Selection::of_list(request);
         let mut all = LabelResponse::whole(Vec::new());
-        for queried in self.sources.iter() {
+        all.warnings.extend(
+            wanted
+                .iter()
+                .map(|one| self.hidden_history(one))
+                .find(|found| !found.is_empty())
+                .unwrap_or_default(),
+        );
+        for queried in &self.sources {
             let source = &queried.source;
-            let asked =
-                selectors.iter().flat_map(|matchers| self.listed_by(queried, matchers, request.range));
+            let asked = wanted.iter().flat_map(|one| self.listed_by(queried, &one.matchers, one.range));
             for (matchers, range) in asked.collect::<Vec<_>>() {
                 let ask = &ask;
                 let matchers = &matchers;
@@ -167,12 +173,19 @@ impl QueriedStores {
                         matchers: select::matchers(matchers),
                         range,
                     });
-                    asked
-                        .await
-                        .map_err(|status| source.error(&address, kind_of_status(&status), status.message()))
+                    asked.await.map_err(|status| {
+                        let error = source.error(&address, kind_of_status(&status), status.message());
+                        // A sidecar refuses what its Prometheus cannot list, such as a label with `/` in its name.
+                        if select::is_limit(&error) {
+                            error
+                        } else {
+                            StorageError { kind: ErrorKind::Unavailable, ..error }
+                        }
+                    })
                 };
                 let may_have = |endpoint: &StoreEndpoint| self.may_have(queried, endpoint, (matchers, range));
-                let (found, missing) = source.ask_all(Completeness::Partial, may_have, ask_one).await?;
+                let (found, missing) =
+                    source.ask_all((Completeness::Partial, range), may_have, ask_one).await?;
                 all.warnings.extend(missing);
                 for list in found {
                     all.values.extend(list.values);

@@ -4,30 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Completeness, Reach};
-use async_trait::async_trait;
 use futures::future::try_join_all;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
-use selection::SeriesSelector;
-use storage::{ClusterRead, QueryMemory, QuerySeries, SelectRequest, SeriesSet, StorageError};
+use storage::{ClusterRead, QueryMemory, QuerySeries, SelectRequest, StorageError};
+use tracing::warn;
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
-use crate::clusters::ClusterUsage;
+use crate::clusters::{ClusterUsage, HeldCluster};
 use crate::seams::{SamplePart, seamed};
-
-/// A cluster that Norn holds.
-#[derive(Clone, Debug)]
-pub(crate) struct HeldCluster {
-    /// The external labels of its series.
-    pub(crate) external: BTreeMap<String, String>,
-    /// Norn's samples are used from this time, and the stores' before it, ms; `None` to never use the stores'.
-    pub(crate) since_ms: Option<TimestampMs>,
-}
+use crate::sources::{OriginRole, Selection, SeriesList, SeriesOrigin, SourceSeries};
 
 impl HeldCluster {
-    fn has(&self, labels: &LabelSet) -> bool {
-        !self.external.is_empty() && self.external.iter().all(|(name, value)| labels.get(name) == value)
-    }
-
     /// Returns whether a store with these labels may have series of this cluster.
     fn may_be_in(&self, store: &LabelSet) -> bool {
         self.external.iter().all(|(name, value)| ["", value].contains(&store.get(name)))
@@ -52,26 +39,21 @@ pub(super) struct QueriedSource {
     usage: ClusterUsage,
 }
 
-/// All sources as one query reads them. Clones share the statistics.
-#[derive(Clone)]
-pub(super) struct QueriedStores {
-    pub(super) sources: Arc<[QueriedSource]>,
+/// All sources as one query reads them.
+pub(crate) struct QueriedStores {
+    pub(super) sources: Vec<QueriedSource>,
     held: Arc<[HeldCluster]>,
     completeness: Completeness,
 }
 
 impl QueriedStores {
-    pub(super) fn new(sources: &[Arc<FollowedSource>], held: Vec<HeldCluster>, reach: &Reach) -> Self {
+    pub(super) fn new(sources: &[Arc<FollowedSource>], held: Arc<[HeldCluster]>, reach: &Reach) -> Self {
         let queried = |source: &Arc<FollowedSource>| QueriedSource {
             source: Arc::clone(source),
             is_chosen: reach.clusters.is_empty() || reach.clusters.contains(&source.config.name),
             usage: ClusterUsage::default(),
         };
-        Self {
-            sources: sources.iter().map(queried).collect(),
-            held: held.into(),
-            completeness: reach.completeness,
-        }
+        Self { sources: sources.iter().map(queried).collect(), held, completeness: reach.completeness }
     }
 
     fn held_of(&self, labels: &LabelSet) -> Option<&HeldCluster> {
@@ -112,6 +94,39 @@ impl QueriedStores {
         self.label_sets(source, endpoint, wanted).next().is_some()
     }
 
+    /// Returns whether any store is asked for a selector.
+    pub(crate) fn are_asked(&self, wanted: &Selection) -> bool {
+        self.sources.iter().any(|source| {
+            let endpoints = source.source.endpoints();
+            endpoints.iter().any(|endpoint| self.may_have(source, endpoint, (&wanted.matchers, wanted.range)))
+        })
+    }
+
+    /// Returns a warning for each source that has older samples of a cluster than Norn, which are not read for want of `since`.
+    pub(crate) fn hidden_history(&self, wanted: &Selection) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for QueriedSource { source, .. } in &self.sources {
+            let endpoints = source.endpoints();
+            let is_hidden = |held: &&HeldCluster| {
+                let Some(before_ms) = held.hidden_before_ms else { return false };
+                let older =
+                    wanted.range.intersect(&TimeRange::new(TimestampMs::MIN, before_ms.saturating_sub(1)));
+                let mut sets =
+                    endpoints.iter().flat_map(|endpoint| endpoint.label_sets(&wanted.matchers, older));
+                !older.is_empty() && sets.any(|set| held.has(set))
+            };
+            let Some(held) = self.held.iter().find(is_hidden) else { continue };
+            let warning = format!(
+                "thanos {:?} may have older samples of the cluster {} than Norn, which are not read: set since for that cluster",
+                source.config.name,
+                LabelSet::from_pairs(&held.external)
+            );
+            source.history_warning.call_once(|| warn!("{warning}"));
+            warnings.push(warning);
+        }
+        warnings
+    }
+
     /// Returns what a source is asked for a list: the selector itself, or that of each chosen cluster's past.
     pub(super) fn listed_by(
         &self,
@@ -144,7 +159,7 @@ impl QueriedStores {
 
     /// Returns the label sets of all stores that some selects read. `None` when a series may have samples in both
     /// Norn and a store.
-    pub(super) fn apart_from_norn(&self, selects: &[SelectRequest]) -> Option<Vec<LabelSet>> {
+    pub(crate) fn apart_from_norn(&self, selects: &[SelectRequest]) -> Option<Vec<LabelSet>> {
         let crosses = |held: &HeldCluster, select: &SelectRequest| {
             let accepts = |matcher: &Matcher| {
                 held.external.get(&*matcher.name).is_none_or(|value| matcher.matches(value))
@@ -158,7 +173,7 @@ impl QueriedStores {
     }
 
     /// Reports each source's part in a query with these selects.
-    pub(super) fn reads(&self, selects: &[SelectRequest]) -> impl Iterator<Item = ClusterRead> {
+    pub(crate) fn reads(&self, selects: &[SelectRequest]) -> impl Iterator<Item = ClusterRead> {
         self.sources.iter().map(|source| ClusterRead {
             name: source.source.config.name.clone(),
             evaluator: format!("thanos {:?}", source.source.config.name),
@@ -172,27 +187,14 @@ impl QueriedStores {
         })
     }
 
-    /// Adds the series of the stores to Norn's, and joins those with equal labels.
-    pub(super) fn join(&self, own: Vec<QuerySeries>, others: Vec<QuerySeries>) -> Vec<QuerySeries> {
-        let mut all: BTreeMap<LabelSet, Vec<SamplePart>> = BTreeMap::new();
-        for series in own {
-            let since_ms = self.held_of(&series.labels).and_then(|held| held.since_ms);
-            let times = TimeRange::new(since_ms.unwrap_or(TimestampMs::MIN), TimestampMs::MAX);
-            all.entry(series.labels).or_default().push((times, series.samples));
-        }
-        for series in others {
-            // A select has cut them to their times.
-            all.entry(series.labels).or_default().push((TimeRange::ALL, series.samples));
-        }
-        all.into_iter().map(|(labels, parts)| QuerySeries { labels, samples: seamed(parts) }).collect()
-    }
-}
-
-#[async_trait]
-impl SeriesSelector for QueriedStores {
-    async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
+    /// Selects from all sources. The past of each cluster that Norn holds is a list of its own.
+    pub(crate) async fn select_by_origin(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<SourceSeries, StorageError> {
         let mut selects = Vec::new();
-        for source in self.sources.iter() {
+        for source in &self.sources {
             let may_have = |endpoint: &StoreEndpoint| {
                 self.may_have(source, endpoint, (&request.matchers, request.range))
             };
@@ -200,11 +202,36 @@ impl SeriesSelector for QueriedStores {
             let terms = (self.completeness, &source.usage);
             selects.push(source.usage.timed(source.source.select(request, may_have, times, terms, memory)));
         }
-        let mut set = SeriesSet::default();
+        let mut warnings =
+            self.hidden_history(&Selection { matchers: request.matchers.clone(), range: request.range });
+        // Stores put their external labels on every series, so equal labels are one series in all sources.
+        let mut all: BTreeMap<LabelSet, Vec<SamplePart>> = BTreeMap::new();
         for found in try_join_all(selects).await? {
-            set.warnings.extend(found.warnings);
-            set.series.extend(found.series);
+            warnings.extend(found.warnings);
+            for series in found.series {
+                // The select has cut them to their times.
+                all.entry(series.labels).or_default().push((TimeRange::ALL, series.samples));
+            }
         }
-        Ok(SeriesSet { series: self.join(Vec::new(), set.series), ..set })
+        let mut lists: BTreeMap<_, Vec<QuerySeries>> = BTreeMap::new();
+        for (labels, parts) in all {
+            let external = self.held_of(&labels).map(|held| &held.external);
+            lists.entry(external).or_default().push(QuerySeries { labels, samples: seamed(parts) });
+        }
+        let lists =
+            lists.into_iter().map(|(external, series)| (origin(external), SeriesList::Readable(series)));
+        Ok(SourceSeries { lists: lists.collect(), warnings, memory: memory.empty(), coarse: None })
+    }
+}
+
+/// Returns the origin of series of stores, given the external labels of their cluster if Norn holds it.
+fn origin(held: Option<&BTreeMap<String, String>>) -> SeriesOrigin {
+    match held {
+        Some(external) => SeriesOrigin::new(external, TimeRange::ALL, OriginRole::Supplement),
+        None => SeriesOrigin {
+            name: "stores of Thanos".to_owned(),
+            times: TimeRange::ALL,
+            role: OriginRole::Foreign,
+        },
     }
 }

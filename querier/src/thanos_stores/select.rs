@@ -11,12 +11,13 @@ use proto::error::kind_of_status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
 use selection::{ReplicaDedup, SeriesKind, ending_at, merge_replicas};
-use storage::{MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError};
+use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError};
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
-use super::samples;
+use super::{samples, twins};
 use crate::clusters::ClusterUsage;
 use crate::seams::{DecodedSamples, SAMPLE_BYTES};
+use crate::sources::{is_missing, partial_warning};
 
 /// How many series a store may put into one message.
 const BATCH_SERIES: i64 = 64;
@@ -71,10 +72,10 @@ impl FollowedSource {
     }
 
     /// Asks every store that may have matching data. One that does not answer is an error, or a warning where parts may be
-    /// missing.
+    /// missing or its replica answers for `range`.
     pub(super) async fn ask_all<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
-        completeness: Completeness,
+        (completeness, range): (Completeness, TimeRange),
         may_have: impl Fn(&StoreEndpoint) -> bool,
         ask: impl Fn(String) -> F,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
@@ -94,12 +95,22 @@ impl FollowedSource {
         if !asked.is_empty() {
             storage::admission::before_remote_read()?;
         }
+        let answers = join_all(asked.iter().copied().map(one)).await;
+        let answered = asked.iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
+        let answered: Vec<&StoreEndpoint> = answered.map(|(endpoint, _)| *endpoint).collect();
         let mut found = Vec::new();
         let mut warnings = Vec::new();
-        for answer in join_all(asked.into_iter().map(one)).await {
+        for (endpoint, answer) in asked.iter().zip(answers) {
             match answer {
                 Ok(answer) => found.push(answer),
-                Err(error) => warnings.push(allow(completeness, error)?),
+                Err(error) if is_limit(&error) => return Err(error),
+                Err(error) if twins::is_covered(endpoint, &answered, &self.config.replica_labels, range) => {
+                    warnings.push(format!("a replica is missing, and its twin answered: {error}"));
+                }
+                Err(error) if completeness == Completeness::Partial && is_missing(&error) => {
+                    warnings.push(partial_warning(&error));
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok((found, warnings))
@@ -127,7 +138,7 @@ impl FollowedSource {
             ..SeriesRequest::default()
         };
         let ask = |address: String| self.receive(address, wire.clone(), memory);
-        let (parts, mut warnings) = self.ask_all(completeness, may_have, ask).await?;
+        let (parts, mut warnings) = self.ask_all((completeness, request.range), may_have, ask).await?;
         warnings.iter().for_each(|warning| usage.lacks(warning));
         let mut found: BTreeMap<LabelSet, ReplicaChunks> = BTreeMap::new();
         let mut held = memory.empty();
@@ -210,13 +221,9 @@ struct ReceivedSeries {
     memory: MemoryReservation,
 }
 
-/// Turns an error into a warning if a partial response is allowed.
-fn allow(completeness: Completeness, error: StorageError) -> Result<String, StorageError> {
-    let is_missing = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Cancelled);
-    match completeness {
-        Completeness::Partial if is_missing => Ok(format!("partial result: {error}")),
-        _ => Err(error),
-    }
+/// Returns whether the query asks for too much, which no other store makes up for.
+pub(super) fn is_limit(error: &StorageError) -> bool {
+    MemoryError::caused(error) || matches!(error.kind, ErrorKind::LimitExceeded | ErrorKind::TooManySeries)
 }
 
 fn size_bytes(series: &wire::Series) -> u64 {

@@ -41,7 +41,7 @@ async fn start(dir: &Path, name: &str, external: &str, series: &[WrittenSeries])
     let first = NornProcess::standalone_release(release(), &home, port, &flags).await;
     send_series(&first.address, series, &[], data::START_MS).await;
     drop(first);
-    // A cluster tells of old series with labels of their own when it starts, and once an hour.
+    // A cluster announces old series with labels of their own when it starts; until then they would only be found by checks.
     (NornProcess::standalone_release(release(), &home, port, &flags).await, address)
 }
 

@@ -64,12 +64,14 @@ pub struct QueryLimits {
     pub queued_max: usize,
     /// Maximum number of steps of a range query.
     pub points_max: i64,
+    /// Whether an HTTP request that does not set `partial_response` may get a partial result.
+    pub allows_partial: bool,
 }
 
 impl Default for QueryLimits {
     /// Prometheus's defaults: 20 at once, and 11,000 points; as many may wait as Prometheus accepts connections.
     fn default() -> Self {
-        Self { concurrency_max: 20, queued_max: 512, points_max: 11_000 }
+        Self { concurrency_max: 20, queued_max: 512, points_max: 11_000, allows_partial: false }
     }
 }
 

@@ -150,6 +150,17 @@ pub(crate) struct QueryFlags {
     /// How old data may be that is served, with a warning, while a shard has no leader; 0s for never
     #[arg(long = "query.max-staleness", value_name = "DURATION", value_parser = duration_or_zero, default_value = "5s")]
     pub(crate) staleness_max: Duration,
+    /// Whether a query that does not set partial_response answers without a cluster, store or shard that is away, with a warning; not for rules
+    #[arg(
+        long = "query.partial-response",
+        value_name = "BOOL",
+        default_value_t = false,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) partial_response: bool,
     /// How long a query with partial_response=true waits for another cluster
     #[arg(long = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) cluster_patience: Duration,
@@ -171,6 +182,7 @@ impl QueryFlags {
             format!("--query.max-queued={}", self.queued_max),
             format!("--query.lookback-delta={}", ms(self.lookback)),
             format!("--query.max-staleness={}", ms(self.staleness_max)),
+            format!("--query.partial-response={}", self.partial_response),
             format!("--query.cluster-patience={}", ms(self.cluster_patience)),
             format!("--query.pushdown={}", self.pushdown),
         ];

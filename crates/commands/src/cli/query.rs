@@ -42,6 +42,9 @@ pub(crate) struct EvaluateFlags {
     /// Time between two evaluations of a range [default: a 240th of it]
     #[arg(long = "step", value_name = "DURATION", value_parser = duration, requires = "range")]
     pub(crate) step: Option<Duration>,
+    /// Whether to answer without a cluster that is away, with a warning [default: as the server is set]
+    #[arg(long = "partial-response", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) partial_response: Option<bool>,
     /// How to print [default: plot for a range in a terminal, else table]
     #[arg(long = "output", value_enum)]
     pub(crate) output: Option<QueryOutput>,

@@ -33,6 +33,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         queries: QueryLimits {
             concurrency_max: query.concurrency_max,
             queued_max: query.queued_max,
+            allows_partial: query.partial_response,
             ..QueryLimits::default()
         },
         series_max: query.series_max,

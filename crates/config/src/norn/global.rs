@@ -1,6 +1,6 @@
 //! `norn.global`: other clusters that a querier reads, and the address for queriers of other clusters.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use model::TimestampMs;
@@ -11,7 +11,7 @@ use super::{HostPart, check_address, given};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::ConfigError;
 use crate::yaml::{self, YamlDocument};
-use crate::{raw, rules};
+use crate::{NameValidation, labels, raw, rules};
 
 /// Settings for queries over several clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub struct RemoteCluster {
     pub addresses: Vec<ClusterAddress>,
     /// TLS settings for calling them; `None` for plain connections.
     pub tls: Option<ServerTls>,
+    /// The cluster's external labels, which stand in until it announces them; empty if they are not configured.
+    pub external_labels: BTreeMap<String, String>,
     /// As [`GlobalConfig::since_ms`], for its clusters.
     pub since_ms: Option<TimestampMs>,
     /// The name of the entry that holds the same data, and is read instead of this one while it answers.
@@ -228,8 +230,12 @@ fn clusters(
     for (place, raw) in faults.items(place, raw, "cluster") {
         raw.report(&place, faults);
         let Some(name) = name(raw.name, &place, &mut names, faults) else { continue };
+        let mut external_labels =
+            labels::check(raw.external_labels, NameValidation::Utf8, &place.key("external_labels"), faults);
+        external_labels.retain(|_, value| !value.is_empty());
         clusters.push(RemoteCluster {
             name,
+            external_labels,
             addresses: addresses(raw.addresses, &place, "the cluster's queriers listen", faults),
             tls: tls::server(raw.tls, &place.key("tls"), base_dir, faults),
             since_ms: since_ms(raw.since, &place.key("since"), faults),
@@ -268,6 +274,7 @@ mod tests {
             name: "eu".to_owned(),
             addresses: addresses.into(),
             tls: Some(tls),
+            external_labels: BTreeMap::new(),
             since_ms: None,
             mirror_of: None,
         };

@@ -6,6 +6,7 @@ use serde_saphyr::Spanned;
 
 use super::section;
 use crate::check::SpannedText;
+use crate::labels::RawLabels;
 use crate::objstore::StoreSettings;
 use crate::operator::LabelSelector;
 
@@ -46,7 +47,14 @@ section! {
 
 section! {
     /// One of `norn.global.clusters`, and of the files beside them.
-    RemoteCluster { name: SpannedText, addresses: Vec<SpannedText>, tls: ServerTls, since: SpannedText, mirror_of: SpannedText, }
+    RemoteCluster {
+        name: SpannedText,
+        addresses: Vec<SpannedText>,
+        tls: ServerTls,
+        external_labels: RawLabels,
+        since: SpannedText,
+        mirror_of: SpannedText,
+    }
 }
 
 section! {

@@ -182,7 +182,7 @@ impl QueryRun<'_> {
         answers: push::PushdownResults,
     ) -> Result<QueryResult, QueryError> {
         let SelectedSets { sets, mut warnings, series } = selected;
-        let push::PushdownResults { nodes, parts, report } = answers;
+        let push::PushdownResults { nodes, parts, report, .. } = answers;
         let PlannedQuery { engine, text, options, .. } = self.query;
         let expr = Arc::clone(&self.query.expr);
         let config = Arc::clone(&engine.config);

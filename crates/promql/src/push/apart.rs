@@ -21,8 +21,8 @@ const NAMES_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterKeys {
     names: Vec<String>,
-    /// For each pair of clusters, which of the labels distinguish them.
-    pairs: Vec<u64>,
+    /// For each pair of clusters, which of the labels distinguish them. Most pairs differ in the same ones.
+    pairs: BTreeSet<Mask>,
 }
 
 /// The labels of [`ClusterKeys`] that a node's rows have, as bits.
@@ -38,14 +38,13 @@ impl ClusterKeys {
     fn new(clusters: &[&BTreeMap<String, BTreeSet<String>>]) -> Self {
         let names: BTreeSet<&String> = clusters.iter().flat_map(|labels| labels.keys()).collect();
         let names: Vec<String> = names.into_iter().take(NAMES_MAX).cloned().collect();
-        let differ = |a: &BTreeMap<_, BTreeSet<_>>, b: &BTreeMap<_, BTreeSet<_>>, name: &String| {
-            a.get(name).zip(b.get(name)).is_some_and(|(a, b)| a.is_disjoint(b))
-        };
-        let mut pairs = Vec::new();
-        for (index, one) in clusters.iter().enumerate() {
-            for other in &clusters[..index] {
-                let bits = names.iter().enumerate().filter(|(_, name)| differ(one, other, name));
-                pairs.push(bits.fold(0, |mask, (bit, _)| mask | 1 << bit));
+        let values: Vec<Vec<Option<&BTreeSet<String>>>> =
+            clusters.iter().map(|labels| names.iter().map(|name| labels.get(name)).collect()).collect();
+        let mut pairs = BTreeSet::new();
+        for (index, one) in values.iter().enumerate() {
+            for other in &values[..index] {
+                let differs = |bit: &usize| one[*bit].zip(other[*bit]).is_some_and(|(a, b)| a.is_disjoint(b));
+                pairs.insert((0..names.len()).filter(differs).fold(0, |mask: Mask, bit| mask | 1 << bit));
             }
         }
         Self { names, pairs }

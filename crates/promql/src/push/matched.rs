@@ -14,17 +14,21 @@ pub(super) fn matched(divisions: &[Vec<&[u64]>]) -> SeriesBounds {
     let nodes = divisions.iter().flatten().map(|part| part.len()).max().unwrap_or(0);
     let mut bounds = SeriesBounds::default();
     for node in 0..nodes {
-        let mut least = 0u64;
-        let mut most = 0u64;
-        for parts in divisions {
-            let of_parts = || parts.iter().map(|part| part.get(node).copied().unwrap_or(0));
-            least = least.saturating_add(of_parts().max().unwrap_or(0));
-            most = of_parts().fold(most, u64::saturating_add);
-        }
-        bounds.least = bounds.least.max(least);
+        let most = divisions
+            .iter()
+            .flatten()
+            .filter_map(|part| part.get(node).copied())
+            .fold(0, u64::saturating_add);
+        bounds.least = bounds.least.max(least_matched(divisions, node));
         bounds.most = bounds.most.max(most);
     }
     bounds
+}
+
+/// Returns how many series the selector of one node matches at least.
+pub(super) fn least_matched(divisions: &[Vec<&[u64]>], node: usize) -> u64 {
+    let of_division = |parts: &Vec<&[u64]>| parts.iter().filter_map(|part| part.get(node).copied()).max();
+    divisions.iter().filter_map(of_division).fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]

@@ -206,11 +206,12 @@ impl PlannedFragment {
         };
         let selected = select(data, &rest, budget);
         let (answers, selected) = try_join(push.run(divisions, &chosen), selected).await?;
-        let Some(PushdownResults { nodes, parts, .. }) = answers else { return Ok(None) };
+        let Some(PushdownResults { nodes, parts, selected: pushed, .. }) = answers else { return Ok(None) };
         let SelectedSets { sets, warnings, series } = selected;
         if !has_labels(&sets, &self.fragment.cluster) {
             return Ok(Some(unmergeable(&self.plan)));
         }
+        let selected = self.count_selected(&pushed, &rest, &sets);
         let expr = Arc::clone(&self.expr);
         let tasks = self.fragment.tasks.clone();
         let config = Arc::clone(&self.engine.config);
@@ -220,8 +221,7 @@ impl PlannedFragment {
         let mut whole = on_workers(workers, execute).await?;
         whole.warnings = warnings;
         whole.stats.series = series;
-        // The series limit was already checked here.
-        whole.selected = vec![0; self.plan.selects.len()];
+        whole.selected = selected;
         for part in parts {
             whole.stats.series = whole.stats.series.saturating_add(part.stats.series);
             whole.stats.samples_read = whole.stats.samples_read.saturating_add(part.stats.samples_read);
@@ -229,6 +229,18 @@ impl PlannedFragment {
             whole.annotations.extend(part.annotations);
         }
         Ok(Some(whole))
+    }
+
+    /// Returns how many series each select matched, so that the caller can limit the total of all clusters. `pushed` counts by
+    /// node what other evaluators selected; `sets` are the selects of `rest`.
+    fn count_selected(&self, pushed: &[u64], rest: &QueryPlan, sets: &[SeriesSet]) -> Vec<u64> {
+        let mut selected = vec![0; self.plan.selects.len()];
+        for ((node, left), pushed) in self.plan.nodes.iter().zip(&rest.nodes).zip(pushed) {
+            let Some(select) = node.select else { continue };
+            let here = left.select.map_or(0, |index| sets[index].series.len() as u64);
+            selected[select] = here.max(*pushed).max(selected[select]);
+        }
+        selected
     }
 
     /// Asks other evaluators for a node's states when states are needed here, even though its rows are kept apart

@@ -1,0 +1,52 @@
+//! The servers as one query reads them.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use model::{Matcher, TimeRange, TimestampMs};
+use selection::ExternalLabels;
+use storage::{QueryMemory, SelectRequest, SeriesSet, StorageError};
+
+use crate::server::{ReadFault, ReadServer, unique};
+
+/// The servers that were configured when a query began.
+pub struct ReadServers {
+    pub(crate) servers: Arc<Vec<ReadServer>>,
+    pub(crate) external: Arc<ExternalLabels>,
+    pub(crate) own_start_ms: Option<TimestampMs>,
+}
+
+impl ReadServers {
+    /// Returns whether a selector is sent to any server.
+    pub fn are_asked(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        self.servers
+            .iter()
+            .any(|server| server.range(range, self.own_start_ms).is_some() && server.is_meant(matchers))
+    }
+
+    /// Returns the series of all servers, and a warning for each that does not answer. On equal timestamps the first server wins.
+    ///
+    /// # Errors
+    /// When the answers exceed the query's memory.
+    pub async fn select(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<SeriesSet, StorageError> {
+        let ask = |server| ReadServer::select(server, request, &self.external, self.own_start_ms, memory);
+        let answers = join_all(self.servers.iter().map(ask)).await;
+        let mut series = Vec::new();
+        let mut warnings = Vec::new();
+        for (server, found) in self.servers.iter().zip(answers) {
+            match found {
+                Ok(found) => series.extend(found),
+                Err(ReadFault::Limit(error)) => return Err(error),
+                Err(ReadFault::Answer(reason)) => {
+                    warnings.push(format!("remote_read {}: {reason}", server.config.name));
+                }
+            }
+        }
+        series.sort_by(|a, b| a.labels.cmp(&b.labels));
+        Ok(SeriesSet { series: unique(&series), warnings, ..SeriesSet::default() })
+    }
+}

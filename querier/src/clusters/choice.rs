@@ -1,0 +1,206 @@
+//! Chooses the sources of one query.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use api::{Completeness, Reach, ViewSource};
+use model::{LabelSet, TimeRange, TimestampMs};
+use storage::Queryable;
+
+use super::remote::RemoteQuerier;
+use super::{ClusterSet, KnownCluster, own};
+use crate::fan_out::{FanOut, FanOutTerms};
+use crate::sources::{OriginRole, OwnSource, RemoteReadSource, SeriesOrigin, Source, SourceTerms};
+use crate::view::{ClusterView, external_of};
+
+/// The external labels of a cluster that Norn holds, and what other systems may add to it.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldCluster {
+    pub(crate) external: BTreeMap<String, String>,
+    /// Norn's samples are used from this time, and those of Thanos before it, ms; `None` to never use those of Thanos.
+    pub(crate) since_ms: Option<TimestampMs>,
+    /// For a cluster that is read and has no `since`: Norn may have nothing before this time, ms.
+    pub(crate) hidden_before_ms: Option<TimestampMs>,
+}
+
+impl HeldCluster {
+    /// Returns whether a series carries the cluster's external labels.
+    pub(crate) fn has(&self, labels: &LabelSet) -> bool {
+        !self.external.is_empty() && self.external.iter().all(|(name, value)| labels.get(name) == value)
+    }
+}
+
+/// The clusters of Norn that a query reads.
+pub(crate) struct ChosenClusters {
+    pub(super) own: Option<OwnSource>,
+    /// Each has at least one cluster.
+    pub(super) remotes: Vec<RemoteQuerier>,
+    /// A requested name that no cluster has.
+    pub(super) unknown: Option<String>,
+    /// All known clusters, chosen or not.
+    held: Arc<[HeldCluster]>,
+    series_max: usize,
+}
+
+impl ChosenClusters {
+    /// Returns a view of these clusters, and of further sources after them.
+    pub(super) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
+        let own = self.own.map(|own| Arc::new(own) as Arc<dyn Source>);
+        let remotes = self.remotes.into_iter().map(|remote| Arc::new(remote) as Arc<dyn Source>);
+        let terms = FanOutTerms { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
+        FanOut::new(own.into_iter().chain(remotes).chain(others).collect(), terms)
+    }
+
+    /// Leaves the time before `since` to the stores of Thanos, for all series of a cluster whatever their labels.
+    fn begin_at_since(&mut self) {
+        let moved = self.held.iter().filter(|held| !held.external.is_empty());
+        let moved: BTreeMap<_, _> = moved.filter_map(|held| Some((&held.external, held.since_ms?))).collect();
+        let own = self.own.iter_mut().filter_map(|own| own.known.as_mut());
+        for known in own.chain(self.remotes.iter_mut().flat_map(|remote| &mut remote.clusters)) {
+            known.since_ms = known.since_ms.max(moved.get(&known.external).copied());
+        }
+    }
+
+    /// Divides each entry so that the origin and the time range of its series are known: a cluster that shares its external labels
+    /// is asked alone.
+    fn split_entries(&mut self) {
+        let own = self.own.iter().filter_map(|own| own.known.as_ref());
+        let mut counts: BTreeMap<&BTreeMap<String, String>, usize> = BTreeMap::new();
+        for known in own.chain(self.remotes.iter().flat_map(|remote| &remote.clusters)) {
+            *counts.entry(&known.external).or_default() += usize::from(known.ready);
+        }
+        let mut split = Vec::with_capacity(self.remotes.len());
+        for remote in &self.remotes {
+            let mut groups: BTreeMap<_, Vec<KnownCluster>> = BTreeMap::new();
+            for known in &remote.clusters {
+                let alone = (counts[&known.external] > 1).then_some(&known.uuid);
+                groups.entry((alone, known.since_ms, known.until_ms)).or_default().push(known.clone());
+            }
+            split.extend(groups.into_values().map(|clusters| remote.with(clusters)));
+        }
+        self.remotes = split;
+    }
+}
+
+/// Returns the clusters by their external labels. Each comes with its configured `since`, and whether the query reads it.
+fn held<'a>(
+    clusters: impl Iterator<Item = (&'a KnownCluster, Option<TimestampMs>, bool)>,
+) -> Arc<[HeldCluster]> {
+    let mut found: BTreeMap<_, (Option<TimestampMs>, TimestampMs, bool)> = BTreeMap::new();
+    for (known, since_ms, is_chosen) in clusters {
+        let (earliest, start_ms, is_read) =
+            found.entry(&known.external).or_insert((since_ms, TimestampMs::MAX, false));
+        *earliest = (*earliest).min(since_ms);
+        *start_ms = (*start_ms).min(known.start_ms.unwrap_or(TimestampMs::MAX));
+        *is_read |= is_chosen;
+    }
+    let held = found.into_iter().map(|(external, (since_ms, start_ms, is_read))| HeldCluster {
+        external: external.clone(),
+        since_ms: since_ms.filter(|_| is_read),
+        hidden_before_ms: (is_read && since_ms.is_none()).then_some(start_ms),
+    });
+    held.collect()
+}
+
+impl ClusterSet {
+    /// Returns the terms of a query that begins at this querier.
+    pub(super) fn terms(&self, completeness: Completeness) -> SourceTerms {
+        SourceTerms { completeness, series_max: self.limits.series_max, versions: HashMap::new() }
+    }
+
+    /// Returns the clusters for which a condition holds, given the name of their entry.
+    fn choose(
+        &self,
+        terms: SourceTerms,
+        mut is_chosen: impl FnMut(&str, &KnownCluster) -> bool,
+    ) -> ChosenClusters {
+        let terms = Arc::new(terms);
+        let (known, mut remotes) = self.parties();
+        let is_own_chosen = known.as_ref().is_none_or(|known| is_chosen(&known.name, known));
+        let mut all: Vec<_> =
+            known.iter().map(|known| (known, self.thanos.own_since_ms, is_own_chosen)).collect();
+        let mut uuids = BTreeSet::new();
+        for remote in &remotes {
+            for known in &remote.clusters {
+                let is_read = is_chosen(remote.name(), known);
+                uuids.extend(is_read.then(|| known.uuid.clone()));
+                all.push((known, remote.since_ms(), is_read));
+            }
+        }
+        let held = held(all.into_iter());
+        for remote in &mut remotes {
+            remote.clusters.retain(|known| uuids.contains(&known.uuid));
+            remote.terms = Arc::clone(&terms);
+        }
+        let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
+            view: ClusterView { series_max: terms.series_max, ..own.views.pinned(terms.completeness) },
+            known,
+            engine: self.engine.clone(),
+        });
+        let mut chosen = ChosenClusters { own, remotes, unknown: None, held, series_max: terms.series_max };
+        chosen.split_entries();
+        chosen
+    }
+
+    /// Returns the named clusters, or all if `names` is empty. A name is that of a configuration entry, or one of
+    /// [`KnownCluster::names`].
+    pub(super) fn named(&self, completeness: Completeness, names: &[String]) -> ChosenClusters {
+        let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        let wanted = unknown.clone();
+        let mut chosen = self.choose(self.terms(completeness), |entry, known| {
+            let mut is_named = wanted.is_empty();
+            for name in known.names().chain([entry]) {
+                unknown.remove(name);
+                is_named |= wanted.contains(name);
+            }
+            is_named
+        });
+        // A cluster that is not founded has no name.
+        chosen.own.take_if(|own| own.known.is_none() && !names.is_empty());
+        chosen.unknown = unknown.into_iter().find(|name| !self.thanos.has(name)).map(str::to_owned);
+        chosen
+    }
+
+    /// Returns the clusters with these ids, or an error that names one that this querier does not serve.
+    pub(super) fn with_uuids(&self, uuids: &[String], terms: SourceTerms) -> Result<ChosenClusters, String> {
+        let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
+        let chosen = self.choose(terms, |_, known| missing.remove(known.uuid.as_str()));
+        match missing.first() {
+            Some(missing) => Err(format!("cluster {missing} is not behind this querier any more")),
+            None => Ok(chosen),
+        }
+    }
+
+    /// Returns a view of clusters of Norn together with the stores of Thanos and the servers of `remote_read`.
+    pub(super) fn with_other_systems(&self, mut chosen: ChosenClusters, reach: &Reach) -> Arc<dyn Queryable> {
+        let mut others: Vec<Arc<dyn Source>> = Vec::new();
+        if !self.thanos.is_empty() {
+            chosen.begin_at_since();
+            others.push(Arc::new(self.thanos.queried(Arc::clone(&chosen.held), reach)));
+        }
+        if let Some(OwnSource { view, .. }) = chosen.own.as_ref().filter(|_| !self.remote_reads.is_empty()) {
+            let external = external_of(&view.state);
+            let origin = SeriesOrigin::new(external.labels(), TimeRange::ALL, OriginRole::Supplement);
+            let servers = self.remote_reads.servers(Arc::new(external), own::start_ms(&view.state));
+            others.push(Arc::new(RemoteReadSource { servers, origin }));
+        }
+        Arc::new(chosen.fan_out(others))
+    }
+}
+
+impl ViewSource for ClusterSet {
+    fn view(&self, completeness: Completeness) -> Arc<dyn Queryable> {
+        self.view_of(&completeness.into())
+    }
+
+    fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {
+        let is_alone = || !self.reads_others() && self.remote_reads.is_empty() && reach.clusters.is_empty();
+        match &self.own {
+            Some(own) if reach.is_own || is_alone() => own.views.view(reach.completeness),
+            None if reach.is_own => {
+                Arc::new(self.named(reach.completeness, &reach.clusters).fan_out(Vec::new()))
+            }
+            _ => self.with_other_systems(self.named(reach.completeness, &reach.clusters), reach),
+        }
+    }
+}

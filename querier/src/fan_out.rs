@@ -1,0 +1,275 @@
+//! Many sources as one: the [`Queryable`] of a query that reads more than the own cluster.
+//!
+//! 1. `pruning` decides for each source whether it is asked. An announcement is only a guess, which the source confirms.
+//! 2. The sources are asked at the same time. One that does not answer is an error, or a warning where that is allowed.
+//! 3. `merge` makes one set of their series, by where each came from, and `lists` one list. Limits apply to the total.
+//! 4. `divisions` lets clusters evaluate their parts, and `changes` joins their marks for the result cache.
+//!
+//! Not here: how a source is reached (`sources`), and which sources a query has (`clusters`).
+
+mod changes;
+mod divisions;
+mod lists;
+mod merge;
+mod pruning;
+
+use std::sync::Arc;
+
+use api::Completeness;
+use async_trait::async_trait;
+use futures::future::{BoxFuture, try_join_all};
+use model::labels::quote;
+use model::{ErrorKind, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
+use storage::{
+    ClusterRead, DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, Queryable,
+    SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
+};
+
+use self::pruning::{FanOutMember, Need, Verdict};
+use crate::clusters::{HeldCluster, alike_warnings, are_alike};
+use crate::sources::{Selection, SeriesList, Source, SourceSeries, is_missing, partial_warning};
+use crate::view::PartSet;
+
+/// The sources of one query.
+#[derive(Clone)]
+pub(crate) struct FanOut {
+    members: Vec<Arc<FanOutMember>>,
+    terms: Arc<FanOutTerms>,
+}
+
+/// What a fan-out knows besides its sources.
+pub(crate) struct FanOutTerms {
+    /// All clusters of Norn that the querier knows, whether the query reads them or not.
+    pub(crate) clusters: Arc<[HeldCluster]>,
+    /// The maximum number of series of a selector.
+    pub(crate) series_max: usize,
+    /// A requested name that no cluster has.
+    pub(crate) unknown: Option<String>,
+}
+
+/// What is read, which decides whether a source may be missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadKind {
+    Samples,
+    /// A list is useful without some of its entries, so only a caller that cannot pass on warnings gets an error.
+    List,
+}
+
+impl ReadKind {
+    /// Returns whether an error of a source becomes a warning.
+    pub(crate) fn excuses(self, completeness: Completeness, error: &StorageError) -> bool {
+        let may_lack = match completeness {
+            Completeness::Exact => false,
+            Completeness::Strict => self == Self::List,
+            Completeness::Partial => true,
+        };
+        may_lack && is_missing(error)
+    }
+}
+
+/// A request to one source.
+type SourceCall<'a, T> = dyn Fn(&'a dyn Source) -> BoxFuture<'a, Result<T, StorageError>> + Sync + 'a;
+
+/// Returns a span that covers the slots of both.
+pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
+    let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
+    let resolution_ms = one.resolution_ms.max(other.resolution_ms);
+    Some(DownsampledSpan { resolution_ms, until_ms: one.until_ms.max(other.until_ms) })
+}
+
+/// Fails if a query names an unknown cluster.
+pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
+    let Some(name) = unknown else { return Ok(()) };
+    let text = format!("no cluster is called {}: correct the parameter clusters", quote(name));
+    Err(StorageError::new(ErrorKind::Invalid, text))
+}
+
+impl FanOut {
+    /// Where sources of one origin have samples with equal timestamps, the earlier source wins.
+    pub(crate) fn new(sources: Vec<Arc<dyn Source>>, terms: FanOutTerms) -> Self {
+        let is_alone = sources.len() == 1;
+        let members = sources.into_iter().map(|source| Arc::new(FanOutMember::new(source, is_alone)));
+        Self { members: members.collect(), terms: Arc::new(terms) }
+    }
+
+    /// Returns the members that are expected to have series.
+    fn needed(&self, wanted: &[Selection]) -> Vec<&Arc<FanOutMember>> {
+        self.members.iter().filter(|member| member.need(wanted, &self.terms) == Need::Ask).collect()
+    }
+
+    /// Asks all sources that may have series; returns their answers in order, and warnings for those that are missing.
+    /// Without selections, all are asked.
+    async fn ask<'a, T: Send>(
+        &'a self,
+        wanted: &[Selection],
+        kind: ReadKind,
+        call: &SourceCall<'a, T>,
+    ) -> Result<(Vec<T>, Vec<String>), StorageError> {
+        check_names(self.terms.unknown.as_deref())?;
+        let mut asked = Vec::with_capacity(self.members.len());
+        for member in &self.members {
+            asked.push(async move {
+                if let Verdict::Skip { warnings } = member.verdict(wanted, &self.terms).await? {
+                    return Ok((None, warnings));
+                }
+                match call(member.source.as_ref()).await {
+                    Ok(answer) => Ok((Some(answer), Vec::new())),
+                    Err(error) if kind.excuses(member.source.completeness(), &error) => {
+                        member.note_missing(&error);
+                        Ok((None, vec![partial_warning(&error)]))
+                    }
+                    Err(error) => Err(error),
+                }
+            });
+        }
+        let (answers, warnings): (Vec<_>, Vec<_>) = try_join_all(asked).await?.into_iter().unzip();
+        Ok((answers.into_iter().flatten().collect(), warnings.concat()))
+    }
+
+    /// Selects from all sources, without merging.
+    async fn find(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<SourceSeries, StorageError> {
+        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        let mut warnings =
+            alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
+        let mut request = request.clone();
+        if !warnings.is_empty() {
+            // Slots of two clusters cannot be merged as replicas.
+            request.resolution.preferred_ms = 0;
+        }
+        let (answers, missing) =
+            self.ask(&wanted, ReadKind::Samples, &|source| source.select(&request, memory)).await?;
+        warnings.extend(missing);
+        let mut all = SourceSeries { lists: Vec::new(), warnings, memory: memory.empty(), coarse: None };
+        for answer in answers {
+            all.lists.extend(answer.lists);
+            all.warnings.extend(answer.warnings);
+            all.memory.absorb(answer.memory);
+            all.coarse = coarsest(all.coarse, answer.coarse);
+        }
+        Ok(all)
+    }
+
+    fn check_total(&self, request: &SelectRequest, series: usize) -> Result<(), StorageError> {
+        let series_max = request.series_limit.unwrap_or(usize::MAX).min(self.terms.series_max);
+        if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
+    }
+
+    /// Selects series without decoding them, for the querier of another cluster. Labels that several clusters have come once for
+    /// each: only that querier knows all clusters, and can tell what they are.
+    pub(crate) async fn select_parts(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<PartSet, StorageError> {
+        let wanted = Selection::of_selects(std::slice::from_ref(request));
+        if are_alike(self.needed(&wanted).into_iter().flat_map(|member| member.clusters())) {
+            let text = "clusters with the same external labels are asked for one by one: update the querier that asks";
+            return Err(StorageError::new(ErrorKind::LimitExceeded, text));
+        }
+        let SourceSeries { lists, mut warnings, memory, coarse } = self.find(request, memory).await?;
+        let encoded = lists.into_iter().map(|(_, list)| match list {
+            SeriesList::Encoded(series) => Ok(series),
+            SeriesList::Readable(_) => Err(StorageError::new(
+                ErrorKind::Internal,
+                "only clusters of Norn are served to other clusters",
+            )),
+        });
+        let series = merge::side_by_side(encoded.collect::<Result<_, _>>()?).await?;
+        self.check_total(request, series.chunk_by(|a, b| a.labels == b.labels).count())?;
+        warnings.extend(self.reads().iter().filter_map(ShardRead::warning));
+        Ok(PartSet { series, warnings, memory, coarse })
+    }
+}
+
+#[async_trait]
+impl Queryable for FanOut {
+    async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
+        let found = self.find(request, memory).await?;
+        let set = merge::by_origin(found, request, Arc::clone(&self.terms.clusters)).await?;
+        self.check_total(request, set.series.len())?;
+        Ok(set)
+    }
+
+    async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
+        let longer = lists::one_more(request);
+        let wanted = Selection::of_list(request);
+        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_names(&longer)).await?;
+        Ok(lists::merged(answers, request.limit))
+    }
+
+    async fn label_values(
+        &self,
+        name: &str,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<String>, StorageError> {
+        let longer = lists::one_more(request);
+        let wanted = Selection::of_list(request);
+        let answers = self.ask(&wanted, ReadKind::List, &|source| source.label_values(name, &longer)).await?;
+        Ok(lists::merged(answers, request.limit))
+    }
+
+    async fn series(&self, request: &LabelRequest) -> Result<LabelResponse<LabelSet>, StorageError> {
+        let longer = lists::one_more(request);
+        let wanted = Selection::of_list(request);
+        let answers = self.ask(&wanted, ReadKind::List, &|source| source.series(&longer)).await?;
+        Ok(lists::merged(answers, request.limit))
+    }
+
+    async fn metadata(&self, family: Option<&str>) -> Result<LabelResponse<MetricMetadata>, StorageError> {
+        Ok(lists::merged(self.ask(&[], ReadKind::List, &|source| source.metadata(family)).await?, None))
+    }
+
+    async fn exemplars(
+        &self,
+        request: &LabelRequest,
+    ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
+        let wanted = Selection::of_list(request);
+        let mut found =
+            lists::joined(self.ask(&wanted, ReadKind::List, &|source| source.exemplars(request)).await?);
+        found.values.sort_by(|a, b| a.labels.cmp(&b.labels));
+        Ok(found)
+    }
+
+    async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
+        check_names(self.terms.unknown.as_deref())?;
+        let sources = || self.members.iter().map(|member| &member.source);
+        let is_one = sources().map(|source| source.clusters().len()).sum::<usize>() == 1;
+        let only = sources().find(|source| is_one && !source.clusters().is_empty());
+        let Some(source) = sources().find(|source| source.is_own()).or(only) else {
+            let text =
+                "these statistics are about one cluster of Norn: choose it with the parameter clusters";
+            return Err(StorageError::new(ErrorKind::NotFound, text));
+        };
+        source.cardinality(entries_max).await
+    }
+
+    fn series_max(&self) -> usize {
+        self.terms.series_max
+    }
+
+    fn divisions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        divisions::of(self, selects).unwrap_or_default()
+    }
+
+    fn reads(&self) -> Vec<ShardRead> {
+        self.members.iter().flat_map(|member| member.source.shard_reads()).collect()
+    }
+
+    async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {
+        changes::since(self, since, selects).await
+    }
+
+    fn cluster_reads(&self, selects: &[SelectRequest]) -> Vec<ClusterRead> {
+        if selects.is_empty() {
+            return Vec::new();
+        }
+        let reads: Vec<ClusterRead> = self.members.iter().flat_map(|member| member.report(selects)).collect();
+        // The own cluster with `remote_read` is no query over several clusters.
+        let has_supplement_only = self.members.len() == 2 && reads.len() == 1;
+        if has_supplement_only { Vec::new() } else { reads }
+    }
+}

@@ -1,0 +1,106 @@
+//! The servers of `remote_read` as a source. They hold more samples of the own cluster, and nothing else is read of them, as in
+//! Prometheus.
+
+use std::sync::Arc;
+
+use ::remote_read::ReadServers;
+use api::Completeness;
+use async_trait::async_trait;
+use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars};
+use storage::{
+    ClusterRead, DataMark, LabelRequest, LabelResponse, QueryMemory, SelectRequest, SeriesPartition,
+    SeriesSet, ShardRead, StorageError,
+};
+
+use super::{
+    Listed, Prospect, Selection, SeriesList, SeriesOrigin, Source, SourceChanges, SourceDivision,
+    SourceSeries, no_cardinality,
+};
+use crate::clusters::KnownCluster;
+
+/// All servers, as one query reads them.
+pub(crate) struct RemoteReadSource {
+    pub(crate) servers: ReadServers,
+    pub(crate) origin: SeriesOrigin,
+}
+
+#[async_trait]
+impl Source for RemoteReadSource {
+    fn title(&self) -> &str {
+        "remote_read"
+    }
+
+    fn is_own(&self) -> bool {
+        false
+    }
+
+    fn clusters(&self) -> &[KnownCluster] {
+        &[]
+    }
+
+    fn prospect(&self, wanted: &Selection) -> Prospect {
+        if self.servers.are_asked(&wanted.matchers, wanted.range) {
+            Prospect::Likely
+        } else {
+            Prospect::Excluded
+        }
+    }
+
+    fn completeness(&self) -> Completeness {
+        Completeness::Exact
+    }
+
+    async fn select(
+        &self,
+        request: &SelectRequest,
+        memory: &QueryMemory,
+    ) -> Result<SourceSeries, StorageError> {
+        let SeriesSet { series, warnings, .. } = self.servers.select(request, memory).await?;
+        let lists = vec![(self.origin.clone(), SeriesList::Readable(series))];
+        Ok(SourceSeries { lists, warnings, memory: memory.empty(), coarse: None })
+    }
+
+    async fn label_names(&self, _request: &LabelRequest) -> Listed<String> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    async fn label_values(&self, _name: &str, _request: &LabelRequest) -> Listed<String> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    async fn series(&self, _request: &LabelRequest) -> Listed<LabelSet> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    async fn metadata(&self, _family: Option<&str>) -> Listed<MetricMetadata> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    async fn exemplars(&self, _request: &LabelRequest) -> Listed<SeriesExemplars> {
+        Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    async fn cardinality(&self, _entries_max: usize) -> Result<SeriesCardinality, StorageError> {
+        Err(no_cardinality())
+    }
+
+    async fn changes(&self, _since: &DataMark, _selects: &[SelectRequest]) -> Option<SourceChanges> {
+        None
+    }
+
+    fn shard_divisions(&self) -> Vec<SeriesPartition> {
+        Vec::new()
+    }
+
+    fn shard_reads(&self) -> Vec<ShardRead> {
+        Vec::new()
+    }
+
+    fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
+        None
+    }
+
+    fn report(&self, _selects: &[SelectRequest]) -> Vec<ClusterRead> {
+        Vec::new()
+    }
+}
