@@ -403,7 +403,17 @@ async fn every_answer_is_complete_or_says_what_is_missing() {
         let (partial, answer) = ask(query, &[("partial_response", "true")]).await;
         let warnings = answer["warnings"].to_string();
         assert_eq!(partial, 200, "{query}: {answer}");
-        assert_eq!(warnings.contains("cluster \\\"eu\\\": "), status != 200, "{query}: {answer}");
+        assert_eq!(
+            warnings.contains("partial result: cluster \\\"eu\\\": "),
+            status != 200,
+            "{query}: {answer}"
+        );
+        // No cluster has this value, so the one that is gone might have it by now.
+        assert_eq!(
+            warnings.contains("was left out"),
+            query.contains("cluster=\"none\""),
+            "{query}: {answer}"
+        );
         named += usize::from(status != 200);
     }
     assert!(named > QUERIES.len() / 2, "most queries need the cluster that is gone, not {named}");

@@ -70,6 +70,10 @@ impl OwnCluster {
 
     /// Scans for values that series themselves carry under external label names, until shutdown.
     pub(crate) async fn look(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+        // Thanos learns no labels before the first scan, so that must not fail for being early.
+        let mut states = self.views.fleet.session.watch();
+        let placed = async { states.wait_for(|state| !state.shard_map.shards.is_empty()).await.is_ok() };
+        shutdown.run_until_cancelled(placed).await;
         let mut last_full = None;
         let mut last_basis = None;
         loop {

@@ -103,7 +103,8 @@ impl Source for OwnSource {
 
     fn division(self: Arc<Self>, _selects: &[SelectRequest]) -> Option<SourceDivision> {
         let label_sets = vec![self.view.external.label_set().clone()];
-        self.known.is_some().then(|| SourceDivision { label_sets, evaluator: Some(self) })
+        self.known.as_ref()?;
+        Some(SourceDivision { label_sets, evaluator: Some(self) })
     }
 
     fn shard_divisions(&self) -> Vec<SeriesPartition> {
