@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::clusters::start_global;
 use crate::harness::{NornProcess, RemoteWriter, WrittenSeries, free_ports, now_ms, series, until};
 
-/// A cluster of one process.
+/// A cluster of one process and two shards.
 pub(crate) struct Site {
     pub(crate) norn: NornProcess,
     /// Where other queriers ask.
@@ -24,7 +24,7 @@ impl Site {
         let address = format!("127.0.0.1:{}", port + 1);
         let text = format!(
             "global: {{external_labels: {{{labels}}}}}\nscrape_configs: []\n{top}\n\
-             norn: {{global: {{listen_address: '{address}', {global}}}}}\n"
+             norn: {{cluster: {{shards: 2}}, global: {{listen_address: '{address}', {global}}}}}\n"
         );
         fs::write(home.join("norn.yml"), text).expect("a file");
         let flags = [&["--config.file=norn.yml", "--web.enable-admin-api"], flags].concat();

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use bytes::Bytes;
 use model::varint::push_unsigned;
-use model::{LabelSet, Matcher, Samples, SlotAggregate, TimeRange};
+use model::{Matcher, Samples, SlotAggregate, TimeRange};
 use prost::Message as _;
 use proto::prometheus::{
     Chunk, ChunkedReadResponse, ChunkedSeries, Label, QueryResult, ReadRequest, ReadResponse, Sample,
