@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::{HeadSeries, SelectionCache};
+use head::{Head, HeadSeries, SelectionCache};
+use model::TimestampMs;
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, PartSeries, SeriesSelector, merge_attached};
 use service::WorkSize;
@@ -30,12 +31,12 @@ impl HeadsOfRequest {
     /// Selects from one head; returns the series, with external labels, and the memory reserved for them.
     async fn select_from(
         &self,
-        HeadRead { head, from_ms, .. }: &HeadRead,
+        head: &Arc<Head>,
+        from_ms: TimestampMs,
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<(Vec<PartSeries>, MemoryReservation), StorageError> {
         let matchers = self.external.localize(&request.matchers);
-        let from_ms = *from_ms;
         let SelectRequest { range, wanted, .. } = *request;
         let series_max = self.series_max;
         let selections = Arc::clone(&self.selections);
@@ -60,7 +61,12 @@ impl HeadsOfRequest {
 #[async_trait]
 impl SeriesSelector for HeadsOfRequest {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
-        let selects: Vec<_> = self.heads.iter().map(|read| self.select_from(read, request, memory)).collect();
+        let mut heads = Vec::with_capacity(self.heads.len());
+        for read in self.heads.iter() {
+            heads.extend(read.heads(request.range).map_err(storage_error)?);
+        }
+        let selects: Vec<_> =
+            heads.iter().map(|(head, from_ms)| self.select_from(head, *from_ms, request, memory)).collect();
         let mut selects = stream::iter(selects).buffered(HEADS_IN_FLIGHT_MAX);
         let mut parts = Vec::with_capacity(self.heads.len());
         let mut held = memory.empty();

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use batch::BatchOutcome;
 use bytes::Bytes;
@@ -26,11 +27,14 @@ use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
 use crate::shard::deletes::{TakenDelete, decode_answer};
+use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::failure;
 use peers::PeerAddresses;
 
 /// The maximum number of batches in flight per stream; at the limit, the stream is not read.
 const STREAM_IN_FLIGHT_MAX: usize = 64;
+/// How long a delete waits for a frozen late head to be published: less than a querier waits for its answer.
+const LATE_PUBLISH_PATIENCE: Duration = Duration::from_secs(25);
 
 /// Accepts appends for the shards led here.
 #[derive(Clone)]
@@ -40,6 +44,7 @@ pub(crate) struct IngestService {
     pub(crate) addresses: Arc<PeerAddresses>,
     pub(crate) metrics: IngesterMetrics,
     pub(crate) series_use: Arc<SeriesUse>,
+    pub(crate) late_budget: LateBudget,
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -71,6 +76,14 @@ impl Ingest for IngestService {
         let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
         let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
         let TakenDelete { index, frozen_until_ms } = taken;
+        // The catalogue notes a delete only at the late blocks that it has already.
+        let published =
+            tokio::time::timeout(LATE_PUBLISH_PATIENCE, replica.late_published_before(index)).await;
+        published.map_err(|_| {
+            let text =
+                format!("the delete waits for late samples of shard {shard} to reach the bucket: try again");
+            status(ErrorKind::Unavailable, text)
+        })?;
         Ok(Response::new(DeleteResponse { index, frozen_until_ms: frozen_until_ms.map(|time| time.0) }))
     }
 }
@@ -137,7 +150,8 @@ impl IngestService {
             let refusal = failure(ErrorKind::NotLeader, format!("shard {shard} is not led here"));
             return Err(Failure { leader_address, ..refusal });
         }
-        replica.submit(request.batch, ShardId(request.newest_shard)).await
+        let late_budget = (!request.is_scraped).then_some(&self.late_budget);
+        replica.submit(request.batch, ShardId(request.newest_shard), late_budget).await
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.

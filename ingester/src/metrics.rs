@@ -42,6 +42,9 @@ pub(crate) struct CutterMetrics {
 pub(crate) struct IngesterMetrics {
     pub(crate) cutter: CutterMetrics,
     samples: Family<ResultLabel, Counter>,
+    pub(crate) late_deferred: Counter,
+    shard_late_samples: Family<ShardLabel, Gauge>,
+    shard_late_bytes: Family<ShardLabel, Gauge>,
     head_series: Gauge,
     shard_series: Family<ShardLabel, Gauge>,
     shard_samples: Family<ShardLabel, Gauge>,
@@ -148,6 +151,21 @@ impl IngesterMetrics {
             "Failed steps of cutting a block; each is tried again",
             self.cutter.failures.clone(),
         );
+        own.register(
+            "late_batches_deferred",
+            "Batches refused for now because their shard had no room for late samples",
+            self.late_deferred.clone(),
+        );
+        own.register(
+            "shard_late_samples",
+            "Samples in a shard's late heads",
+            self.shard_late_samples.clone(),
+        );
+        own.register(
+            "shard_late_bytes",
+            "Memory and files of a shard's late heads",
+            self.shard_late_bytes.clone(),
+        );
         own.register("shard_series", "Series in a shard's head", self.shard_series.clone());
         own.register("shard_samples", "Samples in a shard's head", self.shard_samples.clone());
         own.register("shard_bytes", "Approximate memory of a shard's head", self.shard_bytes.clone());
@@ -206,6 +224,10 @@ impl IngesterMetrics {
                 self.shard_bytes.get_or_create(&label).set(head.bytes as i64);
                 self.shard_file_bytes.get_or_create(&label).set(head.spooled_bytes as i64);
                 self.shard_file_failures.get_or_create(&label).set(head.spool_failures as i64);
+                let late = replica.late();
+                let late_samples: u64 = late.heads().map(|head| head.stats().samples).sum();
+                self.shard_late_samples.get_or_create(&label).set(late_samples as i64);
+                self.shard_late_bytes.get_or_create(&label).set(late.size_bytes() as i64);
                 self.is_leader.get_or_create(&label).set(i64::from(replica.group.is_leader()));
                 self.applied.get_or_create(&label).set(raft.applied_index.unwrap_or_default() as i64);
                 self.term.get_or_create(&label).set(raft.term as i64);

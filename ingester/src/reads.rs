@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use head::Head;
-use model::{ErrorKind, NodeId, ShardId, TimestampMs};
+use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::error::{not_leader, status};
 use proto::store::served::How;
-use proto::store::{ChangeMark, Consistency, Served, ShardChanges, ShardScope};
+use proto::store::{ChangeMark, Consistency, LateRange, Served, ShardChanges, ShardScope};
 use tonic::Status;
 
 use crate::control::service::consensus_status;
 use crate::shard::HostedShards;
+use crate::shard::late::{LateHeads, range_of};
 use crate::shard::replica::ShardReplica;
 use peers::PeerAddresses;
 
@@ -34,6 +35,9 @@ pub(crate) struct HeadRead {
     pub(crate) head: Arc<Head>,
     /// First ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
+    late: LateHeads,
+    /// The version of the catalogue whose blocks the caller reads.
+    catalogue_version: u64,
     replica: Arc<ShardReplica>,
     node: NodeId,
     how: How,
@@ -47,9 +51,36 @@ impl HeadRead {
         self.replica.shard
     }
 
-    /// Returns what has changed since the mark that a caller has of the shard.
+    /// Returns what has changed since the mark that a caller has of the shard, and where it has late samples.
     pub(crate) fn changes(&self, since: &[ChangeMark]) -> ShardChanges {
-        self.replica.changes().since(self.replica.shard, since)
+        let changes = self.replica.changes().since(self.replica.shard, since);
+        // Read after the changes, so that the ranges cover all that those count.
+        let late = self.replica.late();
+        let ranges =
+            late.heads().filter_map(|head| range_of(head)).chain(late.dropped_since(self.catalogue_version));
+        let to_wire = |range: TimeRange| LateRange { start_ms: range.start.0, end_ms: range.end.0 };
+        ShardChanges { late: ranges.map(to_wire).collect(), ..changes }
+    }
+
+    /// Returns the late heads that may have samples of a range, the older one first.
+    ///
+    /// # Errors
+    /// Kind `Conflict` when such samples have moved to blocks that the caller's catalogue lacks.
+    pub(crate) fn late_heads(&self, range: TimeRange) -> Result<Vec<Arc<Head>>, Status> {
+        let overlaps = |late: TimeRange| !late.intersect(&range).is_empty();
+        if self.late.dropped_since(self.catalogue_version).is_some_and(overlaps) {
+            let text =
+                format!("late samples of shard {} have moved to blocks since the query began", self.shard());
+            return Err(status(ErrorKind::Conflict, text));
+        }
+        Ok(self.late.heads().filter(|head| range_of(head).is_some_and(overlaps)).cloned().collect())
+    }
+
+    /// Returns the heads that answer a select, each with the first ms that it answers for. Fails like [`Self::late_heads`].
+    pub(crate) fn heads(&self, range: TimeRange) -> Result<Vec<(Arc<Head>, TimestampMs)>, Status> {
+        let main = (self.from_ms <= range.end).then(|| (Arc::clone(&self.head), self.from_ms));
+        let late = self.late_heads(range)?.into_iter().map(|head| (head, TimestampMs::MIN));
+        Ok(main.into_iter().chain(late).collect())
     }
 
     /// Reports how the head was read. Call it after reading: entries are applied meanwhile.
@@ -70,7 +101,7 @@ impl ReadAdmission {
     ///
     /// # Errors
     /// Kind `NotLeader`, with the leader's address where that is known, or `Unavailable`: another replica is to be asked.
-    pub(crate) async fn admit(&self, scope: ShardScope) -> Result<HeadRead, Status> {
+    pub(crate) async fn admit(&self, scope: ShardScope, catalogue_version: u64) -> Result<HeadRead, Status> {
         let replica = self.shards.get(ShardId(scope.shard)).ok_or_else(|| not_leader(None))?;
         let address = |node| self.addresses.get(node);
         let leads = replica.group.is_leader();
@@ -85,6 +116,8 @@ impl ReadAdmission {
         Ok(HeadRead {
             head: replica.head(),
             from_ms: TimestampMs(scope.from_ms),
+            late: replica.late(),
+            catalogue_version,
             replica,
             node: self.node,
             how,

@@ -47,6 +47,7 @@ use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
+use crate::shard::late_budget::LateBudget;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
@@ -190,6 +191,7 @@ impl IngesterRole {
             addresses: self.addresses.clone(),
             metrics: self.metrics.clone(),
             series_use: self.series_use.clone(),
+            late_budget: self.late_budget(),
             shutdown: self.context.shutdown(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
@@ -280,6 +282,7 @@ impl IngesterRole {
             split_series: self.config.split_series,
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
+            late_budget: self.late_budget(),
             unreadable,
             unreadable_shards: BTreeMap::new(),
         };
@@ -294,6 +297,11 @@ impl IngesterRole {
             let feed = self.feed.clone();
             self.context.spawn("pod watch", PodWatch { node, group, feed, set }.run(shutdown()));
         }
+    }
+
+    fn late_budget(&self) -> LateBudget {
+        let deferred = self.metrics.late_deferred.clone();
+        LateBudget { heads_bytes_max: self.config.heads_bytes_max, shards: self.shards.clone(), deferred }
     }
 
     fn start_limits(&self) {

@@ -2,7 +2,8 @@
 //!
 //! Order: [`command`] is what the log holds, [`machine`] applies it to the head, [`deletes`] and [`handover`] among them,
 //! [`replica`] is the handle others use, [`proposer`] gathers appends into entries, [`cutter`] turns windows into blocks,
-//! [`snapshotter`] lets the log be shortened, [`splitter`] gives slots to a new shard, [`digests`] show whether replicas are
+//! [`late`], [`late_budget`] and [`late_cutter`] do the same for samples from before the last cut,
+//! [`snapshotter`] with [`frozen`] lets the log be shortened, [`splitter`] gives slots to a new shard, [`digests`] show whether replicas are
 //! equal, [`changes`] which results of queries still hold, [`host`] starts what the control state places here, [`catch_up`]
 //! reports when all of it is up to date.
 
@@ -12,8 +13,12 @@ pub(crate) mod command;
 pub(crate) mod cutter;
 pub(crate) mod deletes;
 pub(crate) mod digests;
+pub(crate) mod frozen;
 pub(crate) mod handover;
 pub(crate) mod host;
+pub(crate) mod late;
+pub(crate) mod late_budget;
+pub(crate) mod late_cutter;
 pub(crate) mod machine;
 pub(crate) mod proposer;
 pub(crate) mod replica;

@@ -1,5 +1,6 @@
 //! Reads from the heads led here, and evaluations over them.
 
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -58,15 +59,17 @@ pub(crate) struct StoreService {
 impl StoreService {
     /// Returns the head of the shard that a request names, once it may be read.
     async fn head(&self, scope: Option<Scope>) -> Result<HeadRead, Status> {
-        match scope.and_then(|scope| scope.of) {
-            Some(Of::Shard(shard)) => self.reads.admit(shard).await,
+        let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
+        match of {
+            Some(Of::Shard(shard)) => self.reads.admit(shard, catalogue_version).await,
             _ => Err(status(ErrorKind::Invalid, "an ingester answers for a shard; the request names none")),
         }
     }
 
     /// Returns the heads of all shards that a request names.
     async fn heads(&self, scope: Option<Scope>) -> Result<Vec<HeadRead>, Status> {
-        let shards = match scope.and_then(|scope| scope.of) {
+        let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
+        let shards = match of {
             Some(Of::Shard(shard)) => vec![shard],
             Some(Of::Shards(shards)) => shards.shards,
             _ => Vec::new(),
@@ -75,7 +78,10 @@ impl StoreService {
             let text = "an ingester evaluates over shards that it has; the request names none or others";
             return Err(status(ErrorKind::Invalid, text));
         }
-        futures::future::try_join_all(shards.into_iter().map(|shard| self.reads.admit(shard))).await
+        futures::future::try_join_all(
+            shards.into_iter().map(|shard| self.reads.admit(shard, catalogue_version)),
+        )
+        .await
     }
 }
 
@@ -116,6 +122,35 @@ async fn on<T: Send + 'static>(
     result.map_err(head_status)
 }
 
+/// Returns a sorted list over the main and the late heads of a shard. `size` is that of the work on the main head.
+async fn listed<T, L>(
+    read: &HeadRead,
+    range: TimeRange,
+    limit: Option<usize>,
+    size: WorkSize,
+    list: impl Fn(&Head) -> Result<L, HeadError> + Send + 'static,
+) -> Result<L, Status>
+where
+    T: Clone + Ord,
+    L: Deref<Target = [T]> + From<Vec<T>> + Send + 'static,
+{
+    let late = read.late_heads(range)?;
+    if late.is_empty() {
+        return on_head(&read.head, read.from_ms, size, list).await;
+    }
+    let merge = move |main: &Head| {
+        let mut all = list(main)?.to_vec();
+        for head in &late {
+            all.extend_from_slice(&list(head)?);
+        }
+        all.sort();
+        all.dedup();
+        all.truncate(limit.unwrap_or(usize::MAX));
+        Ok(L::from(all))
+    };
+    on_head(&read.head, read.from_ms, WorkSize::Large, merge).await
+}
+
 fn limit_of(limit: u64) -> Option<usize> {
     (limit > 0).then_some(limit as usize)
 }
@@ -131,16 +166,27 @@ impl Store for StoreService {
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let limit = limit_of(request.series_limit).unwrap_or(SERIES_MAX);
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
-        let from_ms = read.from_ms;
-        let size = WorkSize::small_if(read.head.selects_quickly(&matchers));
+        let heads = read.heads(range)?;
         let selections = Arc::clone(&self.selections);
-        let begin = move |head: &Head| {
-            let selection = selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms)?;
-            Ok(if request.newest_only { selection.newest_only() } else { selection })
-        };
-        // The task ends when all is sent or the reader is gone.
+        let matchers = Arc::new(matchers);
+        let newest_only = request.newest_only;
+        // The task ends when all is sent or the reader is gone. The reader merges the series of several heads.
         tokio::spawn(async move {
-            let sent = send_frames(&read.head, size, begin, limit, &frames).await;
+            let send_all = async {
+                for (head, from_ms) in heads {
+                    let size = WorkSize::small_if(head.selects_quickly(&matchers));
+                    let selections = Arc::clone(&selections);
+                    let matchers = Arc::clone(&matchers);
+                    let begin = move |head: &Head| {
+                        let selection =
+                            selections.selection(head, &matchers, &LabelSet::empty(), range, from_ms)?;
+                        Ok(if newest_only { selection.newest_only() } else { selection })
+                    };
+                    send_frames(&head, size, begin, limit, &frames).await?;
+                }
+                Ok(())
+            };
+            let sent: Result<(), Status> = send_all.await;
             let last = sent.map(|()| SelectFrame { served: vec![read.served()], ..SelectFrame::default() });
             // The reader may be gone.
             drop(frames.send(last).await);
@@ -189,8 +235,7 @@ impl Store for StoreService {
         let limit = limit_of(request.limit);
         let size = WorkSize::small_if(read.head.lists_quickly(None, &selectors));
         let values =
-            on_head(&read.head, read.from_ms, size, move |head| head.label_names(&selectors, range, limit))
-                .await?;
+            listed(&read, range, limit, size, move |head| head.label_names(&selectors, range, limit)).await?;
         Ok(Response::new(StringsResponse::new(&values, form, vec![read.served()])))
     }
 
@@ -206,7 +251,7 @@ impl Store for StoreService {
         let limit = limit_of(request.limit);
         let size = WorkSize::small_if(read.head.lists_quickly(Some(&request.name), &selectors));
         let selections = Arc::clone(&self.selections);
-        let values = on_head(&read.head, read.from_ms, size, move |head| {
+        let values = listed(&read, range, limit, size, move |head| {
             selections.label_values(head, &request.name, &selectors, range, limit)
         })
         .await?;
@@ -224,7 +269,7 @@ impl Store for StoreService {
             WorkSize::small_if(matches!(selectors.as_slice(), [one] if read.head.selects_quickly(one)));
         let selections = Arc::clone(&self.selections);
         let list = move |head: &Head| selections.series(head, &selectors, range, limit);
-        let series = on_head(&read.head, read.from_ms, size, list).await?;
+        let series = listed(&read, range, limit, size, list).await?;
         Ok(Response::new(SeriesResponse::new(&series, form, vec![read.served()])))
     }
 

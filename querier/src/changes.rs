@@ -17,10 +17,12 @@ use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::store::store_client::StoreClient;
 use proto::store::{ChangeMark, ChangesRequest, ShardChanges};
-use storage::{DataChanges, DataMark, SelectRequest, ShardMark, StorageError};
+use storage::{DataChanges, DataMark, SelectRequest, ShardMark};
+use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fleet::ViewTerms;
+use crate::late::LateRanges;
 use crate::plan::HeadScope;
 use crate::reads::HeadReads;
 use crate::select::in_time;
@@ -40,11 +42,15 @@ pub(crate) async fn since(
     }
     let heads = view.plan(TimeRange::ALL).ok()?.heads;
     let shards = heads.len();
-    let answers = tokio::time::timeout(PATIENCE, ask(view, mark, heads)).await.ok()?.ok()?;
+    let answers = ask(view, mark, heads, PATIENCE).await;
+    if view.shards.is_none() && answers.len() == shards {
+        // An earlier answer of the same view would miss late samples that this mark counts.
+        view.late.set(LateRanges::new(&answers)).ok()?;
+    }
     let era = era(&view.state);
     let mut now = DataMark { era, shards: BTreeMap::new() };
     let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
-    for ShardChanges { now: of_shard, unchanged_until_ms: until_ms } in answers {
+    for ShardChanges { now: of_shard, unchanged_until_ms: until_ms, .. } in answers {
         let ChangeMark { shard, memory, count } = of_shard?;
         now.shards.insert(ShardId(shard), ShardMark { memory, count });
         unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
@@ -52,12 +58,14 @@ pub(crate) async fn since(
     (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })
 }
 
-/// Asks the leaders of all shards, each once for those that it leads.
-async fn ask(
+/// Asks the leaders of all shards, each once for those that it leads. Omits shards that do not answer in time.
+pub(crate) async fn ask(
     view: &ClusterView,
     mark: &DataMark,
     heads: Vec<HeadScope>,
-) -> Result<Vec<ShardChanges>, StorageError> {
+    patience: Duration,
+) -> Vec<ShardChanges> {
+    let deadline = Instant::now() + patience;
     let known = mark.shards.iter();
     let known =
         known.map(|(shard, mark)| ChangeMark { shard: shard.0, memory: mark.memory, count: mark.count });
@@ -77,16 +85,16 @@ async fn ask(
     let call = &call;
     let groups = by_leader.iter().map(|(leader, heads)| async move {
         if let Some(leader) = leader
-            && let Some(answer) = view.fleet.ask_together(terms, leader, heads, call).await?
+            && let Ok(Ok(Some(answer))) =
+                timeout_at(deadline, view.fleet.ask_together(terms, leader, heads, call)).await
         {
-            return Ok(answer);
+            return answer;
         }
-        let one_by_one = heads.iter().map(|head| view.fleet.ask_head(terms, *head, call));
-        let answers: Result<Vec<_>, StorageError> = join_all(one_by_one).await.into_iter().collect();
-        Ok(answers?.concat())
+        let one_by_one =
+            heads.iter().map(|head| timeout_at(deadline, view.fleet.ask_head(terms, *head, call)));
+        join_all(one_by_one).await.into_iter().flatten().flatten().flatten().collect()
     });
-    let answers: Result<Vec<_>, StorageError> = join_all(groups).await.into_iter().collect();
-    Ok(answers?.concat())
+    join_all(groups).await.concat()
 }
 
 /// Returns a number that changes after each command that changes samples of any time.

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::ControlState;
 use model::{ShardId, TimestampMs};
 
+use crate::late;
+
 /// Shards that were split from one shard, and the times at which slots moved between them, ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ShardFamily {
@@ -40,7 +42,9 @@ fn holds_before(state: &ControlState, shard: ShardId, time_ms: TimestampMs) -> b
     let has_block = |shard: ShardId| {
         state.catalogue.active().any(|meta| meta.shard == shard && meta.range.start < time_ms)
     };
-    let has = |shard: ShardId| state.catalogue.published_until_ms(shard) < time_ms || has_block(shard);
+    let oldest_in_heads_ms =
+        |shard| state.catalogue.published_until_ms(shard).saturating_sub(late::window_ms(state));
+    let has = |shard: ShardId| oldest_in_heads_ms(shard) < time_ms || has_block(shard);
     let parent = |shard: &ShardId| state.shard_map.origins.get(shard).map(|origin| origin.parent);
     std::iter::successors(Some(shard), parent).any(has)
 }

@@ -35,7 +35,9 @@ impl KeptSamples {
         let begin_ms = head.from_ms.saturating_sub(self.kept_ms);
         let is_held = view.fleet.replicas.held_from_ms(head.shard).is_some_and(|held_ms| held_ms <= begin_ms);
         let is_retained = view.state.catalogue.retired_until_ms(head.shard) <= begin_ms;
-        let has_all = is_held && is_retained && !self.imported.contains(&head.shard);
+        let late = view.state.catalogue.published_late(head.shard);
+        let has_late_blocks = late.is_some_and(|late| late.until_ms > begin_ms);
+        let has_all = is_held && is_retained && !has_late_blocks && !self.imported.contains(&head.shard);
         if has_all { begin_ms } else { head.from_ms }
     }
 }

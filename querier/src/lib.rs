@@ -4,7 +4,8 @@
 //! replica of each shard for samples after the newest published block, and a gateway for each block. `fleet` sends the
 //! requests, falling back to other replicas (`replicas`) and gateways (`owners`); the answers are merged into the series that
 //! the engine reads. Whatever replicas and gateways can evaluate themselves is pushed down to them (`push`), shard by shard.
-//! Since head and blocks of a shard meet at an agreed time, no sample is seen twice.
+//! Since head and blocks of a shard meet at an agreed time, no sample is seen twice. Late samples are the exception:
+//! they are read from both, and merged (`late`).
 //!
 //! Invariants:
 //! 1. All reads of one query belong to one catalogue version. When a shard has moved on, the query starts again.
@@ -37,6 +38,7 @@ mod forward;
 mod heads;
 mod instant;
 mod kept;
+mod late;
 mod limits;
 mod merge;
 mod metrics;

@@ -44,6 +44,14 @@ impl ReadPlan {
     }
 }
 
+/// Returns the part of a shard that its main head answers for.
+pub(crate) fn head_scope(state: &ControlState, shard: ShardId) -> HeadScope {
+    // A shard has no samples from before it was created.
+    let begun_ms = state.shard_map.begun_ms(shard).unwrap_or(TimestampMs::MAX);
+    let from_ms = state.catalogue.published_until_ms(shard).max(begun_ms);
+    HeadScope { shard, from_ms, index_min: state.catalogue.deleted_until_index(shard) }
+}
+
 /// Makes the plan for a closed range.
 ///
 /// # Errors
@@ -54,15 +62,7 @@ pub(crate) fn plan(state: &ControlState, range: TimeRange) -> Result<ReadPlan, S
             "the cluster is not ready yet: its shards are not placed, or this querier does not know them";
         return Err(StorageError::new(ErrorKind::Unavailable, text));
     }
-    let head = |shard| HeadScope {
-        shard,
-        // A shard has no samples from before it was created.
-        from_ms: state
-            .catalogue
-            .published_until_ms(shard)
-            .max(state.shard_map.begun_ms(shard).unwrap_or(TimestampMs::MAX)),
-        index_min: state.catalogue.deleted_until_index(shard),
-    };
+    let head = |shard| head_scope(state, shard);
     let heads = state.shard_ids().map(head).filter(|head| head.from_ms <= range.end && !range.is_empty());
     let block = |meta: &BlockMeta| ShardBlock { shard: meta.shard, id: meta.id };
     let is_within = |meta: &&BlockMeta| meta.range.overlaps(&reach(meta, range));

@@ -24,6 +24,7 @@ use tonic::Status;
 use crate::families::{ShardFamily, families};
 use crate::fleet::{CallError, ServedAnswer};
 use crate::kept::KeptSamples;
+use crate::late;
 use crate::plan::{HeadScope, ReadPlan};
 use crate::select::in_time;
 use crate::view::ClusterView;
@@ -199,6 +200,11 @@ impl FragmentEvaluator for SpanOwners {
     ) -> Result<Option<FragmentResult>, StorageError> {
         let mut asked = Vec::new();
         for owner in &self.0 {
+            if let SpanOwner::Blocks(group) = owner
+                && !late::blocks_suffice(&group.view, needed).await
+            {
+                return Ok(None);
+            }
             if owner.has(needed)? {
                 asked.push(owner.answer(fragment.clone(), needed, memory));
             }

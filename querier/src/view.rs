@@ -9,26 +9,30 @@ use async_trait::async_trait;
 use cluster::ControlState;
 use model::{
     BlockId, BlockMeta, ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality,
-    SeriesExemplars, ShardId, TimeRange,
+    SeriesExemplars, ShardId, TimeRange, TimestampMs,
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
 use proto::lists::{JoinedList, ListError};
+use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{self as wire, LabelsRequest};
 use selection::{ExternalLabels, PartSeries, choose, coarse_of, merge_parts, merge_series};
 use storage::{
     DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, MemoryReservation, QueryMemory,
-    Queryable, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError, WantedSamples,
+    Queryable, ResolutionRange, SelectRequest, SeriesPartition, SeriesSet, ShardRead, StorageError,
+    WantedSamples,
 };
+use tokio::sync::OnceCell;
 
 use crate::fleet::{CallError, DataFleet, PartAnswers, ServedAnswer, ViewTerms};
+use crate::late::LateRanges;
 use crate::merge::{merge_values, truncate};
 use crate::owners::QueryTurn;
 use crate::plan::{ReadPlan, plan};
 use crate::reads::HeadReads;
 use crate::select::{SelectedSeries, in_time, select};
-use crate::{changes, heads, kept, push};
+use crate::{changes, heads, kept, late, push};
 
 /// Pins the control state as it is when a query asks for a view.
 #[derive(Clone)]
@@ -60,6 +64,7 @@ impl ClusterViews {
                 Completeness::Exact => Duration::ZERO,
                 Completeness::Strict | Completeness::Partial => self.staleness_max,
             })),
+            late: Arc::default(),
             shards: None,
             turn: self.fleet.owners.turn(),
         }
@@ -82,6 +87,8 @@ pub(crate) struct ClusterView {
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) partial: bool,
     pub(crate) reads: Arc<HeadReads>,
+    /// Where the shards have late samples, once that was asked.
+    pub(crate) late: Arc<OnceCell<LateRanges>>,
     /// Restricts the view to these shards; `None` for all.
     pub(crate) shards: Option<Arc<BTreeSet<ShardId>>>,
     pub(crate) turn: QueryTurn,
@@ -234,7 +241,10 @@ impl ClusterView {
             }
         };
         let range = TimeRange::from_ms(base.start_ms, base.end_ms);
-        let mut answers = self.ask(&self.plan(range)?, range, call).await?;
+        let mut plan = self.plan(range)?;
+        let missing = late::add_heads(self, &mut plan, range).await?;
+        let mut answers = self.ask(&plan, range, call).await?;
+        answers.warnings.extend(missing);
         // A head and the blocks before it often list the same.
         answers.parts.dedup();
         Ok(answers)
@@ -293,8 +303,30 @@ impl ClusterView {
         request.series_limit.unwrap_or(usize::MAX).min(self.series_max)
     }
 
+    /// Plans a select; also returns the span of the slots that it reads, and the resolution to ask for.
+    async fn plan_select(
+        &self,
+        request: &SelectRequest,
+    ) -> Result<(ReadPlan, Option<DownsampledSpan>, ResolutionRange), StorageError> {
+        let mut plan = self.plan(request.range)?;
+        let coarse = self.choose(&mut plan, request);
+        let of_slots =
+            coarse.map(|coarse| TimeRange::new(TimestampMs::MIN, coarse.until_ms.saturating_sub(1)));
+        let Some(of_slots) = of_slots else { return Ok((plan, coarse, request.resolution)) };
+        if late::blocks_suffice(self, of_slots.intersect(&request.range)).await {
+            return Ok((plan, coarse, request.resolution));
+        }
+        // Slots lack the late samples, or count them already: only raw samples can be merged with them.
+        let resolution = ResolutionRange { preferred_ms: 0, ..request.resolution };
+        let mut plan = self.plan(request.range)?;
+        let coarse = self.choose(&mut plan, &SelectRequest { resolution, ..request.clone() });
+        Ok((plan, coarse, resolution))
+    }
+
     /// Fetches the series that match a selector.
     async fn find(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<FoundParts, StorageError> {
+        let (mut plan, coarse, resolution) = self.plan_select(request).await?;
+        let missing = late::add_heads(self, &mut plan, request.range).await?;
         let base = wire::SelectRequest {
             scope: None,
             matchers: matchers_to_wire(&self.external.localize(&request.matchers)),
@@ -303,18 +335,28 @@ impl ClusterView {
             series_limit: self.select_max(request) as u64,
             newest_only: request.wanted == WantedSamples::Newest,
             aggregate: request.aggregate.code(),
-            resolution_wish_ms: request.resolution.preferred_ms,
-            resolution_most_ms: request.resolution.coarsest_ms,
+            resolution_wish_ms: resolution.preferred_ms,
+            resolution_most_ms: resolution.coarsest_ms,
         };
-        let call = |client: StoreClient<Channel>, scope| {
-            select(client, wire::SelectRequest { scope: Some(scope), ..base.clone() }, memory.clone())
+        let call = |client: StoreClient<Channel>, scope: wire::Scope| {
+            // Late samples among slots would be taken for slots.
+            let start_ms = match (&scope.of, coarse) {
+                (Some(Of::Shard(head)), Some(coarse)) => {
+                    base.start_ms.max(head.from_ms.min(coarse.until_ms.0))
+                }
+                _ => base.start_ms,
+            };
+            select(
+                client,
+                wire::SelectRequest { scope: Some(scope), start_ms, ..base.clone() },
+                memory.clone(),
+            )
         };
-        let mut plan = self.plan(request.range)?;
-        let coarse = self.choose(&mut plan, request);
-        let PartAnswers { parts, warnings } = match coarse {
+        let PartAnswers { parts, mut warnings } = match coarse {
             None => self.ask(&plan, request.range, call).await?,
             Some(_) => self.settle(self.fleet.ask(self.terms(), &plan, call).await).await?,
         };
+        warnings.extend(missing);
         let mut held = memory.empty();
         let mut lists = Vec::with_capacity(parts.len());
         for SelectedSeries { series, memory } in parts {

@@ -37,6 +37,10 @@ use crate::signals::SignalService;
 pub(crate) const SERIES_A_WRITER: u32 = 4;
 /// Pause between two samples of a series, ms: minimum and maximum.
 const WRITE_PAUSE_MS: (u64, u64) = (20, 250);
+/// How many of a thousand samples are written late.
+const LATE_PER_MILLE: u64 = 50;
+/// By how much, ms: minimum and maximum.
+const LATE_MS: (u64, u64) = (2_000, 15_000);
 /// Pause between two reads, ms: minimum and maximum.
 const READ_PAUSE_MS: (u64, u64) = (50, 400);
 /// Timeout of a read.
@@ -131,12 +135,15 @@ async fn write_series(
         sleep(random.millis(WRITE_PAUSE_MS.0, WRITE_PAUSE_MS.1)).await;
         number += 1;
         let mut time_ms = TimestampMs::now().0.max(last_ms.saturating_add(1));
+        if random.chance(LATE_PER_MILLE) {
+            time_ms -= random.millis(LATE_MS.0, LATE_MS.1).as_millis() as i64;
+        }
         let value = f64::from(series) * 1e9 + f64::from(number);
         while !environment.history.lock().write(series, time_ms, value) {
             time_ms += 1;
         }
         if write_sample(&environment, &session, &writer, series, (time_ms, value)).await {
-            last_ms = time_ms;
+            last_ms = last_ms.max(time_ms);
         }
     }
 }
@@ -165,6 +172,7 @@ async fn write_sample(
             Ok(outcome) if outcome.accepted + outcome.duplicate == 1 => {
                 let mut history = environment.history.lock();
                 history.see(&session.state());
+                history.see_clock(TimestampMs::now().0);
                 if let Err(violation) = history.acknowledge(series, sample.0) {
                     environment.violations.record("nothing acknowledged is lost", &violation);
                 }
@@ -212,7 +220,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Reads everything in a shard's head that is not in blocks yet, and compares it with the history.
+/// Reads everything in a shard's heads that is not in blocks yet, and compares it with the history.
 async fn read_shard(
     environment: &SimulationEnvironment,
     session: &ClusterSession,
@@ -242,7 +250,7 @@ async fn read_shard(
         consistency: consistency.into(),
         ..ShardScope::default()
     };
-    let answer = timeout(READ_TIMEOUT, select(session, &address, scope)).await;
+    let answer = timeout(READ_TIMEOUT, select(session, &address, scope, state.version)).await;
     let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the reader gave up")));
     match answer {
         Ok(found) => {
@@ -251,6 +259,7 @@ async fn read_shard(
             }
             let samples: usize = found.values().map(Vec::len).sum();
             environment.trace.note("read", &[shard.0.into(), samples as u64], &[]);
+            environment.history.lock().see_clock(TimestampMs::now().0);
             let checked = environment.history.lock().read(shard, (from_ms.0, i64::MAX), began, &found);
             if let Err(violation) = checked {
                 environment.violations.record("a read has all that was there, and nothing else", &violation);
@@ -270,10 +279,11 @@ async fn select(
     session: &ClusterSession,
     address: &str,
     scope: ShardScope,
+    catalogue_version: u64,
 ) -> Result<BTreeMap<SeriesNumber, Vec<(i64, f64)>>, Status> {
     let channel = session.connector().channel(address).map_err(Status::internal)?;
     let mut client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let scope = Scope { catalogue_version: 0, for_rule: false, of: Some(Of::Shard(scope)) };
+    let scope = Scope { catalogue_version, for_rule: false, of: Some(Of::Shard(scope)) };
     let request = SelectRequest {
         scope: Some(scope),
         matchers: matchers_to_wire(&[Matcher::equal("__name__", METRIC)]),
@@ -282,7 +292,7 @@ async fn select(
         ..SelectRequest::default()
     };
     let mut stream = client.select(request).await?.into_inner();
-    let mut found = BTreeMap::new();
+    let mut found = BTreeMap::<SeriesNumber, Vec<(i64, f64)>>::new();
     while let Some(frame) = stream.message().await? {
         let series =
             read_frame(frame, |chunk| chunk).map_err(|error| Status::data_loss(error.to_string()))?;
@@ -290,7 +300,11 @@ async fn select(
             let labels =
                 LabelSet::from_bytes(&labels).map_err(|error| Status::data_loss(error.to_string()))?;
             let samples = decode(chunks.iter().map(|chunk| &chunk.data[..])).map_err(Status::data_loss)?;
-            found.insert(series_of(&labels).unwrap_or(SeriesNumber::MAX), samples);
+            // Each head sends the series, and two heads may have the same sample.
+            let known = found.entry(series_of(&labels).unwrap_or(SeriesNumber::MAX)).or_default();
+            known.retain(|sample| !samples.contains(sample));
+            known.extend(samples);
+            known.sort_by_key(|(time_ms, _)| *time_ms);
         }
     }
     Ok(found)

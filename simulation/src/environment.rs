@@ -22,8 +22,8 @@ pub(crate) const CLUSTER: &str = "simulated";
 pub(crate) const REPLICAS: usize = 3;
 /// Length of a window: short, so that a run has many.
 pub(crate) const BLOCK_DURATION_MS: i64 = 5_000;
-/// Maximum age of an out-of-order sample.
-const OUT_OF_ORDER_MS: i64 = 1_000;
+/// Maximum age of an out-of-order sample: a quarter of a window, the default, with which late samples are accepted.
+pub(crate) const OUT_OF_ORDER_MS: i64 = BLOCK_DURATION_MS / 4;
 /// Duration of a membership after its last heartbeat.
 pub(crate) const LEASE: Duration = Duration::from_secs(2);
 

@@ -1,11 +1,14 @@
 //! Records what clients wrote and read, and checks that both agree.
 //!
-//! Every sample is unique: a series belongs to one writer, its timestamps grow, and values are not repeated. So each
+//! Every sample is unique: a series belongs to one writer, its timestamps are distinct, and values are not repeated. So each
 //! sample read can be compared with the one written, and missing samples are noticed.
 //!
 //! A sample must be present once its writer got an acknowledgement, or a reader saw it. Each read is checked: no
 //! required sample is missing, no sample was never written, no value differs, and there are no duplicates or disorder.
 //! The first check also finds reads that go back in time.
+//!
+//! A sample that came more than the allowance after its time may be *late*: it need not be in its window's block, but until some
+//! block has it, every read must.
 //!
 //! The shard of a sample follows from its series and time, by the newest shard map that any client used
 //! ([`SampleHistory::see`]).
@@ -18,6 +21,7 @@ use cluster::{ControlState, ShardMap};
 use model::{BlockRange, ShardId, TimestampMs};
 
 use crate::clients::labels_of;
+use crate::environment::OUT_OF_ORDER_MS;
 
 /// Number of a series.
 pub(crate) type SeriesNumber = u32;
@@ -68,6 +72,20 @@ struct WrittenSample {
     kept: Option<LogicalTime>,
     /// Whether it is in a published block.
     in_block: bool,
+    /// Whether its window may have been cut before it arrived.
+    may_be_late: bool,
+}
+
+impl WrittenSample {
+    /// Requires the sample from now on; returns whether it was not required yet.
+    fn keep(&mut self, now: LogicalTime, age_ms: i64) -> bool {
+        let is_new = self.kept.is_none();
+        if is_new {
+            self.kept = Some(now);
+            self.may_be_late = age_ms >= OUT_OF_ORDER_MS;
+        }
+        is_new
+    }
 }
 
 /// A series: the hash of its labels, and its samples by time.
@@ -84,6 +102,8 @@ pub(crate) struct SampleHistory {
     shards: (u64, Arc<ShardMap>),
     /// End of the published time, ms, exclusive.
     published: BTreeMap<ShardId, i64>,
+    /// The latest time that any client's clock has shown, ms.
+    latest_ms: i64,
     now: u64,
     kept: u64,
 }
@@ -109,6 +129,11 @@ impl SampleHistory {
         }
     }
 
+    /// Notes the clock of a client. Clients call this after each operation.
+    pub(crate) fn see_clock(&mut self, time_ms: i64) {
+        self.latest_ms = self.latest_ms.max(time_ms);
+    }
+
     fn written_series(&mut self, series: SeriesNumber) -> &mut WrittenSeries {
         let new = || WrittenSeries { hash: labels_of(series).stable_hash(), samples: BTreeMap::new() };
         self.series.entry(series).or_insert_with(new)
@@ -117,10 +142,11 @@ impl SampleHistory {
     /// Records that a sample is about to be written; returns `false` and records nothing if its timestamp was already
     /// used.
     pub(crate) fn write(&mut self, series: SeriesNumber, time_ms: i64, value: f64) -> bool {
+        self.see_clock(time_ms);
         let samples = &mut self.written_series(series).samples;
         let is_new = !samples.contains_key(&time_ms);
         if is_new {
-            samples.insert(time_ms, WrittenSample { value, kept: None, in_block: false });
+            samples.insert(time_ms, WrittenSample { value, kept: None, in_block: false, may_be_late: false });
         }
         is_new
     }
@@ -131,14 +157,12 @@ impl SampleHistory {
         let WrittenSeries { hash, samples } =
             self.series.get_mut(&series).ok_or(HistoryViolation::Phantom { series, time_ms })?;
         let written = samples.get_mut(&time_ms).ok_or(HistoryViolation::Phantom { series, time_ms })?;
-        if written.kept.is_none() {
-            written.kept = Some(now);
-            self.kept += 1;
-        }
+        self.kept += u64::from(written.keep(now, self.latest_ms - time_ms));
         // Blocks already cover that time.
         let shard = self.shards.1.router().shard_of(*hash, TimestampMs(time_ms));
         let published = shard.and_then(|shard| self.published.get(&shard));
-        if published.is_some_and(|until_ms| time_ms < *until_ms) && !written.in_block {
+        if published.is_some_and(|until_ms| time_ms < *until_ms) && !written.in_block && !written.may_be_late
+        {
             return Err(HistoryViolation::Lost { series, time_ms });
         }
         Ok(())
@@ -153,14 +177,41 @@ impl SampleHistory {
         began: LogicalTime,
         found: &BTreeMap<SeriesNumber, Vec<(i64, f64)>>,
     ) -> Result<(), HistoryViolation> {
+        self.are_as_written(shard, from_ms, found)?;
+        // Until the reader's blocks were checked, their samples are not marked.
+        let knows_blocks = self.published.get(&shard).is_some_and(|until_ms| from_ms <= *until_ms);
+        let oldest_late_ms = if knows_blocks { i64::MIN } else { from_ms };
+        self.has_all(shard, began, found, |time_ms, written| match written.may_be_late {
+            true => !written.in_block && (oldest_late_ms..end_ms).contains(&time_ms),
+            false => (from_ms..end_ms).contains(&time_ms),
+        })
+    }
+
+    fn are_as_written(
+        &mut self,
+        shard: ShardId,
+        from_ms: i64,
+        found: &BTreeMap<SeriesNumber, Vec<(i64, f64)>>,
+    ) -> Result<(), HistoryViolation> {
         let now = self.now();
         for (series, found) in found {
             self.kept += self.is_as_written(shard, *series, from_ms, found, now)?;
         }
+        Ok(())
+    }
+
+    /// Checks that the samples of a shard were found that were present before `began` and satisfy `is_due`.
+    fn has_all(
+        &self,
+        shard: ShardId,
+        began: LogicalTime,
+        found: &BTreeMap<SeriesNumber, Vec<(i64, f64)>>,
+        is_due: impl Fn(i64, &WrittenSample) -> bool,
+    ) -> Result<(), HistoryViolation> {
         let router = self.shards.1.router();
         for (series, WrittenSeries { hash, samples }) in &self.series {
             let found = found.get(series).map(Vec::as_slice).unwrap_or_default();
-            let must = samples.range(from_ms..end_ms.max(from_ms));
+            let must = samples.iter().filter(|(time_ms, written)| is_due(**time_ms, written));
             let must = must.filter(|(_, written)| written.kept.is_some_and(|kept| kept < began));
             for (time_ms, _) in
                 must.filter(|(time_ms, _)| router.shard_of(*hash, TimestampMs(**time_ms)) == Some(shard))
@@ -198,8 +249,7 @@ impl SampleHistory {
             if written.value.to_bits() != read.to_bits() {
                 return Err(HistoryViolation::Altered { series, time_ms, written: written.value, read });
             }
-            new += u64::from(written.kept.is_none());
-            written.kept.get_or_insert(now);
+            new += u64::from(written.keep(now, self.latest_ms - time_ms));
         }
         Ok(new)
     }
@@ -229,6 +279,23 @@ impl SampleHistory {
     ) -> Result<(), HistoryViolation> {
         let began = self.now();
         let from_ms = self.published.get(&shard).copied().unwrap_or(i64::MIN);
+        self.publish_late(shard, range, contents)?;
+        // Starts at the end of the last block, so that no gap between two blocks goes unnoticed.
+        let times = from_ms..range.end.0;
+        self.has_all(shard, began, contents, |time_ms, written| {
+            !written.may_be_late && times.contains(&time_ms)
+        })?;
+        self.published.insert(shard, range.end.0);
+        Ok(())
+    }
+
+    /// Compares the content of a new block with the samples written. A block of late samples may have any of them.
+    pub(crate) fn publish_late(
+        &mut self,
+        shard: ShardId,
+        range: BlockRange,
+        contents: &BTreeMap<SeriesNumber, Vec<(i64, f64)>>,
+    ) -> Result<(), HistoryViolation> {
         for (series, found) in contents {
             if let Some((time_ms, _)) =
                 found.iter().find(|(time_ms, _)| !range.contains(TimestampMs(*time_ms)))
@@ -236,15 +303,13 @@ impl SampleHistory {
                 return Err(HistoryViolation::Phantom { series: *series, time_ms: *time_ms });
             }
         }
-        // Starts at the end of the last block, so that no gap between two blocks goes unnoticed.
-        self.read(shard, (from_ms, range.end.0), began, contents)?;
+        self.are_as_written(shard, i64::MIN, contents)?;
         for (series, found) in contents {
             let samples = &mut self.written_series(*series).samples;
             for (time_ms, _) in found {
                 samples.entry(*time_ms).and_modify(|written| written.in_block = true);
             }
         }
-        self.published.insert(shard, range.end.0);
         Ok(())
     }
 }

@@ -81,6 +81,8 @@ impl InvariantChecker {
             }
             let overlaps = |other: &&BlockMeta| {
                 other.shard == meta.shard
+                    && !is_late(other)
+                    && !is_late(meta)
                     && other.range.start < meta.range.end
                     && meta.range.start < other.range.end
             };
@@ -98,6 +100,9 @@ impl InvariantChecker {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let runtime = runtime.expect("a runtime without threads and sockets needs nothing that could lack");
         let held = match runtime.block_on(contents(environment, meta)) {
+            Ok(contents) if is_late(meta) => {
+                environment.history.lock().publish_late(meta.shard, meta.range, &contents)
+            }
             Ok(contents) => environment.history.lock().publish(meta.shard, meta.range, &contents),
             Err(error) => return environment.violations.record("a published block can be read", &error),
         };
@@ -150,8 +155,14 @@ impl InvariantChecker {
         let elections = self.leaders.len();
         let drains = self.drained.len();
         let blocks = self.blocks.len();
-        format!("elections {elections} drains {drains} splits {splits} blocks {blocks}")
+        let late = self.blocks.values().filter(|meta| is_late(meta)).count();
+        format!("elections {elections} drains {drains} splits {splits} blocks {blocks} late-blocks {late}")
     }
+}
+
+/// Returns whether a block was cut from a late head: its name begins with the time of that cut, not with its end.
+fn is_late(meta: &BlockMeta) -> bool {
+    (meta.id.0 >> 80) as i64 > meta.range.end.0
 }
 
 /// Reads all samples of a block from the object store.

@@ -40,6 +40,7 @@ mod histograms;
 mod hostile;
 mod hung_bucket;
 mod import;
+mod late_samples;
 mod limits;
 mod moving;
 mod notifications;

@@ -14,8 +14,11 @@ use crate::level::ClusterLevel;
 mod deletes;
 mod imports;
 mod jobs;
+mod late;
 mod retention;
 mod slots;
+
+pub use late::{LatePosition, PublishedLate};
 
 /// Whether a block may be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +88,9 @@ pub struct Catalogue {
     blocks: BTreeMap<BlockId, Arc<BlockEntry>>,
     /// End (exclusive, ms) of the newest published window per shard: blocks hold earlier samples, the head later ones.
     published_until_ms: BTreeMap<ShardId, TimestampMs>,
+    /// The blocks of late samples, per shard. Level 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    published_late: BTreeMap<ShardId, PublishedLate>,
     /// Jobs in progress.
     #[serde(default)]
     jobs: BTreeMap<JobId, CompactionJob>,

@@ -148,6 +148,13 @@ pub enum ControlCommand {
         /// Description of the block.
         meta: Box<BlockMeta>,
     },
+    /// Adds a block that a shard's leader cut from its late head, unless it was added before. Level 4.
+    PublishLateBlock {
+        /// Description of the block.
+        meta: Box<BlockMeta>,
+        /// When the late head was cut, ms.
+        cut_at_ms: TimestampMs,
+    },
     /// Tombstones active or retired blocks for good: new queries do not read them, and their objects may be deleted.
     TombstoneBlocks {
         /// Blocks to tombstone.
@@ -402,6 +409,7 @@ impl ControlCommand {
         match self {
             Self::RaiseLevel { level, release, .. } => (*level, release),
             Self::Restore { state, .. } => (state.level, ""),
+            Self::PublishLateBlock { .. } => (ClusterLevel::LATE_SAMPLES, ""),
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),

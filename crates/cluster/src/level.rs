@@ -49,6 +49,8 @@ impl ClusterLevel {
     pub const DELETES_BY_TIME: Self = Self(4);
     /// Since this level the catalogue notes blocks that came after the slots of their time.
     pub const LATE_BLOCKS: Self = Self(4);
+    /// Since this level shards accept samples from before their last cut.
+    pub const LATE_SAMPLES: Self = Self(4);
     /// Since this level blocks that retention removed can be revived.
     pub const RETIRED_BLOCKS: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.

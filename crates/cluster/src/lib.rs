@@ -35,7 +35,7 @@ pub mod shard_map;
 pub mod split;
 pub mod state;
 
-pub use catalogue::{BlockEntry, BlockState, Catalogue};
+pub use catalogue::{BlockEntry, BlockState, Catalogue, LatePosition, PublishedLate};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,

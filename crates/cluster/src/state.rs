@@ -59,6 +59,12 @@ impl ClusterSettings {
     pub fn kept_after_publishing_ms(&self) -> i64 {
         self.block_duration_ms / 2
     }
+
+    /// Returns how old a sample may be, ms.
+    pub fn late_window_ms(&self) -> i64 {
+        let is_default = self.out_of_order_window_ms == self.block_duration_ms / 4;
+        if is_default { 24 * 3_600_000 } else { self.out_of_order_window_ms }
+    }
 }
 
 /// Why a command was refused. It changed nothing.
@@ -212,6 +218,9 @@ impl ControlState {
                 self.edit_shards(|map| map.begin(shard, from_ms))
             }
             ControlCommand::PublishBlock { meta } => self.publish(*meta),
+            ControlCommand::PublishLateBlock { meta, cut_at_ms } => {
+                self.edit(|blocks, version| blocks.publish_late(*meta, cut_at_ms, version))
+            }
             ControlCommand::TombstoneBlocks { ids, at_ms, reason, fence } => {
                 self.edit_under(&fence, |blocks, version| blocks.discard(&ids, at_ms, &reason, version))
             }

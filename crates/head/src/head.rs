@@ -100,7 +100,7 @@ impl Head {
     /// A sample later than its series' newest is appended. Else one that is already there is a duplicate, one whose time
     /// is taken by other bits, or by the other kind of sample, is conflicting, and any other is accepted within the
     /// out-of-order window. The bounds are
-    /// [`Head::sealed_until_ms`] below, and `stamp_ms` plus the configured future above.
+    /// [`Head::sealed_until_ms`] below (but see [`Head::set_late_window`]), and `stamp_ms` plus the configured future above.
     pub fn apply(&self, stamp_ms: TimestampMs, batch: &AppendBatch) -> BatchOutcome {
         self.apply_scheduled(stamp_ms, batch, ChunkSchedule::Even)
     }

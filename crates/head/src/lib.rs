@@ -15,7 +15,7 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state` (the rules), `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `handoff`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
@@ -25,6 +25,7 @@ mod chunk_table;
 mod error;
 mod exemplars;
 mod freeze;
+mod handoff;
 mod head;
 mod index;
 mod label_table;

@@ -18,6 +18,7 @@ use roaring::RoaringBitmap;
 use crate::chunk_log::ChunkStore;
 use crate::exemplars::ExemplarStore;
 use crate::freeze::FreezeState;
+use crate::handoff::HandoffSample;
 use crate::index::HeadIndex;
 use crate::label_table::LabelTable;
 use crate::limits::{FULL_METADATA_BYTES_MAX, HeadLimits, SeriesRefusals};
@@ -34,6 +35,10 @@ use crate::{HeadConfig, HeadError, matching};
 pub(crate) struct HeadState {
     config: HeadConfig,
     pub(crate) limits: HeadLimits,
+    /// See [`crate::Head::set_late_window`].
+    pub(crate) late_window_ms: Option<i64>,
+    /// Samples of the batch being applied that belong in the late head.
+    pub(crate) handoff: Vec<HandoffSample>,
     pub(crate) slots: SeriesSlots,
     pub(crate) index: HeadIndex,
     /// Shared with freezes, as the deleted ranges are: copied when it changes during a freeze.
@@ -71,6 +76,21 @@ enum SampleVerdict {
     Duplicate,
     Conflicting(ExistingSample),
     Refused(RefusalKind),
+    /// Before the last cut, and within the late window.
+    HandedOff,
+}
+
+impl SampleVerdict {
+    fn count(self, position: u32, outcome: &mut BatchOutcome) {
+        match self {
+            Self::Accepted => outcome.accepted += 1,
+            Self::Duplicate => outcome.duplicate += 1,
+            Self::Conflicting(existing) => outcome.conflict(position, existing),
+            Self::Refused(kind) => outcome.refuse(position, kind),
+            // The late head counts it.
+            Self::HandedOff => {}
+        }
+    }
 }
 
 /// A sample to append: a float, or any kind. Floats have a separate code path that ignores other kinds.
@@ -112,16 +132,17 @@ impl IncomingSample for f64 {
 }
 
 /// A histogram, or a sample with a start timestamp.
-struct AnySample {
+#[derive(Debug)]
+pub(crate) struct AnySample {
     start_ms: TimestampMs,
     value: SampleValue,
 }
 
 impl AnySample {
-    fn of(sample: &BatchSample, wide: &WideSample) -> Self {
-        let histogram =
-            wide.histogram.as_ref().map(|histogram| SampleValue::Histogram(Arc::clone(histogram)));
-        Self { start_ms: wide.start_ms, value: histogram.unwrap_or(SampleValue::Float(sample.value)) }
+    fn of(sample: &BatchSample, wide: Option<&WideSample>) -> Self {
+        let histogram = wide.and_then(|wide| wide.histogram.clone()).map(SampleValue::Histogram);
+        let start_ms = wide.map_or(TimestampMs::ZERO, |wide| wide.start_ms);
+        Self { start_ms, value: histogram.unwrap_or(SampleValue::Float(sample.value)) }
     }
 }
 
@@ -154,6 +175,8 @@ impl HeadState {
         Self {
             config,
             limits: HeadLimits::default(),
+            late_window_ms: None,
+            handoff: Vec::new(),
             slots: SeriesSlots::default(),
             index: HeadIndex::default(),
             metadata: Arc::default(),
@@ -211,6 +234,11 @@ impl HeadState {
         if !batch.samples().is_empty() {
             self.limits.check(&self.index, labels)?;
         }
+        Ok(self.add(hash, labels))
+    }
+
+    /// Adds a series that is not here.
+    fn add(&mut self, hash: u64, labels: &LabelSet) -> SeriesRef {
         let pairs = self.index.intern(labels);
         let slot = self.slots.insert(MemSeries::new(hash, pairs));
         let series = self.slots.series_ref(slot).expect("it was just put there");
@@ -219,7 +247,25 @@ impl HeadState {
             freeze.keep(slot, (series.0 >> 32) as u32, None);
         }
         self.list(slot);
-        Ok(series)
+        series
+    }
+
+    /// Appends a sample that another head has set aside; adds its series if it is new here.
+    pub(crate) fn take_over(&mut self, from: &Self, handed: HandoffSample, outcome: &mut BatchOutcome) {
+        let source = from.slots.by_ref(handed.series).expect("nothing is dropped before the handoff");
+        let pairs = || source.pairs.iter().map(|pair| from.index.pair_bytes(*pair));
+        let is_same = |slot: &u32| {
+            let series = self.slots.get(*slot).expect("the table holds slots of series");
+            series.hash == source.hash
+                && series.pairs.iter().map(|pair| self.index.pair_bytes(*pair)).eq(pairs())
+        };
+        let known = self.by_hash.find(hash_within_shard(source.hash), is_same);
+        let series = known.and_then(|slot| self.slots.series_ref(*slot)).unwrap_or_else(|| {
+            let labels = LabelSet::from_bytes(&pairs().collect::<Vec<_>>().concat());
+            self.add(source.hash, &labels.expect("the pairs of a series are a label set"))
+        });
+        let verdict = self.append(TimestampMs::MAX, series, handed.time_ms, handed.sample);
+        verdict.expect("its series is here").count(handed.position, outcome);
     }
 
     /// Returns the slot of a label set.
@@ -280,14 +326,31 @@ impl HeadState {
         };
         let verdict = match wide {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
-            Some(wide) => self.append(stamp_ms, series, sample.time_ms, AnySample::of(sample, wide)),
+            Some(_) => self.append(stamp_ms, series, sample.time_ms, AnySample::of(sample, wide)),
         };
         match verdict {
             None => outcome.unknown_samples.push(position),
-            Some(SampleVerdict::Accepted) => outcome.accepted += 1,
-            Some(SampleVerdict::Duplicate) => outcome.duplicate += 1,
-            Some(SampleVerdict::Conflicting(existing)) => outcome.conflict(position, existing),
-            Some(SampleVerdict::Refused(kind)) => outcome.refuse(position, kind),
+            Some(SampleVerdict::HandedOff) => {
+                let time_ms = sample.time_ms;
+                self.handoff.push(HandoffSample {
+                    position,
+                    series,
+                    time_ms,
+                    sample: AnySample::of(sample, wide),
+                });
+            }
+            Some(verdict) => verdict.count(position, outcome),
+        }
+    }
+
+    /// Returns the oldest time at which an out-of-order sample is accepted.
+    fn window_start_ms(&self, stamp_ms: TimestampMs) -> TimestampMs {
+        match self.late_window_ms {
+            // A head that was restored on the blocks of a lost cluster has a cut and no newest sample.
+            Some(window_ms) => {
+                self.newest_ms.max(self.sealed_until_ms).min(stamp_ms).saturating_sub(window_ms)
+            }
+            None => self.newest_ms.saturating_sub(self.config.out_of_order_window_ms),
         }
     }
 
@@ -303,12 +366,12 @@ impl HeadState {
         time_ms: TimestampMs,
         sample: impl IncomingSample,
     ) -> Option<SampleVerdict> {
+        let is_in_window = time_ms >= self.window_start_ms(stamp_ms);
         let series = self.slots.by_ref_mut(series_ref)?;
         if time_ms > stamp_ms.saturating_add(self.config.future_ms_max) {
             return Some(SampleVerdict::Refused(RefusalKind::TooNew));
         }
-        let window_ms = self.config.out_of_order_window_ms;
-        let is_in_order_only = window_ms <= 0;
+        let is_in_order_only = self.late_window_ms.unwrap_or(self.config.out_of_order_window_ms) <= 0;
         let is_late = series.newest_ms().is_some_and(|newest_ms| time_ms <= newest_ms);
         if is_late && time_ms >= self.dropped_until_ms {
             match series.find(time_ms, &mut self.store) {
@@ -327,12 +390,17 @@ impl HeadState {
             }
         }
         if time_ms < self.sealed_until_ms {
-            return Some(SampleVerdict::Refused(RefusalKind::TooOld));
+            let is_taken = self.late_window_ms.is_some() && is_in_window && !is_in_order_only;
+            return Some(if is_taken {
+                SampleVerdict::HandedOff
+            } else {
+                SampleVerdict::Refused(RefusalKind::TooOld)
+            });
         }
         if is_late && is_in_order_only {
             return Some(SampleVerdict::Refused(RefusalKind::OutOfOrder));
         }
-        if is_late && time_ms < self.newest_ms.saturating_sub(window_ms) {
+        if is_late && !is_in_window {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
         if sample.is_too_wide(series, &self.limits) {

@@ -96,6 +96,15 @@ enum BatchAnswer {
     Misplaced(ShardId),
 }
 
+/// Who made the samples of a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SampleOrigin {
+    /// A scraper, which has no queue on disk.
+    Scraped,
+    /// A sender that can be asked to retry.
+    Pushed,
+}
+
 /// Result of one attempt to send a batch.
 type SendAttempt = LeaderAnswer<BatchAnswer, StorageError>;
 
@@ -141,7 +150,9 @@ impl ShardWriter {
             let unplaced =
                 |_| StorageError::new(ErrorKind::Unavailable, "the cluster has not placed its shards yet");
             let parts = divide(&self.session.state().shard_map, rest).map_err(unplaced)?;
-            let appends = parts.iter().map(|part| self.append_to(part.shard, vec![part], deadline));
+            let appends = parts
+                .iter()
+                .map(|part| self.append_parts(part.shard, vec![part], SampleOrigin::Pushed, deadline));
             let results = join_all(appends).await;
             rest = AppendData::default();
             for (part, result) in parts.into_iter().zip(results) {
@@ -156,7 +167,7 @@ impl ShardWriter {
         }
     }
 
-    /// Appends parts of one shard durably, as one batch, and waits during elections.
+    /// Appends scraped parts of one shard durably, as one batch, and waits during elections.
     ///
     /// # Errors
     /// Kind `Unavailable` if no leader responded until the deadline, `LimitExceeded` if there was no room for the batch until
@@ -165,6 +176,16 @@ impl ShardWriter {
         &self,
         shard: ShardId,
         parts: Vec<&ShardPart>,
+        deadline: Instant,
+    ) -> Result<ShardAppend, StorageError> {
+        self.append_parts(shard, parts, SampleOrigin::Scraped, deadline).await
+    }
+
+    async fn append_parts(
+        &self,
+        shard: ShardId,
+        parts: Vec<&ShardPart>,
+        origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<ShardAppend, StorageError> {
         let newest = parts.iter().map(|part| part.newest).min().unwrap_or(ShardId(0));
@@ -180,14 +201,15 @@ impl ShardWriter {
         // the shard.
         for _round in 0..3 {
             let (bytes, declared) = encode(shard, &samples, &exemplars, &metadata);
-            let (outcome, refusals) = match self.send(shard, newest, recoveries, bytes, deadline).await? {
-                BatchAnswer::Taken(outcome, refusals) => (outcome, refusals),
-                BatchAnswer::Misplaced(known) => {
-                    self.metrics.retries.inc();
-                    self.know(known, deadline).await?;
-                    return Ok(ShardAppend::Misplaced);
-                }
-            };
+            let (outcome, refusals) =
+                match self.send(shard, newest, recoveries, bytes, origin, deadline).await? {
+                    BatchAnswer::Taken(outcome, refusals) => (outcome, refusals),
+                    BatchAnswer::Misplaced(known) => {
+                        self.metrics.retries.inc();
+                        self.know(known, deadline).await?;
+                        return Ok(ShardAppend::Misplaced);
+                    }
+                };
             set_places(shard, &declared, &outcome);
             let unknown: Vec<&HandleSample> =
                 outcome.unknown_samples.iter().filter_map(|at| samples.get(*at as usize).copied()).collect();
@@ -230,7 +252,8 @@ impl ShardWriter {
         }
         let batch = builder.finish();
         // A batch without samples is never misplaced.
-        if let BatchAnswer::Taken(outcome, _) = self.send(shard, newest, recoveries, batch, deadline).await? {
+        let answer = self.send(shard, newest, recoveries, batch, SampleOrigin::Pushed, deadline).await?;
+        if let BatchAnswer::Taken(outcome, _) = answer {
             set_places(shard, &moved, &outcome);
         }
         Ok(())
@@ -258,6 +281,7 @@ impl ShardWriter {
         newest: ShardId,
         recoveries: u32,
         batch: bytes::Bytes,
+        origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<BatchAnswer, StorageError> {
         let size = batch.len().clamp(1, self.config.in_flight_bytes_max);
@@ -271,7 +295,7 @@ impl ShardWriter {
                     return LeaderAnswer::Done(BatchAnswer::Misplaced(shard));
                 }
                 let answer = tokio::select! {
-                    answer = self.attempt(&address, shard, newest, recoveries, batch) => answer,
+                    answer = self.attempt(&address, shard, newest, recoveries, batch, origin) => answer,
                     leader = self.successor(shard, &address) => LeaderAnswer::Redirect(leader),
                 };
                 if matches!(answer, LeaderAnswer::Redirect(_) | LeaderAnswer::Retry(_)) {
@@ -299,6 +323,7 @@ impl ShardWriter {
         newest: ShardId,
         recoveries: u32,
         batch: bytes::Bytes,
+        origin: SampleOrigin,
     ) -> SendAttempt {
         let membership = self.session.membership();
         let (node, epoch) = membership.map_or((0, 0), |m| (m.node.0, m.epoch.0));
@@ -314,6 +339,7 @@ impl ShardWriter {
             newest_shard: newest.0,
             is_packed,
             recoveries: Some(recoveries),
+            is_scraped: origin == SampleOrigin::Scraped,
         };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,
@@ -361,7 +387,10 @@ impl ShardWriter {
         let ask = |replica: String| {
             let nothing = nothing.clone();
             async move {
-                match self.attempt(&replica, shard, newest, self.recoveries(), nothing).await {
+                match self
+                    .attempt(&replica, shard, newest, self.recoveries(), nothing, SampleOrigin::Pushed)
+                    .await
+                {
                     LeaderAnswer::Done(_) => Some(replica),
                     LeaderAnswer::Redirect(leader) => Some(leader),
                     LeaderAnswer::Retry(_) | LeaderAnswer::Final(_) => None,
@@ -411,6 +440,10 @@ impl Appender for ShardWriter {
 fn judge(shard: ShardId, failure: Failure) -> SendAttempt {
     if failure.newest_shard != 0 {
         return LeaderAnswer::Done(BatchAnswer::Misplaced(ShardId(failure.newest_shard)));
+    }
+    // Retrying here would hold the buffers that up-to-date senders need.
+    if failure.is_late_full {
+        return LeaderAnswer::Final(StorageError::new(ErrorKind::Unavailable, failure.message));
     }
     match kind_of_name(&failure.kind) {
         ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::LimitExceeded => {

@@ -105,6 +105,7 @@ impl ChangeLog {
             now: Some(ChangeMark { shard: shard.0, memory: changes.memory, count: changes.count }),
             unchanged_until_ms: known
                 .map_or(i64::MIN, |mark| changes.oldest_since(mark.count).unwrap_or(TimestampMs::MAX).0),
+            late: Vec::new(),
         }
     }
 }

@@ -27,6 +27,9 @@ const KIND_DELETE: u8 = 4;
 const KIND_DIGEST: u8 = 5;
 const KIND_HAND_OVER: u8 = 6;
 const KIND_LIMIT: u8 = 7;
+const KIND_LATE_WINDOW: u8 = 8;
+/// A late cut, or with a version after it a late drop.
+const KIND_LATE_HEAD: u8 = 9;
 
 /// Version, kind and end of a drop; what it keeps may follow.
 const DROP_BYTES: usize = 10;
@@ -72,6 +75,23 @@ pub(crate) enum ShardCommand {
         end_ms: TimestampMs,
         /// The time from which samples stay in the head although blocks hold them; `end_ms` if none stay.
         keep_from_ms: TimestampMs,
+    },
+    /// Sets how old a sample may be from here on, also one from before the last cut.
+    LateWindow {
+        /// Counted from the newest sample, ms.
+        window_ms: i64,
+    },
+    /// Freezes the late head, so that it can become blocks.
+    LateCut {
+        /// The leader's clock, ms.
+        stamp_ms: TimestampMs,
+    },
+    /// The frozen late head is published: forgets it.
+    LateDrop {
+        /// When it was cut, ms.
+        cut_at_ms: TimestampMs,
+        /// A version of the control state that has its blocks.
+        version: u64,
     },
     /// Deletes samples that the head holds.
     Delete {
@@ -131,6 +151,19 @@ impl ShardCommand {
                 if keep_from_ms < end_ms {
                     out.put_i64_le(keep_from_ms.0);
                 }
+            }
+            Self::LateWindow { window_ms } => {
+                out.put_u8(KIND_LATE_WINDOW);
+                out.put_i64_le(*window_ms);
+            }
+            Self::LateCut { stamp_ms } => {
+                out.put_u8(KIND_LATE_HEAD);
+                out.put_i64_le(stamp_ms.0);
+            }
+            Self::LateDrop { cut_at_ms, version } => {
+                out.put_u8(KIND_LATE_HEAD);
+                out.put_i64_le(cut_at_ms.0);
+                out.put_u64_le(*version);
             }
             Self::Delete { stamp_ms, order } => {
                 out.put_u8(KIND_DELETE);
@@ -196,6 +229,9 @@ impl ShardCommand {
         if bytes.get(1) == Some(&KIND_LIMIT) {
             level.check_reads(ClusterLevel::SERIES_LIMITS, "", "a limit of series")?;
         }
+        if matches!(bytes.get(1), Some(&(KIND_LATE_WINDOW | KIND_LATE_HEAD))) {
+            level.check_reads(ClusterLevel::LATE_SAMPLES, "", "an entry about late samples")?;
+        }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
             level.check_reads(ClusterLevel::KEPT_SAMPLES, "", "a drop that keeps samples")?;
         }
@@ -245,6 +281,11 @@ impl ShardCommand {
             KIND_DROP if input.is_empty() => Some(Self::Drop { end_ms: time_ms, keep_from_ms: time_ms }),
             KIND_DROP if input.len() == 8 => {
                 Some(Self::Drop { end_ms: time_ms, keep_from_ms: TimestampMs(input.get_i64_le()) })
+            }
+            KIND_LATE_WINDOW if input.is_empty() => Some(Self::LateWindow { window_ms: time_ms.0 }),
+            KIND_LATE_HEAD if input.is_empty() => Some(Self::LateCut { stamp_ms: time_ms }),
+            KIND_LATE_HEAD if input.len() == 8 => {
+                Some(Self::LateDrop { cut_at_ms: time_ms, version: input.get_u64_le() })
             }
             KIND_DIGEST if input.is_empty() => Some(Self::Digest { stamp_ms: time_ms }),
             KIND_DELETE => Some(Self::Delete { stamp_ms: time_ms, order: input }),

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use alerts::Alarm;
 use block::{BlockSeries, BlockSpec, MergedBlock};
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
-use head::HeadSeries;
-use model::{BlockId, BlockRange, ShardId, TimestampMs};
+use head::{Head, HeadSeries};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
@@ -34,13 +34,16 @@ const ROUND_MAX: Duration = Duration::from_secs(5);
 /// The shortest interval between checks of the head.
 const ROUND_MIN: Duration = Duration::from_millis(200);
 /// The first pause after a failed step; it doubles up to the last.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long steps may fail before an alarm is raised; with short windows, as long as a window.
 const ALARM_PATIENCE_MAX: Duration = Duration::from_secs(300);
 const ALARM_PATIENCE_MIN: Duration = Duration::from_secs(30);
+/// Where late samples are accepted, a cut waits at most one in this many parts of a window.
+const ALLOWANCE_PART: i64 = 4;
 
 /// The cutter of one shard.
+#[derive(Clone)]
 pub(crate) struct WindowCutter {
     pub(crate) replica: Arc<ShardReplica>,
     pub(crate) session: Arc<ClusterSession>,
@@ -54,7 +57,9 @@ pub(crate) struct WindowCutter {
 
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
-enum StepError {
+pub(super) enum StepError {
+    #[error("head not read")]
+    Head(#[from] head::HeadError),
     #[error("block not built or not uploaded")]
     Block(#[from] block::BlockError),
     #[error("catalogue")]
@@ -77,10 +82,7 @@ impl WindowCutter {
         let mut sealed = self.replica.sealed();
         let mut quiet = QuietPeriod { samples: 0, since: Instant::now() };
         let mut pause = RETRY_PAUSE_MIN;
-        let window = Duration::from_millis(self.settings.block_duration_ms as u64);
-        let mut check = self
-            .session
-            .alarm_check(Alarm::NoBlockPublished, window.clamp(ALARM_PATIENCE_MIN, ALARM_PATIENCE_MAX));
+        let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_patience());
         loop {
             let wait = tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
@@ -123,6 +125,20 @@ impl WindowCutter {
         }
     }
 
+    /// Returns how long steps may fail before an alarm is raised.
+    pub(super) fn alarm_patience(&self) -> Duration {
+        let window = Duration::from_millis(self.settings.block_duration_ms as u64);
+        window.clamp(ALARM_PATIENCE_MIN, ALARM_PATIENCE_MAX)
+    }
+
+    /// Returns how long after its end a window stays open, ms.
+    fn allowance_ms(&self) -> i64 {
+        match self.replica.late().window_ms {
+            Some(window_ms) => window_ms.min(self.settings.block_duration_ms / ALLOWANCE_PART),
+            None => self.settings.out_of_order_window_ms,
+        }
+    }
+
     /// Proposes the cut of the oldest window when it is over.
     async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
@@ -133,7 +149,10 @@ impl WindowCutter {
         let Some(last_ms) = stats.max_ms else { return Ok(()) };
         let quiet_ms = quiet.since.elapsed().as_millis() as i64;
         let now_ms = self.replica.group.now_ms().await?;
-        if let Some(end_ms) = window_over(&self.settings, first_ms, last_ms, now_ms, quiet_ms) {
+        let duration_ms = self.settings.block_duration_ms;
+        if let Some(end_ms) =
+            window_over(duration_ms, self.allowance_ms(), first_ms, last_ms, now_ms, quiet_ms)
+        {
             info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window");
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
         }
@@ -145,7 +164,9 @@ impl WindowCutter {
         let shard = self.replica.shard;
         let end_ms = window.range.end;
         if self.session.state().catalogue.published_until_ms(shard) < end_ms {
-            self.publish(window).await?;
+            let id = block_id(&self.settings.uuid, shard, window, end_ms);
+            self.publish(self.replica.head(), id, window, |meta| ControlCommand::PublishBlock { meta })
+                .await?;
         }
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
@@ -169,13 +190,20 @@ impl WindowCutter {
         }
     }
 
-    async fn publish(&self, window: SealedWindow) -> Result<(), StepError> {
+    /// Builds the block of a head's frozen window, uploads it, and proposes the command that adds it to the catalogue.
+    pub(super) async fn publish(
+        &self,
+        head: Arc<Head>,
+        id: BlockId,
+        window: SealedWindow,
+        command: impl FnOnce(Box<BlockMeta>) -> ControlCommand,
+    ) -> Result<(), StepError> {
         let began = Instant::now();
-        let built = self.build(window).await?;
+        let built = self.build(head, id, window).await?;
         block::upload_merged(self.objects.as_ref(), &built).await?;
         let meta = built.meta.clone();
         drop(built);
-        self.session.propose(&ControlCommand::PublishBlock { meta: Box::new(meta.clone()) }).await?;
+        self.session.propose(&command(Box::new(meta.clone()))).await?;
         self.metrics.published.inc();
         info!(
             shard = %meta.shard, block = %meta.id, series = meta.series, samples = meta.samples,
@@ -184,10 +212,14 @@ impl WindowCutter {
         Ok(())
     }
 
-    async fn build(&self, window: SealedWindow) -> Result<MergedBlock, block::BlockError> {
-        let head = self.replica.head();
+    async fn build(
+        &self,
+        head: Arc<Head>,
+        id: BlockId,
+        window: SealedWindow,
+    ) -> Result<MergedBlock, block::BlockError> {
         let spec = BlockSpec {
-            id: block_id(&self.settings.uuid, self.replica.shard, window),
+            id,
             shard: self.replica.shard,
             range: window.range,
             level: 0,
@@ -212,15 +244,15 @@ impl WindowCutter {
 /// later samples have arrived. Otherwise, once the clock is another window further and no more samples arrive, cuts after the
 /// newest sample if that is earlier.
 fn window_over(
-    settings: &ClusterSettings,
+    duration_ms: i64,
+    allowance_ms: i64,
     first_ms: TimestampMs,
     last_ms: TimestampMs,
     now_ms: TimestampMs,
     quiet_ms: i64,
 ) -> Option<TimestampMs> {
-    let duration_ms = settings.block_duration_ms;
     let end_ms = BlockRange::window_of(first_ms, duration_ms).end;
-    let closed_ms = end_ms.saturating_add(settings.out_of_order_window_ms);
+    let closed_ms = end_ms.saturating_add(allowance_ms);
     // Samples of a sender whose clock is ahead must not close the window that all others write to.
     let passed = last_ms.min(now_ms) >= closed_ms;
     let abandoned = now_ms >= closed_ms.saturating_add(duration_ms) && quiet_ms >= duration_ms;
@@ -229,8 +261,14 @@ fn window_over(
     if passed { Some(end_ms) } else { abandoned.then_some(abandoned_ms) }
 }
 
-/// Names a block after what it holds: every replica that builds it gives it the same name.
-fn block_id(cluster_uuid: &str, shard: ShardId, window: SealedWindow) -> BlockId {
+/// Names a block after what it holds: every replica that builds it gives it the same name. Names sort by `order_ms`, and where
+/// blocks have samples of the same time, that of the first one counts.
+pub(super) fn block_id(
+    cluster_uuid: &str,
+    shard: ShardId,
+    window: SealedWindow,
+    order_ms: TimestampMs,
+) -> BlockId {
     let identity: BTreeMap<&str, String> = BTreeMap::from([
         ("cluster", cluster_uuid.to_owned()),
         ("cut_at", window.cut_at_ms.to_string()),
@@ -240,7 +278,7 @@ fn block_id(cluster_uuid: &str, shard: ShardId, window: SealedWindow) -> BlockId
     ]);
     let text = format!("{identity:?}");
     let hash = xxhash_rust::xxh3::xxh3_128(text.as_bytes());
-    let time = (window.range.end.0.max(0) as u128) << 80;
+    let time = (order_ms.0.max(0) as u128) << 80;
     BlockId(time & !(u128::MAX >> 48) | hash & (u128::MAX >> 48))
 }
 
@@ -248,23 +286,9 @@ fn block_id(cluster_uuid: &str, shard: ShardId, window: SealedWindow) -> BlockId
 mod tests {
     use super::*;
 
-    fn settings() -> ClusterSettings {
-        ClusterSettings {
-            name: String::new(),
-            uuid: String::new(),
-            external_labels: BTreeMap::new(),
-            block_duration_ms: 1000,
-            out_of_order_window_ms: 300,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-        }
-    }
-
     #[test]
     fn a_window_is_over_by_its_samples_or_when_abandoned() {
-        let over = |first, last, now, quiet| window_over(&settings(), first, last, now, quiet);
+        let over = |first, last, now, quiet| window_over(1000, 300, first, last, now, quiet);
         assert_eq!(
             over(TimestampMs(100), TimestampMs(1299), TimestampMs(1299), 0),
             None,
@@ -311,11 +335,11 @@ mod tests {
             cut_index,
             cut_at_ms: TimestampMs(0),
         };
-        let id = |end, index| block_id("u", ShardId(1), window(end, index));
+        let id = |end, index| block_id("u", ShardId(1), window(end, index), TimestampMs(end));
         assert_eq!(id(1000, 7), id(1000, 7));
         assert_ne!(id(1000, 7), id(1000, 8));
         assert!(id(2000, 1) > id(1000, 9));
-        assert_ne!(block_id("v", ShardId(1), window(1000, 7)), id(1000, 7));
-        assert_ne!(block_id("u", ShardId(2), window(1000, 7)), id(1000, 7));
+        assert_ne!(block_id("v", ShardId(1), window(1000, 7), TimestampMs(1000)), id(1000, 7));
+        assert_ne!(block_id("u", ShardId(2), window(1000, 7), TimestampMs(1000)), id(1000, 7));
     }
 }

@@ -41,9 +41,9 @@ impl ShardDeletes {
         Self { external: Arc::new(external), taken: VecDeque::new() }
     }
 
-    /// Applies an entry and returns the answer to it.
-    pub(crate) fn apply(&mut self, head: &Head, order: &[u8], here: TakenDelete) -> Bytes {
-        match self.delete(head, order, here) {
+    /// Applies an entry to all heads of the shard, and returns the answer to it.
+    pub(crate) fn apply(&mut self, heads: &[Arc<Head>], order: &[u8], here: TakenDelete) -> Bytes {
+        match self.delete(heads, order, here) {
             Ok(taken) => encode_taken(taken),
             Err(reason) => {
                 let mut out = BytesMut::from(&[REFUSED][..]);
@@ -53,7 +53,12 @@ impl ShardDeletes {
         }
     }
 
-    fn delete(&mut self, head: &Head, order: &[u8], here: TakenDelete) -> Result<TakenDelete, String> {
+    fn delete(
+        &mut self,
+        heads: &[Arc<Head>],
+        order: &[u8],
+        here: TakenDelete,
+    ) -> Result<TakenDelete, String> {
         let order = DeleteOrder::decode(order)?;
         if let Some((_, taken)) = self.taken.iter().find(|(id, _)| *id == order.id) {
             return Ok(*taken);
@@ -68,7 +73,9 @@ impl ShardDeletes {
         // The localized selectors may match more than intended if they name external labels.
         let concerns = selectors.iter().any(|matchers| external.concerns(matchers));
         let accepts: Option<&dyn Fn(&LabelSet) -> bool> = if concerns { Some(&accepts) } else { None };
-        head.delete(&localized, accepts, order.range()).map_err(|error| error.to_string())?;
+        for head in heads {
+            head.delete(&localized, accepts, order.range()).map_err(|error| error.to_string())?;
+        }
         if self.taken.len() >= REMEMBERED_MAX {
             self.taken.pop_front();
         }
@@ -169,11 +176,11 @@ mod tests {
         series.iter().map(|series| (series.labels.get("cluster").to_owned(), count(series))).collect()
     }
 
-    fn bench() -> (Head, ShardDeletes) {
+    fn bench() -> (Arc<Head>, ShardDeletes) {
         let config =
             HeadConfig { out_of_order_window_ms: 0, future_ms_max: 0, series_max: 10, exemplars_max: 0 };
         let external = ExternalLabels::new(&[("cluster".to_owned(), "a".to_owned())].into());
-        let head = Head::new(config);
+        let head = Arc::new(Head::new(config));
         write(&head, 10);
         write(&head, 20);
         (head, ShardDeletes::new(external))
@@ -184,7 +191,7 @@ mod tests {
     #[test]
     fn a_delete_is_done_once_also_after_a_restart() {
         let (head, mut deletes) = bench();
-        let first = deletes.apply(&head, &order(1, "__name__", "=", "up"), HERE);
+        let first = deletes.apply(std::slice::from_ref(&head), &order(1, "__name__", "=", "up"), HERE);
         assert_eq!(decode_answer(&first), Some(Ok(HERE)));
         assert_eq!(seen(&head), []);
         write(&head, 30);
@@ -194,10 +201,13 @@ mod tests {
         restored.restore(&mut snapshot.as_slice()).expect("as written");
         let again = TakenDelete { index: 9, frozen_until_ms: None };
         for deletes in [&mut deletes, &mut restored] {
-            assert_eq!(deletes.apply(&head, &order(1, "__name__", "=", "up"), again), first);
+            assert_eq!(
+                deletes.apply(std::slice::from_ref(&head), &order(1, "__name__", "=", "up"), again),
+                first
+            );
         }
         assert_eq!(seen(&head), [(String::new(), 1), ("b".to_owned(), 1)], "what came since stays");
-        deletes.apply(&head, &order(2, "__name__", "=", "up"), again);
+        deletes.apply(std::slice::from_ref(&head), &order(2, "__name__", "=", "up"), again);
         assert_eq!(seen(&head), []);
     }
 
@@ -211,7 +221,7 @@ mod tests {
             ("=", "", &["", "b"]),
         ] {
             let (head, mut deletes) = bench();
-            deletes.apply(&head, &order(1, "cluster", op, value), HERE);
+            deletes.apply(std::slice::from_ref(&head), &order(1, "cluster", op, value), HERE);
             let seen: Vec<String> = seen(&head).into_iter().map(|(cluster, _)| cluster).collect();
             assert_eq!(seen, left, "{op} {value}");
         }
@@ -221,7 +231,7 @@ mod tests {
     fn what_cannot_be_is_refused_with_a_reason() {
         let (head, mut deletes) = bench();
         for bad in [order(1, "a", "=~", "("), b"{}".to_vec()] {
-            let answer = deletes.apply(&head, &bad, HERE);
+            let answer = deletes.apply(std::slice::from_ref(&head), &bad, HERE);
             assert!(matches!(decode_answer(&answer), Some(Err(_))), "{bad:?}");
         }
         assert_eq!(seen(&head).len(), 2);

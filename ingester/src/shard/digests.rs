@@ -7,15 +7,16 @@
 //! Nothing is compared here: the proposer of the entry asks each replica for the digest of its index.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, BufReader, Seek, Write};
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use head::{Head, HeadDigest, HeadError, HeadFreeze};
+use head::{Head, HeadDigest, HeadError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
+
+use super::frozen::HeadImage;
 
 /// How many digests are kept, the latest.
 const KEPT_MAX: usize = 8;
@@ -37,33 +38,10 @@ pub(crate) struct HeadDigests {
     known: watch::Sender<VecDeque<IndexDigest>>,
 }
 
-/// A frozen head whose digest is wanted.
+/// The frozen heads whose digest is wanted: the main one, then the late ones.
 struct DigestJob {
     index: u64,
-    frozen: HeadFreeze,
-    image: DigestImage,
-}
-
-/// A file without a name, made when the first bytes come: apply makes none.
-#[derive(Clone)]
-struct DigestImage {
-    directory: PathBuf,
-    file: Arc<Mutex<Option<File>>>,
-}
-
-impl Write for DigestImage {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut file = self.file.lock();
-        let file = match &mut *file {
-            Some(file) => file,
-            none => none.insert(tempfile::tempfile_in(&self.directory)?),
-        };
-        file.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
+    images: Vec<HeadImage>,
 }
 
 impl HeadDigests {
@@ -73,14 +51,13 @@ impl HeadDigests {
         Self { directory: directory.to_owned(), jobs, waiting, known: watch::Sender::default() }
     }
 
-    /// Requests the digest of a head's current state, at an entry.
-    pub(crate) fn take(&self, index: u64, head: &Arc<Head>) {
+    /// Requests the digest of the current state of a shard's heads, at an entry.
+    pub(crate) fn take(&self, index: u64, heads: &[Arc<Head>]) {
         let Ok(place) = self.jobs.try_reserve() else {
             return self.keep(index, Err("this replica still computes an earlier one".to_owned()));
         };
-        let image = DigestImage { directory: self.directory.clone(), file: Arc::default() };
-        let frozen = head.freeze(Box::new(image.clone()));
-        place.send(DigestJob { index, frozen, image });
+        let images = heads.iter().map(|head| HeadImage::new(head, &self.directory)).collect();
+        place.send(DigestJob { index, images });
     }
 
     fn keep(&self, index: u64, digest: Result<HeadDigest, String>) {
@@ -112,20 +89,32 @@ impl HeadDigests {
 }
 
 impl DigestJob {
-    fn run(mut self) -> Result<HeadDigest, HeadError> {
-        let failed = |source| HeadError::ReadSnapshot { offset: 0, source };
-        while self.frozen.step().map_err(failed)? {}
-        let file = self.image.file.lock().take();
-        let mut file = file.ok_or_else(|| failed(io::ErrorKind::NotFound.into()))?;
-        file.rewind().map_err(failed)?;
-        let files = self.frozen.files();
-        let find = |hash| {
-            let found = files.iter().find(|file| file.hash == hash).ok_or(io::ErrorKind::NotFound)?;
-            // Reading it again detects corruption on the disk.
-            Ok(found.read_again())
-        };
-        HeadDigest::of_snapshot(&mut BufReader::with_capacity(1 << 20, file), &find)
+    fn run(self) -> Result<HeadDigest, HeadError> {
+        let mut total = HeadDigest::default();
+        for image in self.images {
+            let HeadDigest { hash, series, samples } = digest_of(image)?;
+            // Rotated, so that it matters which head has a sample.
+            total.hash = total.hash.rotate_left(1).wrapping_add(hash);
+            total.series += series;
+            total.samples += samples;
+        }
+        Ok(total)
     }
+}
+
+fn digest_of(mut image: HeadImage) -> Result<HeadDigest, HeadError> {
+    let file = loop {
+        if let Some(file) = image.step().map_err(|source| HeadError::ReadSnapshot { offset: 0, source })? {
+            break file;
+        }
+    };
+    let files = image.files();
+    let find = |hash| {
+        let found = files.iter().find(|file| file.hash == hash).ok_or(io::ErrorKind::NotFound)?;
+        // Reading it again detects corruption on the disk.
+        Ok(found.read_again())
+    };
+    HeadDigest::of_snapshot(&mut BufReader::with_capacity(1 << 20, file), &find)
 }
 
 #[cfg(test)]
@@ -166,10 +155,10 @@ mod tests {
             let head = Arc::new(Head::new(config));
             let digests = HeadDigests::new(directory.path());
             append(&head, 1);
-            digests.take(7, &head);
+            digests.take(7, std::slice::from_ref(&head));
             // One replica is further when its digest is computed.
             (0..replica).for_each(|_| append(&head, 2));
-            digests.take(8, &head);
+            digests.take(8, std::slice::from_ref(&head));
             assert!(digests.at(8).await.is_some_and(|digest| digest.is_err()), "one at a time");
             tokio::select! {
                 () = digests.run(CancellationToken::new()) => unreachable!("nobody shuts it down"),

@@ -20,6 +20,8 @@ use tracing::{debug, info};
 
 use super::catch_up::CatchUp;
 use super::cutter::WindowCutter;
+use super::late_budget::LateBudget;
+use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
 use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
@@ -80,6 +82,7 @@ pub(crate) struct ShardHost {
     pub(crate) split_series: u64,
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
+    pub(crate) late_budget: LateBudget,
     pub(crate) unreadable: UnreadableReplicas,
     /// Shards whose replica here did not start, since a newer release wrote it. Dropping a guard stops the reports about its
     /// shard.
@@ -222,6 +225,17 @@ impl ShardHost {
             series_max: self.split_series,
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
+        self.start_cutters(replica, settings, &over);
+        Ok(())
+    }
+
+    fn start_cutters(
+        &self,
+        replica: Arc<ShardReplica>,
+        settings: &Arc<ClusterSettings>,
+        over: &CancellationToken,
+    ) {
+        let shard = replica.shard;
         let cutter = WindowCutter {
             replica,
             session: self.session.clone(),
@@ -233,8 +247,9 @@ impl ShardHost {
                 .min(Duration::from_millis(settings.block_duration_ms as u64 / 4)),
             metrics: self.metrics.cutter.clone(),
         };
-        self.context.spawn(format!("cutter of shard {shard}"), cutter.run(shutdown()));
-        Ok(())
+        let late = LateCutter { cutter: cutter.clone(), budget: self.late_budget.clone() };
+        self.context.spawn(format!("cutter of shard {shard}"), cutter.run(over.clone()));
+        self.context.spawn(format!("late cutter of shard {shard}"), late.run(over.clone()));
     }
 }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use batch::{AppendBatch, BatchError};
+use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
-use consensus::{FoundFile, FrozenState, NewerFormat, SharedFile, SnapshotFiles, StateMachine};
-use head::{ChunkSchedule, Head, HeadConfig, HeadFreeze, HeadLimits, SealedFile};
+use consensus::{FoundFile, FrozenState, NewerFormat, SnapshotFiles, StateMachine};
+use head::{ChunkSchedule, Head, HeadConfig, HeadLimits, SealedFile};
 use model::{BlockRange, InsertAll as _, ShardId, TimestampMs};
 use selection::ExternalLabels;
 use tokio::sync::watch;
@@ -19,12 +19,16 @@ use super::changes::ChangeLog;
 use super::command::{BATCHES_MAX, ShardCommand, encode_misplaced, encode_outcomes};
 use super::deletes::{ShardDeletes, TakenDelete};
 use super::digests::HeadDigests;
+use super::frozen::{FrozenHeads, HeadImage};
 use super::handover::HandedOver;
+use super::late::LateHeads;
 
 /// The version of the snapshot's own header.
 const SNAPSHOT_FORMAT: u8 = 4;
 /// The version of a snapshot that has limits of series.
 const SNAPSHOT_FORMAT_LIMITS: u8 = 5;
+/// The version of a snapshot that has limits, a late window, and late heads.
+const SNAPSHOT_FORMAT_LATE: u8 = 6;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -47,30 +51,13 @@ pub(crate) struct SharedState {
     pub(crate) begun_index: AtomicU64,
     /// The frozen window, if there is one.
     pub(crate) sealed: watch::Sender<Option<SealedWindow>>,
-    /// How many windows were dropped: the log may be shortened after each.
+    pub(crate) late: watch::Sender<LateHeads>,
+    /// How many windows and late heads were dropped: the log may be shortened after each.
     pub(crate) drops: watch::Sender<u64>,
     /// The limits of series that the head has.
     pub(crate) limits: ArcSwap<ShardLimits>,
     pub(crate) digests: HeadDigests,
     pub(crate) changes: ChangeLog,
-}
-
-/// A head, frozen for a snapshot.
-struct FrozenHead(HeadFreeze);
-
-impl FrozenState for FrozenHead {
-    fn step(&mut self) -> io::Result<bool> {
-        self.0.step()
-    }
-
-    fn files(&self) -> Vec<SharedFile> {
-        let shared = |file: &SealedFile| SharedFile {
-            hash: file.hash,
-            bytes: file.bytes.clone(),
-            path: file.path().map(ToOwned::to_owned),
-        };
-        self.0.files().iter().map(shared).collect()
-    }
 }
 
 /// Applies a shard's log.
@@ -99,6 +86,7 @@ impl ShardMachine {
             head: ArcSwap::from_pointee(Head::in_directory(config, &chunks_dir)),
             begun_index: AtomicU64::new(0),
             sealed: watch::Sender::new(None),
+            late: watch::Sender::default(),
             drops: watch::Sender::new(0),
             limits: ArcSwap::default(),
             digests: HeadDigests::new(&chunks_dir),
@@ -135,13 +123,45 @@ impl ShardMachine {
         let apply = |batch: &AppendBatch| match self.handed_over.misplaced(batch, newest) {
             Some(shard) => encode_misplaced(shard),
             None => {
-                let outcome = head.apply_scheduled(stamp_ms, batch, schedule);
+                let mut outcome = head.apply_scheduled(stamp_ms, batch, schedule);
+                self.hand_off(&head, &mut outcome);
                 self.shared.changes.appended(batch, &outcome);
                 outcome.encode()
             }
         };
         let outcomes: Vec<Bytes> = batches.iter().map(apply).collect();
         Ok(encode_outcomes(&outcomes))
+    }
+
+    /// Moves the late samples of the batch that was just applied into the late head.
+    fn hand_off(&self, head: &Head, outcome: &mut BatchOutcome) {
+        if !head.has_handoff() {
+            return;
+        }
+        let filling = self.shared.late.borrow().filling.clone();
+        let filling = filling.unwrap_or_else(|| {
+            let new = Arc::new(Head::in_directory(HeadConfig::LATE, &self.chunks_dir));
+            self.shared.late.send_modify(|late| late.filling = Some(Arc::clone(&new)));
+            new
+        });
+        head.hand_off(&filling, outcome);
+    }
+
+    fn set_late_window(&self, window_ms: i64) {
+        let head = self.shared.head.load();
+        head.set_late_window(window_ms);
+        let is_first = self.shared.late.borrow().window_ms.is_none();
+        self.shared.late.send_modify(|late| late.window_ms = Some(window_ms));
+        // Earlier entries depend on the configured window, which can change from now on: they must not be replayed.
+        if is_first && head.stats().series > 0 {
+            self.shared.drops.send_modify(|drops| *drops += 1);
+        }
+    }
+
+    /// Returns the main head, then the late ones.
+    fn heads(&self) -> Vec<Arc<Head>> {
+        let late = self.shared.late.borrow();
+        std::iter::once(self.shared.head.load_full()).chain(late.heads().cloned()).collect()
     }
 
     fn cut(&mut self, index: u64, end_ms: TimestampMs, stamp_ms: TimestampMs) {
@@ -211,10 +231,25 @@ impl StateMachine for ShardMachine {
                 self.forget(end_ms, keep_from_ms);
                 Bytes::new()
             }
+            ShardCommand::LateWindow { window_ms } => {
+                self.set_late_window(window_ms);
+                Bytes::new()
+            }
+            ShardCommand::LateCut { stamp_ms } => {
+                let until_ms = self.shared.head.load().sealed_until_ms();
+                self.shared.late.send_modify(|late| late.cut(index, stamp_ms, until_ms));
+                Bytes::new()
+            }
+            ShardCommand::LateDrop { cut_at_ms, version } => {
+                self.shared.late.send_modify(|late| late.drop_frozen(cut_at_ms, version));
+                self.shared.drops.send_modify(|drops| *drops += 1);
+                Bytes::new()
+            }
             ShardCommand::Delete { order, .. } => {
                 let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
                 let here = TakenDelete { index, frozen_until_ms };
-                let answer = self.deletes.apply(&self.shared.head.load(), &order, here);
+                let heads = self.heads();
+                let answer = self.deletes.apply(&heads, &order, here);
                 self.shared.changes.deleted(&order);
                 answer
             }
@@ -223,7 +258,7 @@ impl StateMachine for ShardMachine {
                 Bytes::new()
             }
             ShardCommand::Digest { .. } => {
-                self.shared.digests.take(index, &self.shared.head.load_full());
+                self.shared.digests.take(index, &self.heads());
                 Bytes::new()
             }
         })
@@ -235,8 +270,12 @@ impl StateMachine for ShardMachine {
 
     fn freeze(&mut self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
         let limits = self.shared.limits.load();
-        let has_limits = **limits != ShardLimits::default();
-        let format = if has_limits { SNAPSHOT_FORMAT_LIMITS } else { SNAPSHOT_FORMAT };
+        let late = self.shared.late.borrow().clone();
+        let format = match late.window_ms {
+            Some(_) => SNAPSHOT_FORMAT_LATE,
+            None if **limits != ShardLimits::default() => SNAPSHOT_FORMAT_LIMITS,
+            None => SNAPSHOT_FORMAT,
+        };
         out.write_all(&[format, u8::from(self.sealed.is_some())])?;
         let numbers = self.sealed.map_or([0; 4], |SealedWindow { range, cut_index, cut_at_ms }| {
             [range.start.0, range.end.0, cut_index as i64, cut_at_ms.0]
@@ -246,18 +285,25 @@ impl StateMachine for ShardMachine {
         }
         self.deletes.write(&mut *out)?;
         self.handed_over.write(&mut *out)?;
-        if has_limits {
+        if format >= SNAPSHOT_FORMAT_LIMITS {
             let limits = limits.encode();
             out.write_all(&(limits.len() as u32).to_le_bytes())?;
             out.write_all(&limits)?;
         }
-        Ok(Box::new(FrozenHead(self.shared.head.load_full().freeze(out))))
+        let mut between = Vec::new();
+        if format >= SNAPSHOT_FORMAT_LATE {
+            late.write(&mut between)?;
+        }
+        let images = late.heads().map(|head| HeadImage::new(head, &self.chunks_dir)).collect();
+        Ok(Box::new(FrozenHeads::new(out, &self.shared.head.load_full(), between, images)))
     }
 
     fn restore(&mut self, input: &mut dyn Read, files: &dyn SnapshotFiles) -> io::Result<()> {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
-        let has_limits = header[0] == SNAPSHOT_FORMAT_LIMITS && self.level >= ClusterLevel::SERIES_LIMITS;
+        let has_late = header[0] == SNAPSHOT_FORMAT_LATE && self.level >= ClusterLevel::LATE_SAMPLES;
+        let has_limits =
+            has_late || (header[0] == SNAPSHOT_FORMAT_LIMITS && self.level >= ClusterLevel::SERIES_LIMITS);
         if (header[0] != SNAPSHOT_FORMAT && !has_limits) || header[1] > 1 {
             let what = format!(
                 "a shard snapshot of the unknown format {}: start the release that wrote it",
@@ -278,8 +324,18 @@ impl StateMachine for ShardMachine {
             FoundFile::Path(path) => SealedFile::open(&path),
             FoundFile::Memory(bytes) => Ok(SealedFile::in_memory(bytes)),
         };
-        let head = Head::read_snapshot(self.config, Some(&self.chunks_dir), input, &find);
-        self.shared.head.store(Arc::new(head.map_err(io::Error::other)?));
+        let read_head = |config, input: &mut dyn Read| {
+            let head = Head::read_snapshot(config, Some(&self.chunks_dir), input, &find);
+            head.map(Arc::new).map_err(io::Error::other)
+        };
+        let head = read_head(self.config, input)?;
+        let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));
+        let late = late.transpose()?.unwrap_or_default();
+        if let Some(window_ms) = late.window_ms {
+            head.set_late_window(window_ms);
+        }
+        self.shared.head.store(head);
+        self.shared.late.send_replace(late);
         self.shared.changes.replaced();
         self.limit(limits);
         self.sealed = (header[1] == 1).then_some(sealed);
@@ -301,7 +357,7 @@ fn read_limits(input: &mut dyn Read) -> io::Result<ShardLimits> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use batch::{BatchBuilder, BatchOutcome};
     use cluster::SeriesLimits;
     use consensus::FoundFile;
@@ -363,7 +419,7 @@ mod tests {
         assert_eq!(log.cut(2000), Some(BlockRange::from_ms(1000, 2000)));
     }
 
-    struct NoFiles;
+    pub(crate) struct NoFiles;
 
     impl SnapshotFiles for NoFiles {
         fn find(&self, _: u128) -> io::Result<FoundFile> {
@@ -373,7 +429,7 @@ mod tests {
 
     /// Collects a snapshot.
     #[derive(Clone, Default)]
-    struct SnapshotStream(Arc<parking_lot::Mutex<Vec<u8>>>);
+    pub(crate) struct SnapshotStream(pub(crate) Arc<parking_lot::Mutex<Vec<u8>>>);
 
     impl Write for SnapshotStream {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

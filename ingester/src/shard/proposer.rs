@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster::ClusterLevel;
 use consensus::{AppliedCommand, ConsensusError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -45,13 +46,25 @@ pub(crate) async fn run(
                 // ask for the time.
                 let now_ms = tokio::select! {
                     () = shutdown.cancelled() => return Ok(()),
-                    now_ms = replica.group.now_ms() => now_ms,
+                    now_ms = prepare(&replica, &feed) => now_ms,
                 };
                 let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), gathered };
                 in_progress.push(Box::pin(proposal.run(now_ms, addresses.clone())));
             }
         }
     }
+}
+
+/// Brings the log's late window in line with the control state, and returns the time for the next entry.
+async fn prepare(replica: &ShardReplica, feed: &ControlFeed) -> Result<TimestampMs, ConsensusError> {
+    let state = feed.state();
+    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
+    if let Some(window_ms) = settings.map(|settings| settings.late_window_ms())
+        && replica.late().window_ms != Some(window_ms)
+    {
+        replica.group.propose(ShardCommand::LateWindow { window_ms }.encode()).await?;
+    }
+    replica.group.now_ms().await
 }
 
 fn gather(first: BatchSubmission, submissions: &mut mpsc::Receiver<BatchSubmission>) -> Vec<BatchSubmission> {

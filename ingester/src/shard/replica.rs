@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::changes::ChangeLog;
 use super::digests::HeadDigests;
+use super::late::LateHeads;
+use super::late_budget::LateBudget;
 use super::machine::{SealedWindow, SharedState};
 
 /// How many bytes of batches may wait for one shard's log; above it, writers must retry later.
@@ -61,6 +63,17 @@ impl ShardReplica {
         self.shared.head.load_full()
     }
 
+    /// Returns the late heads as they are now.
+    pub(crate) fn late(&self) -> LateHeads {
+        self.shared.late.borrow().clone()
+    }
+
+    /// Waits until all late heads that were cut before an entry are in the catalogue.
+    pub(crate) async fn late_published_before(&self, index: u64) {
+        let is_done = |late: &LateHeads| late.frozen.as_ref().is_none_or(|frozen| frozen.cut.index > index);
+        self.shared.late.subscribe().wait_for(is_done).await.map(drop).expect("its sender is here");
+    }
+
     /// Ends the workers of this replica, and its group here.
     pub(crate) async fn end(&self) {
         self.over.cancel();
@@ -102,14 +115,17 @@ impl ShardReplica {
     /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.
     ///
     /// # Errors
-    /// A [`Failure`] when the batch is malformed or its shard's queue is full.
+    /// A [`Failure`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
     pub(crate) async fn submit(
         &self,
         batch: Bytes,
         newest: ShardId,
+        late_budget: Option<&LateBudget>,
     ) -> Result<oneshot::Receiver<Result<Bytes, Failure>>, Failure> {
-        if let Err(fault) = AppendBatch::decode(&batch) {
-            return Err(failure(ErrorKind::Invalid, fault.to_string()));
+        match (AppendBatch::decode(&batch), late_budget) {
+            (Err(fault), _) => return Err(failure(ErrorKind::Invalid, fault.to_string())),
+            (Ok(decoded), Some(budget)) => budget.admit(self, &decoded)?,
+            (Ok(_), None) => {}
         }
         let full = || {
             failure(

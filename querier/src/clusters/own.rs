@@ -62,7 +62,10 @@ impl OwnCluster {
             ready: !state.shard_map.shards.is_empty(),
             own_values: external.keys().map(own).collect(),
             external,
-            start_ms: start_ms(&state).filter(|_| all_published),
+            // Late samples may be older than every block.
+            start_ms: start_ms(&state)
+                .filter(|_| all_published)
+                .map(|start_ms| start_ms.saturating_sub(crate::late::window_ms(&state))),
             ..KnownCluster::default()
         })
     }

@@ -212,6 +212,42 @@ fn slots_that_lack_imported_samples_are_made_anew() {
 }
 
 #[test]
+fn a_late_block_ends_slots_and_is_published_once() {
+    let mut state = founded();
+    let member = join(&mut state);
+    let order = with_slots(&mut state);
+    let (_, slots) = reduce(&mut state, &order, member, None);
+    let publish = |state: &mut ControlState, id, cut_at_ms| {
+        let meta = Box::new(BlockMeta { cut_index: 9, ..block(BlockId(id), 1) });
+        let command = ControlCommand::PublishLateBlock { meta, cut_at_ms: TimestampMs(cut_at_ms) };
+        assert_eq!(state.apply(command), ControlResponse::Done);
+        is_active(state, BlockId(id))
+    };
+    assert!(publish(&mut state, 10, 5000));
+    assert!(!is_active(&state, slots));
+    assert_eq!(state.catalogue.published_until_ms(ShardId(1)), TimestampMs(3000), "the seam stays");
+    assert!(publish(&mut state, 11, 6000));
+    let acquire = ControlCommand::AcquireLease {
+        lease: "retention".to_owned(),
+        node: member.0,
+        member_epoch: member.1,
+    };
+    let ControlResponse::Leased { epoch } = state.apply(acquire) else { panic!("the lease is free") };
+    let fence = || LeaseFence { lease: "retention".to_owned(), epoch };
+    let ids = || vec![BlockId(10), BlockId(11)];
+    let reason = String::new();
+    state.apply(ControlCommand::TombstoneBlocks {
+        ids: ids(),
+        at_ms: TimestampMs(5),
+        reason,
+        fence: fence(),
+    });
+    state.apply(ControlCommand::PurgeBlocks { ids: ids(), fence: fence() });
+    let mut state = ControlState::decode(&state.encode()).expect("as written");
+    assert!(!publish(&mut state, 10, 5000) && !publish(&mut state, 11, 6000), "their objects are gone");
+}
+
+#[test]
 fn slots_stay_where_what_they_were_made_of_is_gone() {
     let mut state = founded();
     let member = join(&mut state);

@@ -428,6 +428,7 @@ impl Store for TestPeer {
             ShardChanges {
                 now: Some(ChangeMark { shard, memory, count: times.len() as u64 }),
                 unchanged_until_ms: known.map_or(i64::MIN, |mark| oldest(mark).unwrap_or(i64::MAX)),
+                late: Vec::new(),
             }
         };
         Ok(Response::new(ChangesResponse { shards: served.into_iter().map(reported).collect() }))

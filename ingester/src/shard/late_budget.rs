@@ -1,0 +1,89 @@
+//! Bounds the late heads by back-pressure. The leader decides before a batch reaches the log, so apply never refuses a sample
+//! for lack of room, and replicas need not agree on sizes.
+
+use std::sync::Arc;
+
+use batch::AppendBatch;
+use model::{ErrorKind, TimestampMs};
+use prometheus_client::metrics::counter::Counter;
+use proto::ingest::Failure;
+
+use super::HostedShards;
+use super::replica::{ShardReplica, failure};
+
+/// The late heads of a node may take one in this many bytes of what its main heads may.
+const HEADS_PART: u64 = 2;
+/// The smallest budget of a shard: with less, a catch-up would make very small blocks.
+const SHARD_BYTES_MIN: u64 = 4 << 20;
+/// Batches that also have current samples wait only at this many times the budget.
+const MIXED_FACTOR: u64 = 2;
+
+/// The room for late samples on this node.
+#[derive(Clone)]
+pub(crate) struct LateBudget {
+    /// The memory limit of the main heads.
+    pub(crate) heads_bytes_max: u64,
+    pub(crate) shards: Arc<HostedShards>,
+    /// Counts the batches that found no room.
+    pub(crate) deferred: Counter,
+}
+
+impl LateBudget {
+    /// Returns how large the late heads of one shard may be, their files included.
+    pub(crate) fn shard_bytes_max(&self) -> u64 {
+        let shards = self.shards.list().len().max(1) as u64;
+        (self.heads_bytes_max / HEADS_PART / shards).max(SHARD_BYTES_MIN)
+    }
+
+    /// Checks that a shard has room for the late samples of a batch.
+    ///
+    /// # Errors
+    /// A [`Failure`] that asks the sender of the samples to retry.
+    pub(crate) fn admit(&self, replica: &ShardReplica, batch: &AppendBatch) -> Result<(), Failure> {
+        let late = replica.late();
+        let bytes = late.size_bytes();
+        let Some(window_ms) = late.window_ms.filter(|_| bytes >= SHARD_BYTES_MIN) else { return Ok(()) };
+        let times = batch.samples().iter().map(|sample| sample.time_ms);
+        let factor = budget_factor(times, replica.head().sealed_until_ms(), window_ms);
+        if factor.is_none_or(|factor| bytes < self.shard_bytes_max().saturating_mul(factor)) {
+            return Ok(());
+        }
+        self.deferred.inc();
+        let text = format!(
+            "shard {} has no room for late samples until it has written {bytes} bytes of them to blocks: retry later",
+            replica.shard
+        );
+        Err(Failure { is_late_full: true, ..failure(ErrorKind::Unavailable, text) })
+    }
+}
+
+/// Returns at how many times the budget a batch waits; `None` if it has no late sample.
+fn budget_factor(
+    mut times: impl Iterator<Item = TimestampMs> + Clone,
+    cut_ms: TimestampMs,
+    window_ms: i64,
+) -> Option<u64> {
+    let late = cut_ms.saturating_sub(window_ms)..cut_ms;
+    let has_late = times.clone().any(|time_ms| late.contains(&time_ms));
+    has_late.then(|| if times.any(|time_ms| time_ms >= cut_ms) { MIXED_FACTOR } else { 1 })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_batches_with_late_samples_wait() {
+        for (times, expected) in [
+            (&[][..], None),
+            (&[1000, 2000], None),
+            (&[899, 1000], None),
+            (&[900, 999], Some(1)),
+            (&[0, 999], Some(1)),
+            (&[999, 1000], Some(MIXED_FACTOR)),
+        ] {
+            let factor = budget_factor(times.iter().copied().map(TimestampMs), TimestampMs(1000), 100);
+            assert_eq!(factor, expected, "{times:?}");
+        }
+    }
+}
