@@ -59,7 +59,7 @@ def wait(holds: Callable[[], bool], seconds: float) -> bool:
                 return True
         except OSError:
             pass
-        time.sleep(0.5)
+        time.sleep(1)
     return False
 
 
@@ -155,9 +155,12 @@ class Cluster:
     def kill_and_restart(self, name: str) -> None:
         self.killed_peak_mib = self.peak_mib()
         command = Path(f"/proc/{self.pids[name]}/cmdline").read_text().split("\0")[:-1]
+        # With that flag a process ends unless the launcher is its parent.
+        command = [word for word in command if not word.startswith("--launcher.pid=")]
         os.kill(self.pids[name], signal.SIGKILL)
         time.sleep(5)
         self.pids[name] = self.stack.enter_context(running(command, self.work / "restarted.log")).pid
+        require(f"{name} to be ready again", lambda: call(f"http://{self.addresses[name]}/-/ready") is not None)
 
     def count(self, times: range) -> int:
         queries = (f"sum(count_over_time(backlog_{number}[{times.stop - times.start + 1}s]))" for number in range(METRICS))
@@ -247,6 +250,7 @@ def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any
             wait(lambda: cluster.count(times) == sent, 60)
             stored = cluster.count(times)
             dropped = metric(agent.address, "vmagent_remotewrite_packets_dropped_total")
+        main_bytes, late_bytes = (metric(target, f"norn_ingester_shard_{name}") for name in ("bytes", "late_bytes"))
         wait(lambda: cluster.total("norn_ingester_shard_late_samples") == 0, BLOCKS_WAIT_SECONDS_MAX)
         steady.stopping.set()
         steady.join()
@@ -262,6 +266,8 @@ def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any
             "blocks": cluster.total("norn_ingester_blocks_published_total") - blocks_before,
             "steady errors": steady.errors,
             "steady longest s": round(max(steady.seconds), 2),
+            "main heads MiB": round(main_bytes / 2**20),
+            "late heads with their files MiB": round(late_bytes / 2**20),
             "peak MiB": round(cluster.peak_mib()),
         }
 
