@@ -179,6 +179,76 @@ async fn they_become_blocks_while_leaders_die_and_series_are_deleted() {
     expected.check(&api).await;
 }
 
+#[tokio::test]
+async fn queries_that_prefer_slots_count_them_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = ["--storage.block-duration=1h", "--downsampling.5m-after=1h"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let mut expected = ExpectedSamples::new();
+    // The second window makes the first one old enough.
+    expected.write(&remote, 0..1, &[3601]).await;
+    expected.publish_first(&remote, &api).await;
+    let time = (expected.start_ms / 1000 + 3599).to_string();
+    let ask = async |query, pushdown| {
+        let parameters =
+            [("query", query), ("time", &*time), ("max_source_resolution", "5m"), ("pushdown", pushdown)];
+        api.data("/api/v1/query", &parameters).await
+    };
+    until("one slot in place of three samples", async || {
+        let data = ask("m[1h]", "false").await?;
+        (data["result"][0]["values"].as_array().map(Vec::len) == Some(1))
+            .then_some(())
+            .ok_or(data.to_string())
+    })
+    .await;
+    expected.write(&remote, 0..SERIES, &[2, 5]).await;
+    for pushdown in ["true", "false"] {
+        let data = ask("sum(count_over_time(m[1h]))", pushdown).await.expect("it answers");
+        assert_eq!(data["result"][0]["value"][1], (4 * SERIES).to_string(), "pushdown={pushdown}");
+    }
+}
+
+#[tokio::test]
+async fn they_are_found_on_both_sides_of_a_split() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), "norn: {cluster: {split_series: 11}}").expect("a file");
+    let flags = ["--config.file=norn.yml", "--storage.block-duration=10s"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let write = async |times_ms: &[i64]| {
+        let samples: Vec<(i64, f64)> = times_ms.iter().map(|time_ms| (*time_ms, 1.0)).collect();
+        let of = |number: usize| series("m", &[("i", &number.to_string())], samples.clone());
+        remote.write(&(0..SERIES).map(of).collect::<Vec<_>>()).await.expect("acknowledged");
+    };
+    let mut even_ms = BTreeSet::new();
+    until("a block of the new shard", async || {
+        let time_ms = now_ms() / 1000 * 1000;
+        if even_ms.insert(time_ms) {
+            write(&[time_ms]).await;
+        }
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        let shards = status["shards"].as_array().ok_or("no shards")?;
+        let published = shards.iter().filter(|shard| shard["publishedUntil"].is_i64()).count();
+        (published >= 2).then_some(()).ok_or(status.to_string())
+    })
+    .await;
+    let odd_ms: Vec<i64> = even_ms.iter().map(|time_ms| time_ms - 1).collect();
+    write(&odd_ms).await;
+    let [start, end] =
+        [even_ms.first(), even_ms.last()].map(|time_ms| (time_ms.expect("written") / 1000).to_string());
+    for pushdown in ["true", "false"] {
+        let query = ("query", "sum(count_over_time(m[1s]))");
+        let parameters = [query, ("start", &start), ("end", &end), ("step", "1"), ("pushdown", pushdown)];
+        let data = api.data("/api/v1/query_range", &parameters).await.expect("it answers");
+        let points = data["result"][0]["values"].as_array().expect("a series");
+        let counts: Vec<&str> = points.iter().filter_map(|point| point[1].as_str()).collect();
+        assert_eq!(counts, vec![(2 * SERIES).to_string(); even_ms.len()], "pushdown={pushdown}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_bucket_only_late_senders_wait() {
     const SAMPLES: i64 = 5000;
