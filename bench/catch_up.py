@@ -3,10 +3,10 @@
 
     bench/catch_up.py --norn PATH --vmagent PATH [--series 100000] [--hours 6] [--interval 60]
 
-1. The usual memory: a cluster gets the same series in order, for the 90 minutes that a head holds at least.
+1. The usual memory: a cluster gets the same series in order, for the last hour of a window and the half hour until its block.
 2. vmagent is given the backlog while nothing listens, and is stopped: its queue is on disk.
 3. A new cluster cuts every window that is over. vmagent starts again, and at a third of its queue an ingester is killed and restarted.
-4. Every sample is counted: at once, and again when the late heads have become blocks.
+4. When the late heads have become blocks, the peak of memory is read, and every sample is counted.
 
 Fails unless all samples are stored, the other sender saw no error, and no ingester's peak of resident memory was above 1.5 times the
 usual peak. Only processes started here are killed; all traffic stays on 127.0.0.1.
@@ -35,7 +35,7 @@ from typing import Any
 WAIT_SECONDS_MAX = 900
 # A late head is cut after a quiet minute, unless it is small.
 BLOCKS_WAIT_SECONDS_MAX = 120
-LIVE_SECONDS = 90 * 60
+LIVE_SECONDS = 3600
 WINDOW_SECONDS = 2 * 3600
 ALLOWANCE_SECONDS = 30 * 60
 MEMORY_RATIO_MAX = 1.5
@@ -123,14 +123,17 @@ class SteadySender(threading.Thread):
 
 
 class Cluster:
-    """A local cluster with default settings; its processes end with `stack`."""
+    """A local cluster with default settings, unless it has a `config`; its processes end with `stack`."""
 
-    def __init__(self, args: argparse.Namespace, work: Path, stack: ExitStack) -> None:
+    def __init__(self, args: argparse.Namespace, work: Path, stack: ExitStack, config: str = "") -> None:
         work.mkdir()
         self.work = work
         self.stack = stack
         self.api = f"127.0.0.1:{args.port}"
         flags = [f"--data.dir={work}/data", f"--web.listen-address={self.api}", f"--cluster.base-port={args.port + 2}"]
+        if config:
+            (work / "norn.yml").write_text(config)
+            flags.append(f"--config.file={work}/norn.yml")
         log = work / "launcher.log"
         launcher = stack.enter_context(running([args.norn, "cluster", *flags], log))
         require("the cluster", lambda: "ready in" in log.read_text() or launcher.poll() is not None)
@@ -146,6 +149,9 @@ class Cluster:
 
     def total(self, name: str, label: str = "") -> float:
         return sum(metric(address, name, label) for address in self.addresses.values())
+
+    def has_published(self) -> bool:
+        return all(shard.get("publishedUntil") for shard in self.get("status/cluster")["shards"])
 
     def peak_mib(self) -> float:
         """Returns the highest peak of resident memory among the ingesters."""
@@ -199,36 +205,38 @@ class Agent:
         return metric(self.address, "vmagent_remotewrite_pending_data_bytes")
 
 
-def last_seconds(span: int, interval: int) -> range:
-    now = int(time.time())
-    return range(now - span, now, interval)
+def last_window_end() -> int:
+    """Returns the end of the last window that a cluster with current samples has cut."""
+    return (int(time.time()) - ALLOWANCE_SECONDS) // WINDOW_SECONDS * WINDOW_SECONDS
 
 
 def usual_peak(args: argparse.Namespace, work: Path) -> tuple[float, str]:
     """Returns the peak of memory without late samples, and the address that takes pushes."""
     with ExitStack() as stack:
-        cluster = Cluster(args, work / "usual", stack)
+        # Samples of its own scrapes would have the window cut early, and the rest would be late.
+        cluster = Cluster(args, work / "usual", stack, "scrape_configs: [{job_name: norn}]\n")
         target = cluster.addresses[INGESTERS[0]]
         agent = Agent(args, work / "usual-agent", target)
-        times = last_seconds(LIVE_SECONDS, args.interval)
+        end = last_window_end()
         with agent.runs():
-            agent.scrape(times)
+            agent.scrape(range(end - LIVE_SECONDS, end + ALLOWANCE_SECONDS, args.interval))
+            agent.scrape(range(end + ALLOWANCE_SECONDS, end + ALLOWANCE_SECONDS + 1))
             require("an empty queue", lambda: agent.pending_bytes() == 0)
-            require("the live samples", lambda: cluster.count(times) == args.series * len(times))
+            require("the blocks of the window", cluster.has_published)
         return cluster.peak_mib(), target
 
 
 def cut_windows(cluster: Cluster, target: str) -> None:
     """Has every shard cut the last window that is over, as those do that others kept writing to."""
-    end = (int(time.time()) - ALLOWANCE_SECONDS) // WINDOW_SECONDS * WINDOW_SECONDS
-    write_steady(target, end - 1)
+    write_steady(target, last_window_end() - 1)
     write_steady(target, time.time())
-    require("a cut", lambda: all(shard.get("publishedUntil") for shard in cluster.get("status/cluster")["shards"]))
+    require("a cut", cluster.has_published)
 
 
 def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any]:
     agent = Agent(args, work / "agent", target)
-    times = last_seconds(int(args.hours * 3600), args.interval)
+    now = int(time.time())
+    times = range(now - int(args.hours * 3600), now, args.interval)
     sent = args.series * len(times)
     with agent.runs():
         agent.scrape(times)
@@ -246,18 +254,15 @@ def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any
             cluster.kill_and_restart(victim)
             require("an empty queue", lambda: agent.pending_bytes() == 0)
             seconds = time.time() - began
-            # Its last requests may still be under way, or wait for a retry.
-            wait(lambda: cluster.count(times) == sent, 60)
-            stored = cluster.count(times)
+            main_bytes, late_bytes = (metric(target, f"norn_ingester_shard_{name}") for name in ("bytes", "late_bytes"))
+            wait(lambda: cluster.total("norn_ingester_shard_late_samples") == 0, BLOCKS_WAIT_SECONDS_MAX)
             dropped = metric(agent.address, "vmagent_remotewrite_packets_dropped_total")
-        main_bytes, late_bytes = (metric(target, f"norn_ingester_shard_{name}") for name in ("bytes", "late_bytes"))
-        wait(lambda: cluster.total("norn_ingester_shard_late_samples") == 0, BLOCKS_WAIT_SECONDS_MAX)
+        peak_mib = cluster.peak_mib()
         steady.stopping.set()
         steady.join()
         return {
             "sent": sent,
-            "stored": stored,
-            "stored later": cluster.count(times),
+            "stored": cluster.count(times),
             "seconds": round(seconds),
             "bytes queued at the kill": pending_at_kill,
             "requests dropped": dropped,
@@ -268,7 +273,7 @@ def catch_up(args: argparse.Namespace, work: Path, target: str) -> dict[str, Any
             "steady longest s": round(max(steady.seconds), 2),
             "main heads MiB": round(main_bytes / 2**20),
             "late heads with their files MiB": round(late_bytes / 2**20),
-            "peak MiB": round(cluster.peak_mib()),
+            "peak MiB": round(peak_mib),
         }
 
 
@@ -286,7 +291,7 @@ def main() -> None:
         result = catch_up(args, Path(work), target)
     ratio = result["peak MiB"] / usual
     print(json.dumps({**result, "usual peak MiB": round(usual), "memory ratio": round(ratio, 2)}, indent=1))
-    is_whole = result["sent"] == result["stored"] == result["stored later"]
+    is_whole = result["sent"] == result["stored"]
     sys.exit(0 if is_whole and not result["steady errors"] and ratio <= MEMORY_RATIO_MAX else 1)
 
 

@@ -287,8 +287,7 @@ impl IngesterRole {
             unreadable_shards: BTreeMap::new(),
         };
         self.start_limits();
-        let sampler = self.pushes.sampler();
-        self.context.spawn("pushed metrics", sampler.run(shutdown()));
+        self.context.spawn("pushed metrics", self.pushes.sampler().run(shutdown()));
         self.context.spawn("shard host", shards.run(shutdown()));
         self.context.spawn("metrics", self.metrics.clone().refresh(self.shards.clone(), shutdown()));
         if let Some(set) = self.config.own_set.clone() {

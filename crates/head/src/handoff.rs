@@ -11,7 +11,7 @@ use model::{BlockRange, Samples, SeriesRef, TimestampMs};
 
 use crate::head::APPLY_SLICE_SAMPLES;
 use crate::state::AnySample;
-use crate::{Head, HeadConfig, HeadError};
+use crate::{ChunkSchedule, Head, HeadConfig, HeadError};
 
 /// A sample that waits for [`Head::hand_off`].
 #[derive(Debug)]
@@ -54,6 +54,7 @@ impl Head {
             // No reader holds both locks, so their order does not matter.
             let main = self.state.read();
             let mut late = late.state.write();
+            late.schedule = ChunkSchedule::Short;
             for sample in samples.by_ref().take(APPLY_SLICE_SAMPLES) {
                 late.take_over(&main, sample, outcome);
             }

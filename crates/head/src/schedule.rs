@@ -1,4 +1,4 @@
-//! Decides after how many samples a series seals its first chunk. All later ones hold [`CHUNK_SAMPLES`].
+//! Decides after how many samples a series seals its first chunk, and the later ones.
 
 use crate::chunk_log::CHUNK_SAMPLES;
 
@@ -8,6 +8,8 @@ const GROUP_SLOTS: u32 = 1024;
 /// From one group to the next. It has no factor in common with [`CHUNK_SAMPLES`], and is close to its golden section, so
 /// that a few groups are evenly spread too.
 const STRIDE_SAMPLES: usize = 73;
+/// The samples of a short chunk. With fewer, the rows that locate sealed chunks would take the memory that open ones save.
+const SHORT_SAMPLES: usize = 40;
 
 /// When open chunks are sealed. All replicas must apply a batch with the same schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +19,15 @@ pub enum ChunkSchedule {
     /// A series' first after 1 to 120, by its slot. The open chunks of series that began together are then half full on
     /// average, and never all full at once.
     Staggered,
+    /// Each after 40 samples, for a head that should take little memory.
+    Short,
+}
+
+impl ChunkSchedule {
+    /// Returns the samples of the chunks after the first.
+    pub(crate) fn samples(self) -> usize {
+        if self == Self::Short { SHORT_SAMPLES } else { CHUNK_SAMPLES }
+    }
 }
 
 /// The schedule of one series.
@@ -29,7 +40,7 @@ pub(crate) struct FirstChunk {
 impl FirstChunk {
     pub(crate) fn samples(self) -> usize {
         match self.schedule {
-            ChunkSchedule::Even => CHUNK_SAMPLES,
+            ChunkSchedule::Even | ChunkSchedule::Short => self.schedule.samples(),
             ChunkSchedule::Staggered => {
                 CHUNK_SAMPLES - (self.slot / GROUP_SLOTS) as usize * STRIDE_SAMPLES % CHUNK_SAMPLES
             }

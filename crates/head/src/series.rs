@@ -12,7 +12,7 @@ use bytes::Bytes;
 use chunk::{EncodedChunk, OpenChunk, OpenRun};
 use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
-use crate::chunk_log::{CHUNK_SAMPLES, ChunkLog, ChunkStore};
+use crate::chunk_log::{ChunkLog, ChunkStore};
 use crate::chunk_table::SealedChunk;
 use crate::late::LateSamples;
 use crate::schedule::FirstChunk;
@@ -187,7 +187,8 @@ impl MemSeries {
     }
 
     fn is_full(&self, first_chunk: FirstChunk) -> bool {
-        self.open.len() >= if self.sealed.is_empty() { first_chunk.samples() } else { CHUNK_SAMPLES }
+        self.open.len()
+            >= if self.sealed.is_empty() { first_chunk.samples() } else { first_chunk.schedule.samples() }
     }
 
     fn seal(&mut self, store: &mut ChunkStore) {
