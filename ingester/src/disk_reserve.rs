@@ -73,9 +73,12 @@ impl DiskReserve {
         let window_ms = self.feed.state().settings.as_ref().map_or(0, |settings| settings.block_duration_ms);
         let replicas = self.shards.list();
         // Shards whose blocks do not fit at the same time fail, free their files and try again.
-        let largest =
-            replicas.iter().map(|replica| room_to_publish(&replica.head().stats(), window_ms)).max();
-        let reserve = (largest.unwrap_or(0) + MARGIN_BYTES).cast_signed();
+        let largest = replicas.iter().map(|replica| {
+            let late = replica.late();
+            let of_late: u64 = late.heads().map(|head| room_to_publish(&head.stats(), window_ms)).sum();
+            room_to_publish(&replica.head().stats(), window_ms) + of_late
+        });
+        let reserve = (largest.max().unwrap_or(0) + MARGIN_BYTES).cast_signed();
         self.metrics.reserve_bytes.set(reserve);
         let dir = self.dir.clone();
         // A disk that cannot be measured still refuses new segments when it is full.

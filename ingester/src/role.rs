@@ -49,6 +49,7 @@ use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
+use crate::shard::late_budget::LateBudget;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
@@ -196,6 +197,7 @@ impl IngesterRole {
             addresses: self.addresses.clone(),
             metrics: self.metrics.clone(),
             series_use: self.series_use.clone(),
+            late_budget: self.late_budget(),
             shutdown: self.context.shutdown(),
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
@@ -296,12 +298,12 @@ impl IngesterRole {
             split_series: self.config.split_series,
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
+            late_budget: self.late_budget(),
             unreadable,
             unreadable_shards: BTreeMap::new(),
         };
         self.start_reports();
-        let sampler = self.pushes.sampler();
-        self.context.spawn("pushed metrics", sampler.run(shutdown()));
+        self.context.spawn("pushed metrics", self.pushes.sampler().run(shutdown()));
         self.context.spawn("shard host", shards.run(shutdown()));
         self.context.spawn("metrics", self.metrics.clone().refresh(self.shards.clone(), shutdown()));
         if let Some(set) = self.config.own_set.clone() {
@@ -310,6 +312,11 @@ impl IngesterRole {
             let feed = self.feed.clone();
             self.context.spawn("pod watch", PodWatch { node, group, feed, set }.run(shutdown()));
         }
+    }
+
+    fn late_budget(&self) -> LateBudget {
+        let deferred = self.metrics.late_deferred.clone();
+        LateBudget { heads_bytes_max: self.config.heads_bytes_max, shards: self.shards.clone(), deferred }
     }
 
     fn start_reports(&self) {

@@ -43,6 +43,7 @@ mod hostile;
 mod hung_bucket;
 mod identity;
 mod import;
+mod late_samples;
 mod limits;
 mod moving;
 mod notifications;

@@ -223,6 +223,9 @@ impl ControlState {
                 self.edit_shards(|map| map.begin(shard, from_ms))
             }
             ControlCommand::PublishBlock { meta } => self.publish(*meta),
+            ControlCommand::PublishLateBlock { meta, cut_at_ms } => {
+                self.edit(|blocks, version| blocks.publish_late(*meta, cut_at_ms, version))
+            }
             ControlCommand::TombstoneBlocks { ids, at_ms, reason, fence } => {
                 self.edit_under(&fence, |blocks, version| blocks.discard(&ids, at_ms, &reason, version))
             }

@@ -96,7 +96,8 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
 ];
 
 /// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
-const IN_EITHER_FILE: [&str; 4] = ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.alertmanager.config_file"];
+const IN_EITHER_FILE: [&str; 4] =
+    ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.alertmanager.config_file"];
 
 /// The values of a configuration as they are written.
 struct WrittenFiles {

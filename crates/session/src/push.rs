@@ -64,7 +64,8 @@ impl PushedSeriesPlaces {
             fingerprints.iter().map(|series| remembered.find(*series)).collect();
         drop(remembered);
         for (series, (fingerprint, known)) in series.into_iter().zip(fingerprints.into_iter().zip(known)) {
-            let SeriesWrite { labels, samples: floats, histograms, starts, is_delta, exemplars: own } = series;
+            let SeriesWrite { labels, samples: floats, histograms, starts, is_delta, exemplars: own } =
+                series;
             let is_renamed = known.is_none()
                 && seed_before != seed
                 && self.known.lock().find(crate::known::fingerprint(&labels, seed_before)).is_some();
