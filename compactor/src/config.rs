@@ -8,15 +8,15 @@ use block::SplitLimits;
 use object_store::ObjectStore;
 
 use crate::CompactorError;
-use crate::plan::{DownsampleRules, RetentionRules};
+use crate::plan::{ConfiguredRetention, DownsampleRules};
 
 /// Validated configuration of a compactor.
 #[derive(Clone)]
 pub struct CompactorConfig {
     /// Object store with the blocks.
     pub objects: Arc<dyn ObjectStore>,
-    /// How long samples are kept.
-    pub retention: RetentionRules,
+    /// How long samples are kept; put in force by the compactor with the retention lease.
+    pub retention: ConfiguredRetention,
     /// Minimum time between the tombstone of a block and the deletion of its objects; blocks that running queries may
     /// read are kept longer. Protects queries of a querier that lost its membership.
     pub deletion_delay: Duration,
@@ -29,6 +29,8 @@ pub struct CompactorConfig {
     pub split: SplitLimits,
     /// Age at which samples are downsampled.
     pub downsampling: DownsampleRules,
+    /// The time in which each block is verified once; `None` for never.
+    pub scrub_interval: Option<Duration>,
 }
 
 impl CompactorConfig {
@@ -37,19 +39,27 @@ impl CompactorConfig {
     /// One minute, like Prometheus's own loop.
     pub const INTERVAL: Duration = Duration::from_secs(60);
 
-    /// Creates a configuration with the default delay and interval.
-    pub fn new(objects: Arc<dyn ObjectStore>, retention: RetentionRules, spool_dir: PathBuf) -> Self {
+    /// Creates a configuration with the default delay and interval, and no scrub.
+    pub fn new(objects: Arc<dyn ObjectStore>, retention: ConfiguredRetention, spool_dir: PathBuf) -> Self {
         let deletion_delay = Self::DELETION_DELAY;
         let interval = Self::INTERVAL;
         let split = SplitLimits::DEFAULT;
         let downsampling = DownsampleRules::DEFAULT;
-        Self { objects, retention, deletion_delay, interval, spool_dir, split, downsampling }
+        Self {
+            objects,
+            retention,
+            deletion_delay,
+            interval,
+            spool_dir,
+            split,
+            downsampling,
+            scrub_interval: None,
+        }
     }
 
     pub(crate) fn check(&self) -> Result<(), CompactorError> {
-        let RetentionRules { raw_ms, five_minutes_ms, hour_ms, .. } = self.retention;
-        if [raw_ms, five_minutes_ms, hour_ms].into_iter().flatten().any(|retention_ms| retention_ms <= 0) {
-            return Err(CompactorError::Retention);
+        if self.retention.undo_ms.is_some_and(|undo_ms| undo_ms < ConfiguredRetention::UNDO_MS_MIN) {
+            return Err(CompactorError::UndoWindow);
         }
         if self.interval.is_zero() {
             return Err(CompactorError::Interval);

@@ -10,9 +10,11 @@ use session::SessionError;
 /// Why a compactor cannot start, or why a round or job failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactorError {
-    /// A retention of zero would delete everything.
-    #[error("the retention is zero: leave it out to keep samples for ever")]
-    Retention,
+    /// A mistake would destroy samples before anyone notices it.
+    #[error(
+        "the undo window is shorter than 1d: correct --retention.undo-window or norn.storage.undo_window"
+    )]
+    UndoWindow,
     /// Rounds would follow one another without a pause.
     #[error("the interval between rounds is zero")]
     Interval,
@@ -51,7 +53,7 @@ pub enum CompactorError {
         /// Cause, for logs.
         reason: String,
     },
-    /// The deleted samples of a block could not be counted.
+    /// A block could not be read to count its deleted samples, or to verify it.
     #[error("cannot read block {block}")]
     Assess {
         /// Id of the block.

@@ -11,10 +11,12 @@
 //! `compactor/retention`. The others stand by. A round is:
 //! 1. confirm the lease, whose epoch every commit of the round names;
 //! 2. plan from the local copy of the catalogue, with pure functions ([`plan`]);
-//! 3. retire expired blocks; from that commit on new queries do not read them. Revive retired blocks that the retention
-//!    keeps now, and tombstone the others for good after 48 hours;
+//! 3. put the configured retention in force, and retire expired blocks; from that commit on new queries do not read them. Revive retired blocks that the retention
+//!    keeps now, and tombstone the others for good after the undo window, which also makes deletes final;
 //! 4. delete the objects of blocks that were tombstoned for good, longer ago than the deletion delay, and of reserved names that
 //!    jobs did not use; then purge them.
+//!
+//! The same compactor verifies all blocks slowly (`scrub`), and damaged ones again (`repair`).
 //!
 //! Invariants: nothing is deleted before its tombstone is final and old enough; a final tombstone is never removed, so
 //! deleting twice, late, or under a lost lease does no harm; a block whose objects cannot be deleted stays tombstoned
@@ -34,6 +36,7 @@ pub mod plan;
 mod repair;
 mod retention;
 mod role;
+mod scrub;
 
 pub use config::CompactorConfig;
 pub use error::CompactorError;

@@ -132,19 +132,12 @@ impl MergeWorker {
         // same bytes.
         let own = state.catalogue.jobs().filter(|(_, job)| job.lease.holder == membership.node);
         let own: Vec<JobOrder> = own.map(|(_, job)| job.order.clone()).collect();
-        let rules = MergeRules {
-            block_duration_ms: settings.block_duration_ms,
-            retention: self.config.retention,
-            split: self.config.split,
-        };
+        let retention = state.retention.map_or_else(|| self.config.retention.over(None).0, |set| set.rules);
+        let rules =
+            MergeRules { block_duration_ms: settings.block_duration_ms, retention, split: self.config.split };
         let mut planned = merges(&state.catalogue, rules);
         let taken = planned.iter().flat_map(|order| order.inputs.iter().copied()).collect();
-        planned.extend(downsamplings(
-            &state.catalogue,
-            self.config.downsampling,
-            self.config.retention,
-            &taken,
-        ));
+        planned.extend(downsamplings(&state.catalogue, self.config.downsampling, retention, &taken));
         self.metrics.jobs_planned.set(planned.len() as i64);
         let rewrites = rewrites(&state.catalogue, &planned);
         for order in own.into_iter().chain(planned).chain(rewrites).filter(|order| !failed.contains(order)) {

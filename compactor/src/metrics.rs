@@ -23,6 +23,8 @@ service::metrics! {
         pub(crate) revived: Counter = "blocks_revived",
         /// Blocks that retention removed and that a longer retention would bring back
         pub(crate) blocks_retired: Gauge = "catalogue_blocks_retired",
+        /// Share of a resolution's bytes that a recent change of the retention removed and that can still be brought back
+        pub(crate) dropped_share: Gauge<f64, std::sync::atomic::AtomicU64> = "retention_change_dropped_ratio",
         /// Blocks whose objects were deleted
         pub(crate) deleted: Counter = "blocks_deleted",
         /// Bytes of deleted objects
@@ -69,6 +71,22 @@ service::metrics! {
         bytes: Counter = "bytes",
         /// Time that merges took
         seconds: Counter<f64, std::sync::atomic::AtomicU64> = "seconds",
+    }
+}
+
+service::metrics! {
+    /// Metrics of the scrub.
+    pub(crate) struct ScrubMetrics in "norn_compactor_scrub" {
+        /// Blocks that the scrub read whole
+        pub(crate) blocks: Counter = "blocks",
+        /// Bytes that the scrub read
+        pub(crate) bytes: Counter = "bytes",
+        /// Blocks in which the scrub found damage
+        pub(crate) damaged: Counter = "damaged_blocks",
+        /// Attempts that failed for another reason than damage; each is tried again
+        pub(crate) failures: Counter = "failures",
+        /// Blocks that are due and could not be read
+        pub(crate) overdue: Gauge = "blocks_overdue",
     }
 }
 

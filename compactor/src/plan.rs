@@ -1,16 +1,22 @@
 //! Planners for merges, retention and garbage collection: pure functions of the catalogue and the time.
 
+mod configured;
 mod downsample;
 #[cfg(test)]
 mod history_tests;
 mod merge;
 mod retention;
 mod rewrite;
+mod round;
 
+pub use cluster::RetentionRules;
+pub use configured::ConfiguredRetention;
 pub use downsample::{DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
 pub use merge::{MergeRules, merges};
-pub use retention::{ExpiredBlocks, RetentionRules, discarded, expired};
+pub use retention::{ExpiredBlocks, discarded, dropped_share, expired};
 pub use rewrite::rewrites;
+pub(crate) use round::{COMMAND_BLOCKS_MAX, tombstones};
+pub use round::{RetentionRound, retention_round};
 
 use cluster::{BlockState, Catalogue};
 use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
@@ -18,7 +24,7 @@ use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
 ///
-/// A deletable block is not retired, was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
+/// A deletable block cannot become active again, was tombstoned at least `delay_ms` ago, and no query reads a version of the control state in which
 /// it was active. `oldest_read` is the oldest version that any query may read, `None` if unknown.
 pub fn deletable(
     catalogue: &Catalogue,
@@ -27,7 +33,7 @@ pub fn deletable(
     oldest_read: Option<u64>,
 ) -> (Vec<BlockMeta>, usize) {
     let tombstoned =
-        catalogue.iter().filter(|entry| !entry.is_retired).filter_map(|entry| match &entry.state {
+        catalogue.iter().filter(|entry| !entry.is_needed()).filter_map(|entry| match &entry.state {
             BlockState::Active => None,
             BlockState::Tombstoned { at_ms, version, .. } => Some((*at_ms, *version, entry)),
         });

@@ -19,7 +19,7 @@ use tracing::{debug, info};
 
 use crate::error::cause;
 use crate::metrics::MergeMetrics;
-use crate::retention::LEASE;
+use crate::retention::held_fence;
 use crate::{CompactorConfig, CompactorError};
 
 /// Maximum pause before a block is verified again, and so the maximum wait after restoring its objects.
@@ -53,17 +53,10 @@ impl RepairWorker {
         loop {
             tokio::time::sleep(self.config.interval).await;
             let state = self.session.state();
-            if let Some(fence) = self.fence(&state) {
+            if let Some(fence) = held_fence(&self.session, &state) {
                 self.round(&state, &fence, &mut turns).await;
             }
         }
-    }
-
-    /// Returns the lease for releasing blocks, if this member holds it.
-    fn fence(&self, state: &ControlState) -> Option<LeaseFence> {
-        let membership = self.session.membership()?;
-        let lease = state.leases.get(LEASE).filter(|lease| lease.holder == membership.node)?;
-        Some(LeaseFence { lease: LEASE.to_owned(), epoch: lease.epoch })
     }
 
     async fn round(

@@ -1,10 +1,9 @@
 //! The retention worker: holds the lease and runs rounds, or stands by while another member holds it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, LeaseFence};
+use cluster::{BlockState, Catalogue, ControlCommand, ControlState, HistoryChange, LeaseFence};
 use futures::{FutureExt, StreamExt, stream};
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::{ClusterSession, SessionError};
@@ -13,12 +12,11 @@ use tracing::{debug, info, warn};
 
 use crate::error::cause;
 use crate::metrics::CompactorMetrics;
+use crate::plan::COMMAND_BLOCKS_MAX;
 use crate::{CompactorConfig, CompactorError, plan};
 
 /// Lease for tombstoning and purging blocks.
-pub(crate) const LEASE: &str = "compactor/retention";
-/// Maximum number of blocks per command; a command is a log entry and a message to every member.
-const COMMAND_BLOCKS_MAX: usize = 500;
+const LEASE: &str = "compactor/retention";
 /// Maximum number of concurrent deletions.
 const DELETES_MAX: usize = 8;
 
@@ -59,13 +57,16 @@ impl RetentionWorker {
                 _ = self.session.lease_lost(&held) => {}
             }
             self.metrics.lease_held.set(0);
+            self.metrics.dropped_share.set(0.0);
             info!(lease = LEASE, "retention on standby");
         }
     }
 
     /// Runs one round after the other.
     async fn work(&self, fence: &LeaseFence) {
+        let mut states = self.session.watch();
         loop {
+            let seen = self.session.state();
             match self.round(fence, TimestampMs::now()).await {
                 Ok(()) => {
                     self.metrics.last_success.set(TimestampMs::now().whole_seconds());
@@ -75,88 +76,71 @@ impl RetentionWorker {
                     warn!(%error, cause = error.cause(), "retention round failed; will retry");
                 }
             }
-            tokio::time::sleep(self.config.interval).await;
+            // A higher level lets the retention be set, and the effect of a new retention must show in the metrics at once.
+            let changed =
+                states.wait_for(|state| state.level != seen.level || state.retention != seen.retention);
+            drop(tokio::time::timeout(self.config.interval, changed).await);
         }
     }
 
     async fn round(&self, fence: &LeaseFence, now_ms: TimestampMs) -> Result<(), CompactorError> {
         let state = self.session.state();
         self.metrics.rounds.inc();
-        self.note(&state.catalogue);
+        self.note(&state);
         self.retain(&state, now_ms, fence).await?;
         self.collect(&state.catalogue, now_ms, fence).await
     }
 
-    fn note(&self, catalogue: &Catalogue) {
+    fn note(&self, state: &ControlState) {
+        let catalogue = &state.catalogue;
+        let dropped = state.retention.map(|set| plan::dropped_share(catalogue, TimestampMs::now(), set));
+        self.metrics.dropped_share.set(dropped.unwrap_or_default());
         let active = catalogue.iter().filter(|entry| entry.state == BlockState::Active).count();
         self.metrics.blocks_active.set(active as i64);
         self.metrics.blocks_tombstoned.set((catalogue.iter().count() - active) as i64);
         self.metrics.blocks_retired.set(catalogue.iter().filter(|entry| entry.is_retired).count() as i64);
     }
 
-    /// Revives the retired blocks that are kept now, discards those whose time is up, and retires expired ones.
+    /// Commits what retention plans.
     async fn retain(
         &self,
         state: &ControlState,
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
-        let expired = plan::expired(&state.catalogue, now_ms, self.config.retention);
-        self.metrics.blocks_awaiting.set(expired.awaited.len() as i64);
-        for ids in expired.revived.chunks(COMMAND_BLOCKS_MAX) {
-            let command = ControlCommand::ReviveBlocks { ids: ids.to_vec(), fence: fence.clone() };
-            self.commit("reviving blocks", &command).await?;
-            self.metrics.revived.inc_by(ids.len() as u64);
-            info!(blocks = ids.len(), first = %ids[0], "revived blocks that retention keeps now");
-        }
-        if expired.revived.is_empty() {
-            let delay_ms = millis(self.config.deletion_delay);
-            let ids = plan::discarded(&state.catalogue, now_ms, self.config.retention, delay_ms);
-            self.discard(&ids, "retired for too long", now_ms, fence).await?;
-        }
-        let mut by_reason: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
-        for (id, retention_ms) in expired.by_time {
-            let length = model::time::format_duration_ms(retention_ms.max(0) as u64);
-            by_reason.entry(format!("older than the retention of {length}")).or_default().push(id);
-        }
-        if let (false, Some(bytes)) = (expired.by_size.is_empty(), self.config.retention.size_bytes) {
-            by_reason.insert(format!("beyond the {bytes} bytes that blocks may take"), expired.by_size);
-        }
-        for (reason, ids) in by_reason {
-            if state.level >= ClusterLevel::RETIRED_BLOCKS {
-                for ids in ids.chunks(COMMAND_BLOCKS_MAX) {
-                    let command = ControlCommand::RetireBlocks {
-                        ids: ids.to_vec(),
-                        at_ms: now_ms,
-                        reason: reason.clone(),
-                        fence: fence.clone(),
-                    };
-                    self.commit("retiring blocks", &command).await?;
-                }
-            } else {
-                self.discard(&ids, &reason, now_ms, fence).await?;
-            }
-            self.metrics.tombstoned.inc_by(ids.len() as u64);
-            info!(blocks = ids.len(), first = %ids[0], reason, "tombstoned blocks");
+        let delay_ms = millis(self.config.deletion_delay);
+        let round = plan::retention_round(state, &self.config.retention, now_ms, delay_ms, fence);
+        self.metrics.blocks_awaiting.set(round.awaited as i64);
+        for command in &round.commands {
+            self.commit("applying retention", command).await?;
+            self.report(command, state);
         }
         Ok(())
     }
 
-    /// Tombstones blocks or orphans for good. A retired block keeps the time and reason of its tombstone.
-    async fn discard(
-        &self,
-        ids: &[BlockId],
-        reason: &str,
-        at_ms: TimestampMs,
-        fence: &LeaseFence,
-    ) -> Result<(), CompactorError> {
-        for ids in ids.chunks(COMMAND_BLOCKS_MAX) {
-            let reason = reason.to_owned();
-            let command =
-                ControlCommand::TombstoneBlocks { ids: ids.to_vec(), at_ms, reason, fence: fence.clone() };
-            self.commit("tombstoning blocks", &command).await?;
+    /// Logs and counts a committed command; `state` is the one that it was planned from.
+    fn report(&self, command: &ControlCommand, state: &ControlState) {
+        match command {
+            ControlCommand::ReviveBlocks { ids, .. } => {
+                self.metrics.revived.inc_by(ids.len() as u64);
+                info!(blocks = ids.len(), first = %ids[0], "revived blocks that retention keeps now");
+            }
+            ControlCommand::RetireBlocks { ids, reason, .. }
+            | ControlCommand::TombstoneBlocks { ids, reason, .. } => {
+                let entries = ids.iter().filter_map(|id| state.catalogue.get(*id));
+                self.metrics
+                    .tombstoned
+                    .inc_by(entries.filter(|entry| entry.state == BlockState::Active).count() as u64);
+                info!(blocks = ids.len(), first = %ids[0], reason, "tombstoned blocks");
+            }
+            ControlCommand::ChangeHistory { change: HistoryChange::SetRetention { rules, undo_ms, .. } } => {
+                info!(?rules, undo_ms, before = ?state.retention.map(|set| set.rules), "retention set");
+            }
+            ControlCommand::ChangeHistory { change: HistoryChange::FinalizeDeletes { deletes, .. } } => {
+                info!(deletes = deletes.len(), first = %deletes[0], "undo window of deletes has passed");
+            }
+            _ => {}
         }
-        Ok(())
     }
 
     /// Records new orphans, deletes the objects of old tombstones and orphans, and purges them.
@@ -166,7 +150,11 @@ impl RetentionWorker {
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
-        self.discard(&plan::unnoted_orphans(catalogue), "its job ended without it", now_ms, fence).await?;
+        for command in
+            plan::tombstones(&plan::unnoted_orphans(catalogue), "its job ended without it", now_ms, fence)
+        {
+            self.commit("tombstoning orphans", &command).await?;
+        }
         let delay_ms = millis(self.config.deletion_delay);
         let (blocks, waiting) =
             plan::deletable(catalogue, now_ms, delay_ms, self.session.oldest_version_read());
@@ -227,6 +215,13 @@ impl RetentionWorker {
             .map(drop)
             .map_err(|source| CompactorError::Commit { step, source })
     }
+}
+
+/// Returns the retention lease, if this member holds it.
+pub(crate) fn held_fence(session: &ClusterSession, state: &ControlState) -> Option<LeaseFence> {
+    let membership = session.membership()?;
+    let lease = state.leases.get(LEASE).filter(|lease| lease.holder == membership.node)?;
+    Some(LeaseFence { lease: LEASE.to_owned(), epoch: lease.epoch })
 }
 
 fn millis(duration: Duration) -> i64 {

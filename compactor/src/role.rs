@@ -9,9 +9,10 @@ use tonic::service::Routes;
 
 use crate::deletes::DeleteAssessor;
 use crate::merge::MergeWorker;
-use crate::metrics::{CompactorMetrics, MergeMetrics};
+use crate::metrics::{CompactorMetrics, MergeMetrics, ScrubMetrics};
 use crate::repair::RepairWorker;
 use crate::retention::RetentionWorker;
+use crate::scrub::ScrubWorker;
 use crate::{CompactorConfig, CompactorError};
 
 /// The compactor role of a process.
@@ -21,6 +22,7 @@ pub struct Compactor {
     session: Arc<ClusterSession>,
     metrics: CompactorMetrics,
     merge_metrics: MergeMetrics,
+    scrub_metrics: ScrubMetrics,
 }
 
 impl Compactor {
@@ -36,11 +38,13 @@ impl Compactor {
         config.check()?;
         let metrics = CompactorMetrics::default();
         let merge_metrics = MergeMetrics::default();
+        let scrub_metrics = ScrubMetrics::default();
         context.metrics().register(|registry| {
             metrics.register(registry);
             merge_metrics.register(registry);
+            scrub_metrics.register(registry);
         });
-        Ok(Self { config, context: context.clone(), session, metrics, merge_metrics })
+        Ok(Self { config, context: context.clone(), session, metrics, merge_metrics, scrub_metrics })
     }
 
     /// Returns the HTTP routes: none.
@@ -69,6 +73,12 @@ impl Compactor {
             metrics: self.merge_metrics.clone(),
         };
         self.context.spawn("compactor repair", repair.run(self.context.shutdown()));
+        let scrub = ScrubWorker {
+            config: self.config.clone(),
+            session: Arc::clone(&self.session),
+            metrics: self.scrub_metrics.clone(),
+        };
+        self.context.spawn("compactor scrub", scrub.run(self.context.shutdown()));
         let merger = MergeWorker {
             config: self.config.clone(),
             session: Arc::clone(&self.session),

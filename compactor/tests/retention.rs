@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole};
-use compactor::plan::RetentionRules;
+use compactor::plan::ConfiguredRetention;
 use compactor::{Compactor, CompactorConfig, CompactorError};
 use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, TimestampMs};
 use object_store::local::LocalFileSystem;
@@ -33,7 +33,8 @@ impl RetentionBench {
 
     fn config(&self, retention: Option<Duration>) -> CompactorConfig {
         let objects = Arc::new(LocalFileSystem::new_with_prefix(self.dir.path()).expect("it exists"));
-        let rules = RetentionRules::of_time(retention.map(|retention| retention.as_millis() as i64));
+        let raw_ms = Some(retention.map_or(0, |retention| retention.as_millis() as u64));
+        let rules = ConfiguredRetention { raw_ms, ..ConfiguredRetention::default() };
         CompactorConfig {
             interval: Duration::from_millis(5),
             ..CompactorConfig::new(objects, rules, self.path("spool"))
@@ -261,8 +262,9 @@ async fn durations_that_cannot_be_meant_are_refused() {
         ClusterSession::new(config, bench.connector.clone())
     };
     let context = ServiceContext::new("compactor");
-    let nothing = bench.config(Some(Duration::ZERO));
-    assert!(matches!(Compactor::build(nothing, &context, session()).await, Err(CompactorError::Retention)));
+    let retention = ConfiguredRetention { undo_ms: Some(48 * 60_000), ..ConfiguredRetention::default() };
+    let hasty = CompactorConfig { retention, ..bench.config(None) };
+    assert!(matches!(Compactor::build(hasty, &context, session()).await, Err(CompactorError::UndoWindow)));
     let busy = CompactorConfig { interval: Duration::ZERO, ..bench.config(None) };
     assert!(matches!(Compactor::build(busy, &context, session()).await, Err(CompactorError::Interval)));
 }

@@ -8,6 +8,7 @@
 
 pub(crate) mod alert_feed;
 pub(crate) mod alerts;
+pub mod bucket_content;
 pub(crate) mod feed;
 pub mod founding;
 pub(crate) mod key_rule;

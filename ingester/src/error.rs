@@ -38,6 +38,12 @@ pub enum IngesterError {
         /// The version of its last manifest.
         version: u64,
     },
+    /// The bucket holds blocks that no manifest describes, and every disk here is empty.
+    #[error(
+        "the object store holds blocks but no manifest, and all ingesters' disks are empty: run norn recover bucket --from-blocks \
+         to take them over; else choose another bucket or prefix"
+    )]
+    BlocksWithoutManifest,
     /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("the object store does not say whether it holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),

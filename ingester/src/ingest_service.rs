@@ -25,6 +25,7 @@ use crate::limits::series_use::SeriesUse;
 use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
+use crate::shard::delete_copies::{CopyError, DeleteCopier};
 use crate::shard::deletes::{TakenDelete, decode_answer};
 use crate::shard::replica::failure;
 use peers::PeerAddresses;
@@ -36,6 +37,7 @@ const STREAM_IN_FLIGHT_MAX: usize = 64;
 #[derive(Clone)]
 pub(crate) struct IngestService {
     pub(crate) shards: Arc<HostedShards>,
+    pub(crate) copier: Arc<DeleteCopier>,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) addresses: Arc<PeerAddresses>,
     pub(crate) metrics: IngesterMetrics,
@@ -59,18 +61,10 @@ impl Ingest for IngestService {
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
-        let DeleteRequest { shard, order } = request.into_inner();
-        let checked = DeleteOrder::decode(&order).and_then(|order| order.check());
-        checked.map_err(|reason| status(ErrorKind::Invalid, reason))?;
-        let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
-        let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
-        let stamp_ms = replica.group.now_ms().await.map_err(refusal)?;
-        let entry = ShardCommand::Delete { stamp_ms, order }.encode();
-        let applied = replica.group.propose(entry).await.map_err(refusal)?;
-        let unknown = || status(ErrorKind::Internal, "apply answered a delete with something else");
-        let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
-        let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
-        let TakenDelete { index, frozen_until_ms } = taken;
+        // In a task of its own: once samples are masked, their copy is finished even if the caller has gone.
+        let deleted = tokio::spawn(self.clone().delete_from_head(request.into_inner())).await;
+        let TakenDelete { index, frozen_until_ms } = deleted
+            .map_err(|error| status(ErrorKind::Internal, format!("the delete was aborted: {error}")))??;
         Ok(Response::new(DeleteResponse { index, frozen_until_ms: frozen_until_ms.map(|time| time.0) }))
     }
 }
@@ -86,6 +80,40 @@ fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
 }
 
 impl IngestService {
+    async fn delete_from_head(self, request: DeleteRequest) -> Result<TakenDelete, Status> {
+        let DeleteRequest { shard, order, is_undoable } = request;
+        let decoded = DeleteOrder::decode(&order).and_then(|order| order.check().map(|()| order));
+        let decoded = decoded.map_err(|reason| status(ErrorKind::Invalid, reason))?;
+        let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
+        let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
+        if !replica.group.is_leader() {
+            let leader = replica.group.leader().and_then(|node| self.addresses.get(node));
+            return Err(not_leader(leader.as_deref()));
+        }
+        let not_copied = |error: CopyError| {
+            let error = service::chain(&error);
+            tracing::warn!(shard, error, "samples not copied for undoing a delete");
+            status(
+                ErrorKind::LimitExceeded,
+                format!("shard {shard} cannot copy the samples for an undo: {error}"),
+            )
+        };
+        let stamp_ms = replica.group.now_ms().await.map_err(refusal)?;
+        let mut copy = self.copier.begin(replica.shard, replica.head(), decoded).await;
+        if is_undoable {
+            copy.save().await.map_err(not_copied)?;
+        }
+        let entry = ShardCommand::Delete { stamp_ms, order }.encode();
+        let applied = replica.group.propose(entry).await.map_err(refusal)?;
+        let unknown = || status(ErrorKind::Internal, "apply answered a delete with something else");
+        let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
+        let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
+        if is_undoable {
+            copy.save().await.map_err(not_copied)?;
+        }
+        Ok(taken)
+    }
+
     async fn serve(
         self,
         mut requests: Streaming<AppendRequest>,

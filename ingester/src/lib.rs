@@ -33,7 +33,7 @@ mod unreadable;
 
 pub use admission::{admit, early_routes};
 pub use config::{IngesterConfig, LogConfig};
-pub use control::founding;
+pub use control::{bucket_content, founding};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
 pub use pushes::PushConfig;

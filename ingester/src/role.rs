@@ -47,6 +47,7 @@ use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
+use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
@@ -184,7 +185,10 @@ impl IngesterRole {
             shutdown: self.context.shutdown(),
         };
         let alerts = AlertBookService { proposer, alerts: self.alerts.clone() };
+        let copier =
+            DeleteCopier::new(self.session.clone(), self.config.objects.clone(), self.chunks_dir.clone());
         let ingest = IngestService {
+            copier: Arc::new(copier),
             shards: self.shards.clone(),
             feed: self.feed.clone(),
             addresses: self.addresses.clone(),

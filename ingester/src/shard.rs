@@ -10,6 +10,7 @@ pub(crate) mod catch_up;
 pub(crate) mod changes;
 pub(crate) mod command;
 pub(crate) mod cutter;
+pub(crate) mod delete_copies;
 pub(crate) mod deletes;
 pub(crate) mod digests;
 pub(crate) mod handover;

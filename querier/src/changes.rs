@@ -2,7 +2,7 @@
 //!
 //! Samples change in two ways:
 //! 1. by entries of the shards' logs: a shard's leader knows the oldest time that entries since a mark have touched;
-//! 2. by deletes that reach blocks, by imports, retention, splits and disasters: they begin a new era, in which no earlier result
+//! 2. by deletes that reach blocks or are cancelled, by imports, retention, splits and disasters: they begin a new era, in which no earlier result
 //!    holds.
 //!
 //! Publishing a window and merging raw blocks change nothing that a query sees. Over downsampled blocks the whole range decides
@@ -103,5 +103,6 @@ fn era(state: &ControlState) -> u64 {
         meta.resolution_ms == 0 && meta.range.start < catalogue.retired_until_ms(meta.shard)
     };
     let left: Vec<_> = catalogue.active().filter(is_left).map(|meta| meta.id).collect();
-    xxh3_64(format!("{uuid:?} {shards:?} {left:?} {}", catalogue.imports_done()).as_bytes())
+    let added = [catalogue.imports_done() as u64, catalogue.restorations()];
+    xxh3_64(format!("{uuid:?} {shards:?} {left:?} {added:?}").as_bytes())
 }

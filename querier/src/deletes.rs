@@ -1,5 +1,7 @@
 //! Deletes of series: through every shard's log, into the catalogue, and to every querier.
 //!
+//! From level 4 on the catalogue first opens the delete, so that it can be listed and cancelled whatever happens next.
+//!
 //! 1. The leader of each shard appends the order to its log and masks the samples in its head; its answer contains the entry's
 //!    index.
 //! 2. The catalogue records the order with these indexes, and so knows which blocks were cut before.
@@ -13,11 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::Admin;
+use api::{Admin, DeleteStatus};
 use async_trait::async_trait;
 use cluster::{
-    ClusterLevel, ControlCommand, ControlState, DeleteId, DeleteOrder, MatcherText, MemberRole, ShardDelete,
-    StateError, delete,
+    ClusterLevel, ClusterRetention, ControlCommand, ControlState, DeleteId, DeleteOrder, HistoryChange,
+    MatcherText, MemberRole, ShardDelete, StateError, delete,
 };
 use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::ingest::ingest_client::IngestClient;
@@ -29,8 +31,9 @@ use storage::StorageError;
 use tonic::Request;
 
 use crate::fleet::DataFleet;
-use crate::select::in_time;
 
+/// How long a shard's leader may take to write the matching samples of its head to a block.
+const COPY_PATIENCE: Duration = Duration::from_secs(120);
 /// How long the other queriers have to reach the catalogue's new version: longer than the lease of one that is gone.
 const REACH_PATIENCE: Duration = Duration::from_secs(30);
 /// The timeout for one attempt at one querier.
@@ -74,17 +77,18 @@ impl SeriesDeletes {
     }
 
     /// Submits the order to one shard.
-    async fn take(&self, shard: ShardId, order: &DeleteOrder) -> Result<ShardDelete, StorageError> {
+    async fn take(&self, request: DeleteRequest) -> Result<ShardDelete, StorageError> {
+        let shard = ShardId(request.shard);
         let state = self.fleet.session.state();
         let published_until_ms =
             (state.level >= ClusterLevel::DELETES_BY_TIME).then(|| state.catalogue.published_until_ms(shard));
-        let request = DeleteRequest { shard: shard.0, order: order.encode().into() };
         let call = |channel| {
             let mut client = IngestClient::new(channel);
             let request = request.clone();
-            async move { Ok(in_time(client.delete(request)).await?.into_inner()) }
+            async move { Ok(client.delete(request).await?.into_inner()) }
         };
-        let taken = self.fleet.ask_leader(shard, call).await;
+        let copying = if request.is_undoable { COPY_PATIENCE } else { Duration::ZERO };
+        let taken = self.fleet.ask_leader(shard, copying, call).await;
         let DeleteResponse { index, frozen_until_ms } = taken.map_err(|error| match error.kind {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,
@@ -94,6 +98,13 @@ impl SeriesDeletes {
             index,
             frozen_until_ms: frozen_until_ms.map(TimestampMs),
             published_until_ms,
+        })
+    }
+
+    async fn propose(&self, command: &ControlCommand) -> Result<(), StorageError> {
+        self.fleet.session.propose(command).await.map(drop).map_err(|error| match error {
+            SessionError::Refused(StateError::Limit(text)) => unavailable(text),
+            error => error.into(),
         })
     }
 
@@ -123,7 +134,7 @@ impl SeriesDeletes {
         let asked = tokio::time::timeout(REACH_PATIENCE, ask_all).await;
         asked.map_err(|_| {
             let missing = self.next_querier(&reached).map_or_else(String::new, |(_, address)| address);
-            unavailable(format!("the samples are deleted, but querier {missing} may not know it: try again"))
+            unavailable(format!("the change is made, but querier {missing} may not know it: try again"))
         })
     }
 
@@ -155,24 +166,73 @@ impl Admin for SeriesDeletes {
         if shards.is_empty() {
             return Err(unavailable("the cluster is not ready yet: its shards are not placed"));
         }
-        let taken = futures::future::try_join_all(shards.iter().map(|shard| self.take(*shard, &order)));
-        let command = ControlCommand::RequestDelete {
-            order: order.clone(),
-            shards: taken.await?,
-            at_ms: (self.now_ms)(),
+        // Logged before anything happens, since a delete that fails may be done in part.
+        let selectors = order.selector_texts().join(" or ");
+        tracing::info!(%id, selectors, start_ms = order.start_ms.0, end_ms = order.end_ms.0, "deleting series");
+        let at_ms = (self.now_ms)();
+        let is_undoable = self.fleet.session.state().level >= ClusterLevel::UNDO;
+        if is_undoable {
+            let change = HistoryChange::OpenDelete { order: order.clone(), at_ms };
+            self.propose(&ControlCommand::ChangeHistory { change }).await?;
+        }
+        let request =
+            |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
+        let shards =
+            futures::future::try_join_all(shards.iter().map(|shard| self.take(request(shard)))).await?;
+        self.propose(&ControlCommand::RequestDelete { order, shards, at_ms }).await?;
+        let is_noted = |state: &Arc<ControlState>| {
+            state.catalogue.knows_delete(id)
+                && state.catalogue.delete(id).is_none_or(|request| !request.is_open)
         };
-        self.fleet.session.propose(&command).await.map_err(|error| match error {
-            SessionError::Refused(StateError::Limit(text)) => unavailable(text),
-            error => error.into(),
-        })?;
-        let version = self.known(|state| state.catalogue.knows_delete(id)).await?;
-        self.reached_by_all(version).await?;
-        tracing::info!(%id, selectors = order.selectors.len(), start_ms = order.start_ms.0, end_ms = order.end_ms.0, "series deleted");
+        self.reached_by_all(self.known(is_noted).await?).await?;
+        tracing::info!(%id, selectors, is_undoable, "series deleted");
         Ok(())
+    }
+
+    fn deletes(&self) -> Vec<DeleteStatus> {
+        let state = self.fleet.session.state();
+        let undo_ms = state.retention.map_or(ClusterRetention::UNDO_MS, |retention| retention.undo_ms);
+        let status = |request: &cluster::DeleteRequest| DeleteStatus {
+            id: request.order.id.to_string(),
+            state: match (request.is_open, request.is_undoable) {
+                (true, _) => "incomplete",
+                (false, true) => "undoable",
+                (false, false) => "final",
+            },
+            selectors: request.order.selector_texts(),
+            range: request.order.range(),
+            requested_ms: request.at_ms,
+            undo_until_ms: request.is_undoable.then(|| request.at_ms.saturating_add(undo_ms)),
+        };
+        state.catalogue.deletes().map(status).collect()
+    }
+
+    async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
+        let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
+        let id = DeleteId::try_from(id.to_owned()).map_err(invalid)?;
+        let state = self.fleet.session.state();
+        if !state.catalogue.knows_delete(id) {
+            return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));
+        }
+        if state.level < ClusterLevel::UNDO {
+            return Err(invalid(format!(
+                "delete {id} is final, like all before cluster level {}",
+                ClusterLevel::UNDO
+            )));
+        }
+        let change = HistoryChange::CancelDelete { delete: id, at_ms: (self.now_ms)() };
+        self.propose(&ControlCommand::ChangeHistory { change }).await.map_err(|error| match error.kind {
+            ErrorKind::Conflict => StorageError { kind: ErrorKind::Invalid, ..error },
+            _ => error,
+        })?;
+        let selectors = state.catalogue.delete(id).map(|request| request.order.selector_texts().join(" or "));
+        tracing::info!(%id, selectors, "delete cancelled");
+        self.reached_by_all(self.known(|state| state.catalogue.is_cancelled(id)).await?).await
     }
 
     async fn clean_tombstones(&self) -> Result<(), StorageError> {
         self.fleet.session.propose(&ControlCommand::CleanDeletes { at_ms: (self.now_ms)() }).await?;
+        tracing::info!("all deletes made final");
         Ok(())
     }
 }

@@ -112,6 +112,10 @@ impl ClusterSource for ClusterOverview {
         Ok(cluster_status(&self.session.state(), self.session.connector()).await)
     }
 
+    fn retention(&self) -> Option<api::RetentionStatus> {
+        self.session.state().retention.map(|set| crate::retention_status(set.rules, set.undo_ms))
+    }
+
     async fn limits(&self, values_max: usize) -> Result<SeriesLimits, StorageError> {
         limits::ask(&self.views.pinned(Completeness::Partial), values_max).await
     }

@@ -224,13 +224,18 @@ impl DataFleet {
         }
     }
 
-    /// Sends an idempotent request to a shard's leader, wherever it is.
-    pub(crate) async fn ask_leader<T, F, Fut>(&self, shard: ShardId, call: F) -> Result<T, StorageError>
+    /// Sends an idempotent request to a shard's leader, wherever it is. `work` is how long the leader may need for it.
+    pub(crate) async fn ask_leader<T, F, Fut>(
+        &self,
+        shard: ShardId,
+        work: Duration,
+        call: F,
+    ) -> Result<T, StorageError>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, CallError>>,
     {
-        let deadline = Instant::now() + self.leader_patience;
+        let deadline = Instant::now() + self.leader_patience + work;
         let attempt = |address: String| self.ask_one(shard, address, &call);
         let asked = self.replicas.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
         asked.map_err(|error| match error {

@@ -16,7 +16,7 @@ use session::SessionConfig;
 use super::*;
 use crate::deletes::DeleteAssessor;
 use crate::metrics::CompactorMetrics;
-use crate::plan::{DownsampleRules, RetentionRules};
+use crate::plan::{ConfiguredRetention, DownsampleRules};
 use crate::repair::RepairWorker;
 use crate::retention::RetentionWorker;
 
@@ -96,7 +96,7 @@ impl MergeBench {
             split: self.split,
             ..CompactorConfig::new(
                 Arc::clone(&self.objects),
-                RetentionRules::default(),
+                ConfiguredRetention { raw_ms: Some(0), ..Default::default() },
                 self.dir.path().to_owned(),
             )
         };

@@ -91,7 +91,7 @@ pub fn downsamplings(
         }
     }
     found.sort_shared_by_key(|(window, order)| (*window, order.inputs[0]));
-    found.into_iter().map(|(_, order)| order).collect()
+    found.into_iter().map(|(_, order)| order).filter(|order| !catalogue.awaits_delete(order)).collect()
 }
 
 /// The active blocks of one shard, indexed by time: each of thousands of blocks is compared with those that overlap it.

@@ -156,7 +156,7 @@ fn retired_blocks_stay_for_two_days_if_the_size_limit_has_room() {
     bench.settle(rules);
     let given_up = |hours: i64, size_bytes| {
         let rules = RetentionRules { size_bytes, ..rules };
-        discarded(&bench.state.catalogue, NOW_MS + hours * HOUR_MS, rules, HOUR_MS)
+        discarded(&bench.state.catalogue, NOW_MS + hours * HOUR_MS, rules, 48 * HOUR_MS, HOUR_MS)
     };
     // Each of the two blocks has two bytes.
     for (hours, size_bytes, count) in

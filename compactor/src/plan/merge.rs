@@ -61,7 +61,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         found.extend(MergePlanner { catalogue, rules, retention_ms, until_ms, taken, blocks }.plan());
     }
     found.sort_shared_by_key(|merge| (!merge.overlap, usize::MAX - merge.order.inputs.len(), merge.start_ms));
-    found.into_iter().map(|merge| merge.order).collect()
+    found.into_iter().map(|merge| merge.order).filter(|order| !catalogue.awaits_delete(order)).collect()
 }
 
 struct PlannedMerge {

@@ -1,25 +1,11 @@
 //! Plans retention: selects blocks to retire, revive and discard, as a pure function of the catalogue and the time.
 
-use cluster::{BlockEntry, BlockState, Catalogue};
+use std::sync::Arc;
+
+use cluster::{BlockEntry, BlockState, Catalogue, ClusterRetention, KeptFor, RetentionRules};
 use model::{BlockId, BlockMeta, BlockRange, SharedSort as _, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS};
-
-/// How long a retired block can be revived: two days, so that a mistake on one day can be corrected on the next.
-const RETIRED_MS: i64 = 48 * HOUR_MS;
-
-/// Limits on the age and size of blocks. `None` means no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RetentionRules {
-    /// Retention of raw samples, ms.
-    pub raw_ms: Option<i64>,
-    /// Retention of samples downsampled to five minutes, ms.
-    pub five_minutes_ms: Option<i64>,
-    /// Retention of samples downsampled to an hour, ms.
-    pub hour_ms: Option<i64>,
-    /// Maximum size of all blocks' objects in bytes; the oldest blocks are deleted first.
-    pub size_bytes: Option<u64>,
-}
 
 /// Result of planning retention.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,27 +21,10 @@ pub struct ExpiredBlocks {
     pub revived: Vec<BlockId>,
 }
 
-impl RetentionRules {
-    /// Returns rules with the same retention for all resolutions.
-    pub const fn of_time(retention_ms: Option<i64>) -> Self {
-        let ms = retention_ms;
-        Self { raw_ms: ms, five_minutes_ms: ms, hour_ms: ms, size_bytes: None }
-    }
-
-    /// Returns the retention of a resolution (ms, 0 for raw samples).
-    pub fn of_resolution(&self, resolution_ms: i64) -> Option<i64> {
-        match resolution_ms {
-            ..=0 => self.raw_ms,
-            1..=FIVE_MINUTES_MS => self.five_minutes_ms,
-            _ => self.hour_ms,
-        }
-    }
-
-    /// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
-    fn of_coarser(&self, resolution_ms: i64) -> Option<i64> {
-        let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
-        coarser.map(|coarser| self.of_resolution(coarser).unwrap_or(i64::MAX)).max()
-    }
+/// Returns the longest retention of the coarser resolutions, ms; `None` for the coarsest.
+fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
+    let coarser = [FIVE_MINUTES_MS, HOUR_MS].into_iter().filter(|coarser| *coarser > resolution_ms);
+    coarser.map(|coarser| rules.of_resolution(coarser).unwrap_or(i64::MAX)).max()
 }
 
 /// Returns the active blocks to retire, and the retired ones to revive: both are judged alike.
@@ -76,7 +45,7 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         let retention_ms = rules.of_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
         let is_awaited = || {
-            let kept_ms = rules.of_coarser(meta.resolution_ms).filter(|ms| !is_old(*ms));
+            let kept_ms = of_coarser(rules, meta.resolution_ms).filter(|ms| !is_old(*ms));
             let kept = kept_ms.map(|ms| BlockRange::new(until_ms.saturating_sub(ms), meta.range.end));
             kept.is_some_and(|kept| catalogue.is_unreduced_in(meta.id, kept))
         };
@@ -107,12 +76,13 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
     expired
 }
 
-/// Returns the retired blocks to give up, oldest first: those retired for 48 hours, and after `delay_ms` those for which
+/// Returns the blocks to give up: those retired or forgotten for `undo_ms`, and after `delay_ms` the retired ones for which
 /// the size limit has no room, since it may protect a disk.
 pub fn discarded(
     catalogue: &Catalogue,
     now_ms: TimestampMs,
     rules: RetentionRules,
+    undo_ms: i64,
     delay_ms: i64,
 ) -> Vec<BlockId> {
     let blocks = stored(catalogue);
@@ -121,12 +91,30 @@ pub fn discarded(
     for entry in blocks {
         let BlockState::Tombstoned { at_ms, .. } = entry.state else { continue };
         let has_room = rules.size_bytes.is_none_or(|limit| bytes <= limit);
-        if at_ms.saturating_add(if has_room { RETIRED_MS } else { delay_ms }) <= now_ms {
+        if at_ms.saturating_add(if has_room { undo_ms } else { delay_ms }) <= now_ms {
             bytes = bytes.saturating_sub(size_bytes(&entry.meta));
             ids.push(entry.meta.id);
         }
     }
+    let is_due = |entry: &&Arc<BlockEntry>| matches!(entry.state, BlockState::Tombstoned { at_ms, .. } if at_ms.saturating_add(undo_ms) <= now_ms);
+    let forgotten = catalogue.iter().filter(|entry| entry.kept_for == Some(KeptFor::Forgotten));
+    ids.extend(forgotten.filter(is_due).map(|entry| entry.meta.id));
     ids
+}
+
+/// Returns how much a recent change of the retention removed that can still be brought back: the share of the bytes of the
+/// resolution that lost most, from 0 to 1.
+pub fn dropped_share(catalogue: &Catalogue, now_ms: TimestampMs, retention: ClusterRetention) -> f64 {
+    let Some(before) = retention.before_change(now_ms) else { return 0.0 };
+    let dropped = expired(catalogue, now_ms, before).revived;
+    let dropped = || dropped.iter().filter_map(|id| catalogue.get(*id)).map(|entry| &entry.meta);
+    let share = |resolution_ms: i64| {
+        let is_of = |meta: &&BlockMeta| meta.resolution_ms == resolution_ms;
+        let lost: u64 = dropped().filter(is_of).map(size_bytes).sum();
+        let left: u64 = catalogue.active().filter(is_of).map(size_bytes).sum();
+        lost as f64 / (lost + left).max(1) as f64
+    };
+    [0, FIVE_MINUTES_MS, HOUR_MS].into_iter().map(share).fold(0.0, f64::max)
 }
 
 /// Returns the active and the retired blocks, oldest first.

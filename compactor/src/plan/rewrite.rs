@@ -1,6 +1,6 @@
 //! Plans rewrites of single blocks with many deleted samples. A pure function of the catalogue.
 //!
-//! Every merge removes deleted samples, so this concerns blocks that will not be merged soon, or ever.
+//! Every merge removes the samples of final deletes, so this concerns blocks that will not be merged soon, or ever.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,16 +18,17 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
     let busy = catalogue.jobs().map(|(_, job)| &job.order).chain(planned);
     let busy: BTreeSet<BlockId> = busy.flat_map(|order| order.inputs.iter().copied()).collect();
     let surplus = catalogue.deletes().count().saturating_sub(REQUESTS_MANY);
-    let pressing =
-        |(at, request): (usize, &DeleteRequest)| (request.clean || at < surplus).then_some(request.order.id);
+    let pressing = |(at, request): (usize, &DeleteRequest)| {
+        (!request.is_undoable && (request.clean || at < surplus)).then_some(request.order.id)
+    };
     let pressing: BTreeSet<DeleteId> = catalogue.deletes().enumerate().filter_map(pressing).collect();
     let is_free = |entry: &&Arc<BlockEntry>| {
         entry.state == BlockState::Active && entry.set_aside.is_none() && !busy.contains(&entry.meta.id)
     };
     let mut due: Vec<(u64, &BlockEntry)> = Vec::new();
     for entry in catalogue.iter().filter(is_free) {
-        let deleted =
-            entry.deletes.values().flatten().fold(0, |sum: u64, samples| sum.saturating_add(*samples));
+        let final_notes = entry.deletes.iter().filter(|(id, _)| !catalogue.is_undoable(**id));
+        let deleted = final_notes.filter_map(|(_, samples)| *samples).fold(0, u64::saturating_add);
         let is_much = deleted.saturating_mul(REWRITE_SHARE) > entry.meta.samples;
         if is_much || entry.deletes.keys().any(|id| pressing.contains(id)) {
             due.push((deleted, entry));

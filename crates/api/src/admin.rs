@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use model::Matcher;
+use model::{Matcher, TimeRange};
 use promql::ParserOptions;
 
 use crate::ApiError;
@@ -12,21 +12,28 @@ use crate::params::{Params, parsing};
 use crate::query_api::QueryApi;
 use crate::sources::Admin;
 
-fn admin(served: &QueryApi) -> Result<&Arc<dyn Admin>, ApiError> {
+pub(crate) fn admin(served: &QueryApi) -> Result<&Arc<dyn Admin>, ApiError> {
     served.admin.as_ref().ok_or(ApiError::AdminDisabled)
 }
 
-/// At least one `match[]`; optional `start` and `end`, both inclusive.
 pub(crate) async fn delete_series(served: Arc<QueryApi>, params: Params) -> Result<(), ApiError> {
     let admin = admin(&served)?;
+    let (selectors, range) = selection(&served, &params).await?;
+    Ok(admin.delete_series(selectors, range).await?)
+}
+
+/// Reads what to delete: at least one `match[]`; optional `start` and `end`, both inclusive.
+pub(crate) async fn selection(
+    served: &QueryApi,
+    params: &Params,
+) -> Result<(Vec<Vec<Matcher>>, TimeRange), ApiError> {
     if params.all("match[]").next().is_none() {
         return Err(ApiError::BadData("no match[] parameter provided".to_owned()));
     }
     let range = params.range()?;
     let parser = served.queries.engine().config().parser;
     let selectors = parsing::selectors(params.selector_texts(), parser, matchers).await?;
-    let selectors = selectors.map_err(|reason| ApiError::parameter("match[]", reason))?;
-    Ok(admin.delete_series(selectors, range).await?)
+    Ok((selectors.map_err(|reason| ApiError::parameter("match[]", reason))?, range))
 }
 
 /// Parses a selector that may select everything.
@@ -40,6 +47,6 @@ pub(crate) async fn clean_tombstones(served: Arc<QueryApi>, _: Params) -> Result
 
 pub(crate) async fn snapshot(served: Arc<QueryApi>, _: Params) -> Result<(), ApiError> {
     admin(&served)?;
-    let text = "snapshots are not supported: blocks are in the object store, which can be copied at any time";
+    let text = "snapshots are not supported: blocks are in the object store, which norn backup copies";
     Err(ApiError::NotFound(text.to_owned()))
 }

@@ -16,6 +16,7 @@ mod body;
 mod changes;
 mod cluster;
 mod costs;
+mod deletes;
 mod endpoint;
 pub mod error;
 mod escape;
@@ -69,11 +70,11 @@ pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, Asked, BlockStatus, BlocksPage,
-    ClusterSource, ClusterStatus, Completeness, DroppedTarget, JobStatus, LimitedValue, MemberStatus,
-    OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach, ReadCluster,
-    RelabelRule, RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
-    SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
-    ViewSource,
+    ClusterSource, ClusterStatus, Completeness, DeleteStatus, DroppedTarget, JobStatus, LimitedValue,
+    MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach,
+    ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule, RuleGroup, RuleGroups,
+    RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets,
+    TargetsMetadata, TargetsSource, ViewSource,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;

@@ -10,8 +10,8 @@ use crate::external::cross_origin;
 use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
-    active, admin, changes, cluster, exemplars, explain, features, federate, hints, labels, notifications,
-    openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
+    active, admin, changes, cluster, deletes, exemplars, explain, features, federate, hints, labels,
+    notifications, openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
 };
 
 /// Returns the routes of Prometheus's query API, `/api/v1/...`, each for GET and POST; those that change something for POST,
@@ -65,6 +65,9 @@ pub fn query_routes(api: QueryApi) -> Router {
         .route("/api/v1/status/active_queries/{id}/cancel", post_route(&served, active::cancel))
         .route("/api/v1/status/top_queries", route(&served, active::top))
         .route("/api/v1/admin/tsdb/delete_series", admin_route(&served, admin::delete_series))
+        .route("/api/v1/admin/tsdb/deletes", route(&served, deletes::list))
+        .route("/api/v1/admin/tsdb/deletes/preview", route(&served, deletes::preview))
+        .route("/api/v1/admin/tsdb/deletes/{id}/cancel", post_route(&served, deletes::cancel))
         .route("/api/v1/admin/tsdb/clean_tombstones", admin_route(&served, admin::clean_tombstones))
         .route("/api/v1/admin/tsdb/snapshot", admin_route(&served, admin::snapshot))
         .route("/api/v1/read", read::route(&served))

@@ -7,14 +7,14 @@ mod rules;
 mod status;
 mod targets;
 
-pub use admin::Admin;
+pub use admin::{Admin, DeleteStatus};
 pub use cluster::{
     BlockStatus, BlocksPage, ClusterSource, ClusterStatus, JobStatus, LimitedValue, MemberStatus,
     OtherCluster, RaftStatus, ReadCluster, ReplicaStatus, SeriesLimits, ShardStatus,
 };
 pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
-pub use status::{ProcessStatus, ShownConfig};
+pub use status::{ProcessStatus, RetentionStatus, ShownConfig};
 pub use targets::{
     ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
     TargetsSource,

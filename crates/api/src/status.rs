@@ -35,6 +35,8 @@ pub(crate) async fn build_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAn
 pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
     let status = served.status.clone();
     let config = status.config.read().clone();
+    let retention =
+        served.cluster.retention().map_or_else(|| status.storage_retention.clone(), |set| set.summary);
     let now_ms = served.queries.now_ms();
     Ok(ApiAnswer::new(1, move |json: &mut JsonWriter| {
         json.raw("{");
@@ -43,7 +45,7 @@ pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Api
             ("CWD", &status.working_directory),
             ("serverTime", &rfc3339(now_ms)),
             ("lastConfigTime", &rfc3339(config.loaded_ms)),
-            ("storageRetention", &status.storage_retention),
+            ("storageRetention", &retention),
         ]
         .into_iter()
         .enumerate()
@@ -59,7 +61,8 @@ pub(crate) async fn runtime_info(served: Arc<QueryApi>, _: Params) -> Result<Api
 
 /// Answers requests for `/api/v1/status/flags`.
 pub(crate) async fn flags(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let flags = served.status.flags.clone();
+    let mut flags = served.status.flags.clone();
+    flags.extend(served.cluster.retention().into_iter().flat_map(|retention| retention.flags));
     Ok(ApiAnswer::new(flags.len(), move |json| {
         json.text_map(flags.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     }))

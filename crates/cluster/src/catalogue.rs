@@ -14,8 +14,11 @@ use crate::level::ClusterLevel;
 mod deletes;
 mod imports;
 mod jobs;
+mod losses;
+mod rebuild;
 mod retention;
 mod slots;
+mod undo;
 
 /// Whether a block may be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +37,16 @@ pub enum BlockState {
         #[serde(default)]
         version: u64,
     },
+}
+
+/// Why the objects of a tombstoned block are kept, other than for a longer retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeptFor {
+    /// It is a copy of what a delete masked in a head, and becomes active if the delete is cancelled.
+    Delete(DeleteId),
+    /// An operator gave it up, and may take that back.
+    Forgotten,
 }
 
 /// One block of the catalogue.
@@ -61,9 +74,17 @@ pub struct BlockEntry {
     /// Whether its tombstone can still be taken back; its objects are not deleted meanwhile. Level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retired: bool,
+    /// Set while an operator can make this tombstoned block active. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_for: Option<KeptFor>,
 }
 
 impl BlockEntry {
+    /// Returns whether queries read the block, or may do so again.
+    pub fn is_needed(&self) -> bool {
+        self.state == BlockState::Active || self.is_retired || self.kept_for.is_some()
+    }
+
     fn active(meta: BlockMeta) -> Self {
         let deletes = BTreeMap::new();
         let without_samples = Vec::new();
@@ -75,6 +96,7 @@ impl BlockEntry {
             without_samples,
             is_late: false,
             is_retired: false,
+            kept_for: None,
         }
     }
 }
@@ -98,6 +120,12 @@ pub struct Catalogue {
     /// Finished deletes, the latest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     finished_deletes: Vec<DeleteId>,
+    /// Cancelled deletes, the latest last. Level 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cancelled_deletes: Vec<DeleteId>,
+    /// How often deleted samples were brought back. Level 4.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    restorations: u64,
     /// Started and finished imports, by the text of their unit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     imports: BTreeMap<String, ImportState>,
@@ -108,6 +136,10 @@ pub struct Catalogue {
     /// Log index of the latest acknowledged delete, per shard.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deleted_until_index: BTreeMap<ShardId, u64>,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Catalogue {

@@ -7,6 +7,7 @@ use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
+use crate::history::HistoryChange;
 use crate::import::ImportUnit;
 use crate::job::{BadBlock, JobId, JobOrder};
 use crate::level::ClusterLevel;
@@ -249,7 +250,12 @@ pub enum ControlCommand {
         /// Numbers of deleted samples.
         found: Vec<DeleteAssessment>,
     },
-    /// Requests that blocks are rewritten for all current deletes.
+    /// Sets the retention, or changes what can be undone. Level 4.
+    ChangeHistory {
+        /// The change to make.
+        change: HistoryChange,
+    },
+    /// Makes all current deletes final, and requests that blocks are rewritten for them.
     CleanDeletes {
         /// Wall clock of the proposer, ms.
         at_ms: TimestampMs,
@@ -405,6 +411,7 @@ impl ControlCommand {
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),
+            Self::ChangeHistory { .. } => (ClusterLevel::UNDO, ""),
             Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => (ClusterLevel::RETIRED_BLOCKS, ""),
             _ => (ClusterLevel::FIRST, ""),
         }

@@ -1,13 +1,14 @@
 //! Requests to delete samples: what they select, and their life until no block holds such a sample.
 //!
 //! Life cycle:
-//! 1. each shard's log records the order as an entry; the head masks its samples. Blocks cut before that index hold the samples
+//! 1. from level 4 on the catalogue opens the request, and each shard's leader copies the matching samples of its head. Then
+//!    each shard's log records the order as an entry; the head masks its samples. Blocks cut before that index hold the samples
 //!    as they were before the delete;
 //! 2. the catalogue records the order with the indices of all shards ([`crate::ControlCommand::RequestDelete`]) and adds a note
 //!    to every block cut before; it waits for windows that are frozen but not published yet;
-//! 3. readers of a block omit the samples in its notes; merges remove them for good, and later notes move on to the
-//!    output;
-//! 4. the request is finished when no block has a note of it and no frozen window is awaited.
+//! 3. readers of a block omit the samples in its notes; once the request is final, merges remove them for good. Other notes
+//!    move on to the output. Until then it can be cancelled;
+//! 4. the request is finished when it is final, no block has a note of it and no frozen window is awaited.
 //!
 //! Not here: which samples a selector means (`selection`), and when a block is rewritten (the compactor's planner).
 
@@ -126,6 +127,26 @@ impl DeleteOrder {
         self.selectors.iter().map(selector).collect()
     }
 
+    /// Returns whether a selector is one of the usual ways to write "every series".
+    pub(crate) fn selects_all_series(&self) -> bool {
+        let is_always_true = |matcher: &MatcherText| {
+            matches!(
+                (&*matcher.name, &*matcher.op, &*matcher.value),
+                (_, "=~", ".*") | ("__name__", "=~", ".+") | ("__name__", "!=", "")
+            )
+        };
+        self.selectors.iter().any(|matchers| matchers.iter().all(is_always_true))
+    }
+
+    /// Returns the selectors in PromQL.
+    pub fn selector_texts(&self) -> Vec<String> {
+        let matcher = |MatcherText { name, op, value }: &MatcherText| format!("{name}{op}{value:?}");
+        let selector = |matchers: &Vec<MatcherText>| {
+            format!("{{{}}}", matchers.iter().map(matcher).collect::<Vec<_>>().join(","))
+        };
+        self.selectors.iter().map(selector).collect()
+    }
+
     /// Checks the order itself.
     ///
     /// # Errors
@@ -174,6 +195,12 @@ pub struct DeleteRequest {
     /// Whether blocks are rewritten even if the request deletes only a few of their samples.
     #[serde(default)]
     pub clean: bool,
+    /// Whether it can still be cancelled; no job removes its samples meanwhile. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_undoable: bool,
+    /// Whether some shard may not have applied it yet; no block has a note of it then. Level 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open: bool,
     /// Shards with a window that was frozen before the delete and is not published yet: index of the delete, end of the
     /// window.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -181,6 +208,10 @@ pub struct DeleteRequest {
 }
 
 impl DeleteRequest {
+    pub(crate) fn new(order: DeleteOrder, at_ms: TimestampMs) -> Self {
+        Self { order, at_ms, clean: false, is_undoable: false, is_open: false, awaits: BTreeMap::new() }
+    }
+
     /// Returns whether a block published now was cut before the delete.
     pub(crate) fn concerns_published(&self, meta: &BlockMeta) -> bool {
         let cut_before = self.awaits.get(&meta.shard).is_some_and(|(index, _)| meta.cut_index < *index);

@@ -51,6 +51,8 @@ impl ClusterLevel {
     pub const LATE_BLOCKS: Self = Self(4);
     /// Since this level blocks that retention removed can be revived.
     pub const RETIRED_BLOCKS: Self = Self(4);
+    /// Since this level the state has the retention, deletes can be cancelled, and lost blocks can be given up.
+    pub const UNDO: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

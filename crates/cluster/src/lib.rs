@@ -15,12 +15,13 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
+//! [`retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
 pub mod delete;
 pub mod ha_pair;
+pub mod history;
 pub mod import;
 pub mod job;
 pub mod lease;
@@ -31,16 +32,18 @@ pub mod placement;
 pub mod planner;
 pub mod pushed;
 pub mod rendezvous;
+pub mod retention;
 pub mod shard_map;
 pub mod split;
 pub mod state;
 
-pub use catalogue::{BlockEntry, BlockState, Catalogue};
+pub use catalogue::{BlockEntry, BlockState, Catalogue, KeptFor};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
 pub use ha_pair::ElectedReplica;
+pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};
 pub use lease::Lease;
@@ -49,6 +52,7 @@ pub use limits::{SeriesLimits, ShardLimits};
 pub use member::{ClusterMember, MemberRole};
 pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
+pub use retention::{ClusterRetention, RetentionRules};
 pub use shard_map::ShardMap;
 pub use split::{ShardRouter, SplitOrigin};
-pub use state::{ClusterSettings, ControlState, StateError};
+pub use state::{ClusterSettings, ControlState, StateError, SurveyedBlock};

@@ -19,10 +19,15 @@ use crate::member::{ClusterMember, MemberRole};
 use crate::placement::{GroupName, GroupPlacement};
 use crate::planner;
 use crate::pushed::{PushedChange, PushedGroups};
+use crate::retention::ClusterRetention;
 use crate::shard_map::ShardMap;
 
+mod history;
 mod members;
 mod placements;
+mod rebuild;
+
+pub use rebuild::SurveyedBlock;
 
 /// Maximum number of members, including dead ones; further joins are refused.
 const MEMBERS_MAX: usize = 10_000;
@@ -110,6 +115,9 @@ pub struct ControlState {
     pub shard_map: Arc<ShardMap>,
     /// Committed blocks, jobs, deletes and imports.
     pub catalogue: Arc<Catalogue>,
+    /// The retention in force; `None` until a compactor has set it. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<ClusterRetention>,
     /// Leases by name.
     pub leases: BTreeMap<String, Lease>,
     /// Metrics pushed by batch jobs.
@@ -244,12 +252,13 @@ impl ControlState {
             ControlCommand::RequestDelete { order, shards, at_ms } => {
                 self.request_delete(order, &shards, at_ms)
             }
+            ControlCommand::ChangeHistory { change } => self.change_history(change),
             ControlCommand::AssessDeletes { found } => self.edit(|blocks, _| blocks.assess_deletes(&found)),
             ControlCommand::ChangePushed { change } => self.change_pushed(change),
             ControlCommand::HearReplica { pair, replica, at_ms } => self.hear_replica(pair, &replica, at_ms),
             ControlCommand::SetSeriesLimits { limits } => self.set_series_limits(limits),
             ControlCommand::ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
-            ControlCommand::CleanDeletes { .. } => self.edit(|blocks, _| blocks.clean_deletes()),
+            ControlCommand::CleanDeletes { at_ms } => self.edit(|all, next| all.clean_deletes(at_ms, next)),
         }
     }
 

@@ -149,6 +149,10 @@ pub struct StorageConfig {
     pub downsample_1h_after_ms: Option<u64>,
     /// The maximum size of all blocks together.
     pub retention_size_bytes: Option<u64>,
+    /// How long what retention or a delete removed can be restored.
+    pub undo_window_ms: Option<u64>,
+    /// The time in which each block is verified once; 0 for never.
+    pub scrub_interval_ms: Option<u64>,
     /// How much memory the heads of this node may take.
     pub heads_memory_bytes: Option<u64>,
 }
@@ -321,6 +325,8 @@ fn storage(
         downsample_1h_after_ms: faults
             .duration(&place.key("downsample_1h_after"), raw.downsample_1h_after.as_ref()),
         retention_size_bytes: faults.size(&place.key("retention_size"), raw.retention_size.as_ref()),
+        undo_window_ms: faults.duration(&place.key("undo_window"), raw.undo_window.as_ref()),
+        scrub_interval_ms: faults.duration(&place.key("scrub_interval"), raw.scrub_interval.as_ref()),
         heads_memory_bytes: faults.size(&place.key("heads_memory"), raw.heads_memory.as_ref()),
     }
 }

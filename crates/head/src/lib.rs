@@ -15,7 +15,7 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state` (the rules), `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `window`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
 mod blocks;
@@ -33,6 +33,7 @@ mod limits;
 mod look;
 mod makeup;
 mod map;
+mod matched;
 mod matching;
 mod metadata;
 mod postings;
@@ -56,6 +57,7 @@ pub use freeze::HeadFreeze;
 pub use head::{Head, HeadConfig, HeadMemory, HeadStats};
 pub use limits::HeadLimits;
 pub use makeup::SeriesBreakdown;
+pub use matched::DeletedRanges;
 pub use read::RESULTS_MAX;
 pub use schedule::ChunkSchedule;
 pub use selection::{HeadSelection, HeadSeries};

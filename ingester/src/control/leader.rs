@@ -17,6 +17,7 @@ use service::ReadyGate;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use super::bucket_content::{BLOCKS, has_objects};
 use super::feed::ControlFeed;
 use super::founding::{self, BucketState};
 use super::key_rule::KeyRule;
@@ -154,10 +155,14 @@ impl ControlLeader {
         let ingesters = self.first_ingesters.clone();
         match founding::look(&*self.objects).await.map_err(IngesterError::Bucket)? {
             BucketState::Nothing => {
+                if has_objects(&*self.objects, BLOCKS).await.map_err(IngesterError::Bucket)? {
+                    return Err(IngesterError::BlocksWithoutManifest);
+                }
                 self.propose(ControlCommand::Establish { settings: self.settings.clone(), ingesters }).await;
             }
             BucketState::Lost { mut state, approved: true } => {
                 Arc::make_mut(&mut state.catalogue).forget_log_indexes();
+                state.adopt_settings(&self.settings);
                 warn!(version = state.version, "founding the cluster on the blocks of the lost one");
                 self.propose(ControlCommand::Restore { state, uuid: self.settings.uuid.clone(), ingesters })
                     .await;

@@ -106,11 +106,14 @@ impl LeaseTable {
         state.members.values().filter(|member| member.live).all(|member| self.software(member).is_some())
     }
 
-    /// Returns the oldest version that any live member with queries may still read from; `None` while one of them has sent no
+    /// Returns the oldest version that any live member with queries or a backup may still read from; `None` while one of them has sent no
     /// heartbeat. The present version when there are no such members.
     pub(crate) fn oldest_version(&self, state: &ControlState) -> Option<u64> {
         let heard = self.heard.lock();
-        let readers = [MemberRole::Querier, MemberRole::Ruler].into_iter().flat_map(|role| state.live(role));
+        // Backups join as compactors.
+        let readers = [MemberRole::Querier, MemberRole::Ruler, MemberRole::Compactor]
+            .into_iter()
+            .flat_map(|role| state.live(role));
         let mut oldest = state.version;
         for member in readers {
             let heard = heard.get(&member.node).filter(|heard| heard.epoch == member.epoch);
@@ -245,10 +248,14 @@ mod tests {
     #[test]
     fn the_oldest_version_is_known_once_all_who_query_were_heard() {
         let mut state = founded();
-        join(&mut state, "c", MemberRole::Compactor);
+        join(&mut state, "s", MemberRole::Scraper);
         let table = LeaseTable::default();
         let now = Instant::now();
         assert_eq!(table.oldest_version(&state), Some(state.version), "nobody queries");
+        let (node, epoch) = join(&mut state, "backup", MemberRole::Compactor);
+        table.renew(node, epoch, MemberRelease::own(), OldestRead::From(1), now);
+        assert_eq!(table.oldest_version(&state), Some(1), "a backup holds its version");
+        state.apply(ControlCommand::Expire { node, epoch });
         let (a, a_epoch) = join(&mut state, "a", MemberRole::Querier);
         let (b, b_epoch) = join(&mut state, "b", MemberRole::Ruler);
         assert_eq!(table.oldest_version(&state), None);

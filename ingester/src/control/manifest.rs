@@ -38,7 +38,9 @@ impl ManifestWriter {
         loop {
             let state = states.borrow_and_update().clone();
             let is_old = |written: &Arc<ControlState>| {
-                written.catalogue == state.catalogue && written.shard_map.runs == state.shard_map.runs
+                written.catalogue == state.catalogue
+                    && written.retention == state.retention
+                    && written.shard_map.runs == state.shard_map.runs
             };
             let news = !written.as_ref().is_some_and(is_old);
             let mut is_done = true;

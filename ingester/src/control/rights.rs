@@ -1,7 +1,7 @@
 //! Which commands a member may propose, when members present certificates: those of its role, and leases only for itself.
 
 use alertmanager::AlertmanagerCommand;
-use cluster::{ControlCommand, ControlState, LeaseFence, MemberRole};
+use cluster::{ControlCommand, ControlState, HistoryChange, LeaseFence, MemberRole};
 use model::NodeId;
 use proto::guard::GrpcCaller;
 use tonic::Status;
@@ -47,6 +47,7 @@ pub(crate) fn check_command(
         ControlCommand::RequestDelete { .. } | ControlCommand::CleanDeletes { .. } => {
             check_role(caller, MemberRole::Querier)
         }
+        ControlCommand::ChangeHistory { change } => check_role(caller, role_of_change(change)),
         ControlCommand::ClaimJob { .. }
         | ControlCommand::CommitJob { .. }
         | ControlCommand::AbortJob { .. }
@@ -73,6 +74,19 @@ pub(crate) fn check_notifications(caller: GrpcCaller, command: &AlertmanagerComm
         return Ok(());
     }
     check_role(caller, MemberRole::Alertmanager)
+}
+
+fn role_of_change(change: &HistoryChange) -> MemberRole {
+    match change {
+        HistoryChange::OpenDelete { .. } | HistoryChange::CancelDelete { .. } => MemberRole::Querier,
+        HistoryChange::SetRetention { .. }
+        | HistoryChange::FinalizeDeletes { .. }
+        | HistoryChange::SetAside { .. } => MemberRole::Compactor,
+        HistoryChange::ReserveCopy { .. }
+        | HistoryChange::KeepCopy { .. }
+        | HistoryChange::ForgetBlocks { .. }
+        | HistoryChange::UnforgetBlocks { .. } => MemberRole::Ingester,
+    }
 }
 
 /// Returns the role that owns a lease; the lease's name begins with the role.

@@ -39,7 +39,7 @@ impl Ingest for TestIngester {
         if self.leader.is_some() {
             return Err(not_leader(self.leader));
         }
-        let DeleteRequest { shard, order } = request.into_inner();
+        let DeleteRequest { shard, order, .. } = request.into_inner();
         let order = DeleteOrder::decode(&order).expect("an order");
         self.taken.lock().expect("not poisoned").push((shard, order));
         Ok(Response::new(DeleteResponse { index: 50, frozen_until_ms: None }))

@@ -1,8 +1,25 @@
 //! The port for admin operations that change stored data.
 
 use async_trait::async_trait;
-use model::{Matcher, TimeRange};
+use model::{Matcher, TimeRange, TimestampMs};
 use storage::StorageError;
+
+/// A delete whose samples are still stored.
+#[derive(Clone, Debug)]
+pub struct DeleteStatus {
+    /// The id by which it is cancelled.
+    pub id: String,
+    /// `undoable`, `final`, or `incomplete` if it may not have reached all shards.
+    pub state: &'static str,
+    /// Its selectors, in PromQL.
+    pub selectors: Vec<String>,
+    /// The times that it deletes.
+    pub range: TimeRange,
+    /// When it was requested.
+    pub requested_ms: TimestampMs,
+    /// When it becomes final; `None` if it is.
+    pub undo_until_ms: Option<TimestampMs>,
+}
 
 /// Changes stored data.
 #[async_trait]
@@ -16,7 +33,17 @@ pub trait Admin: Send + Sync {
     async fn delete_series(&self, selectors: Vec<Vec<Matcher>>, range: TimeRange)
     -> Result<(), StorageError>;
 
-    /// Requests that deleted samples be removed from disk soon.
+    /// Returns the deletes whose samples are still stored, oldest first.
+    fn deletes(&self) -> Vec<DeleteStatus>;
+
+    /// Takes a delete back. Once it returns, every query that begins sees the samples again.
+    ///
+    /// # Errors
+    /// Kind `Invalid` for a malformed id or a final delete, `NotFound` for an unknown one; `Unavailable` when the cluster does not
+    /// answer.
+    async fn cancel_delete(&self, id: &str) -> Result<(), StorageError>;
+
+    /// Makes all deletes final, and requests that their samples be removed from disk soon.
     ///
     /// # Errors
     /// Kind `Unavailable` when the cluster does not answer.

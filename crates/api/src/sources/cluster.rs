@@ -233,6 +233,11 @@ pub trait ClusterSource: Send + Sync {
     /// Returns at most `limit` blocks from `offset` on. Sorts all of them: not for async threads.
     fn blocks(&self, offset: usize, limit: usize) -> BlocksPage;
 
+    /// Returns the retention in force, if the cluster has one.
+    fn retention(&self) -> Option<super::RetentionStatus> {
+        None
+    }
+
     /// Returns the other clusters that queries read.
     fn others(&self) -> Vec<OtherCluster> {
         Vec::new()

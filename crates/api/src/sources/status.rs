@@ -27,8 +27,17 @@ pub struct ProcessStatus {
     pub config: Arc<RwLock<ShownConfig>>,
     /// Address under which clients reach the process.
     pub external: External,
-    /// How long samples are kept, for people.
+    /// How long samples are kept by its own settings, for people; shown until the cluster has a retention in force.
     pub storage_retention: String,
+}
+
+/// A retention, as the status API shows it.
+#[derive(Clone, Debug)]
+pub struct RetentionStatus {
+    /// How long samples are kept, for people.
+    pub summary: String,
+    /// The flags that would set it, with their values.
+    pub flags: BTreeMap<String, String>,
 }
 
 /// The configuration in force.

@@ -37,6 +37,14 @@ impl Admin for Notes {
         self.note(format!("{shown:?} {} to {}", range.start, range.end))
     }
 
+    fn deletes(&self) -> Vec<api::DeleteStatus> {
+        Vec::new()
+    }
+
+    async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
+        self.note(format!("cancel {id}"))
+    }
+
     async fn clean_tombstones(&self) -> Result<(), StorageError> {
         self.note("clean".to_owned())
     }
@@ -75,7 +83,15 @@ async fn check(
 
 #[tokio::test]
 async fn it_is_refused_until_somebody_switches_it_on() {
-    for path in ["delete_series?match[]=up", "delete_series", "clean_tombstones", "snapshot"] {
+    for path in [
+        "delete_series?match[]=up",
+        "delete_series",
+        "clean_tombstones",
+        "snapshot",
+        "deletes",
+        "deletes/preview?match[]=up",
+        "deletes/1/cancel",
+    ] {
         check(None, "POST", path, "", &[], (500, "unavailable", "admin APIs disabled")).await;
     }
 }
@@ -106,8 +122,7 @@ async fn what_is_wrong_is_said_in_prometheus_s_words() {
     check(on(), "POST", path, "match[]=up&start=x", &[], bad(error)).await;
     let error = r#"invalid parameter "match[]": 1:3: parse error: unexpected "(""#;
     check(on(), "POST", path, "match[]=up(", &[], bad(error)).await;
-    let error =
-        "snapshots are not supported: blocks are in the object store, which can be copied at any time";
+    let error = "snapshots are not supported: blocks are in the object store, which norn backup copies";
     check(on(), "POST", "snapshot", "", &[], (404, "not_found", error)).await;
     let away = Some(Notes { fault: Some(ErrorKind::Unavailable), ..Notes::default() });
     let answer = (503, "unavailable", "shard 3 has no leader that answers");

@@ -33,7 +33,7 @@ impl Catalogue {
 
     /// Returns whether a request was accepted, even if it has finished.
     pub fn knows_delete(&self, id: DeleteId) -> bool {
-        self.deletes.contains_key(&id) || self.finished_deletes.contains(&id)
+        self.deletes.contains_key(&id) || self.finished_deletes.contains(&id) || self.is_cancelled(id)
     }
 
     /// Returns the index in a shard's log from which on its head masks all deleted samples; 0 if nothing was deleted.
@@ -58,15 +58,12 @@ impl Catalogue {
         shards: &[ShardDelete],
         at_ms: TimestampMs,
     ) -> Result<(), StateError> {
-        if self.knows_delete(order.id) {
-            return Ok(());
-        }
-        order.check().map_err(StateError::Conflict)?;
-        if self.deletes.len() >= DELETES_MAX {
-            let text = format!(
-                "{DELETES_MAX} deletes wait to be folded into blocks, the most there may be: try again later"
-            );
-            return Err(StateError::Limit(text));
+        let opened = self.deletes.get(&order.id).filter(|request| request.is_open).cloned();
+        if opened.is_none() {
+            if self.knows_delete(order.id) {
+                return Ok(());
+            }
+            self.admit_delete(&order)?;
         }
         let cut_before = |meta: &BlockMeta| {
             let of_shard = shards.iter().find(|taken| taken.shard == meta.shard);
@@ -88,7 +85,9 @@ impl Catalogue {
         let awaited = shards.iter().filter(unpublished);
         let awaits = awaited.filter_map(|taken| Some((taken.shard, (taken.index, taken.frozen_until_ms?))));
         let id = order.id;
-        let request = DeleteRequest { awaits: awaits.insert_all(), order, at_ms, clean: false };
+        let awaits = awaits.insert_all();
+        let request = opened.unwrap_or_else(|| DeleteRequest::new(order, at_ms));
+        let request = DeleteRequest { awaits, is_open: false, ..request };
         self.deletes.insert(id, request);
         for taken in shards {
             let index = self.deleted_until_index.entry(taken.shard).or_default();
@@ -102,21 +101,42 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Marks all requests, so that blocks are rewritten for them.
-    pub(crate) fn clean_deletes(&mut self) {
-        self.deletes.values_mut().for_each(|request| request.clean = true);
+    /// Checks that a new request is well-formed, and that there is room for it.
+    pub(super) fn admit_delete(&self, order: &DeleteOrder) -> Result<(), StateError> {
+        order.check().map_err(StateError::Conflict)?;
+        if self.deletes.len() >= DELETES_MAX {
+            let text = format!(
+                "{DELETES_MAX} deletes wait to be folded into blocks, the most there may be: try again later"
+            );
+            return Err(StateError::Limit(text));
+        }
+        Ok(())
     }
 
-    /// Records how many samples each delete concerns. Removes notes without a sample; ignores deletes that have
-    /// finished.
+    /// Makes all requests final and marks them, so that blocks are rewritten for them.
+    pub(crate) fn clean_deletes(&mut self, at_ms: TimestampMs, version: u64) {
+        let undoable: Vec<DeleteId> =
+            self.deletes.keys().copied().filter(|id| self.is_undoable(*id)).collect();
+        self.deletes.values_mut().for_each(|request| request.clean = true);
+        for id in &undoable {
+            self.finalize_delete(*id, at_ms, version);
+        }
+        if !undoable.is_empty() {
+            self.prune_deletes();
+        }
+    }
+
+    /// Records how many samples each delete concerns. Ignores deletes that have finished. Removes notes of final deletes
+    /// without a sample; those of others still tell that the block was cut before the delete.
     pub(crate) fn assess_deletes(&mut self, found: &[DeleteAssessment]) {
         for DeleteAssessment { block, delete, samples } in found {
+            let is_final = !self.is_undoable(*delete);
             let Some(entry) = self.blocks.get_mut(block).filter(|e| e.deletes.contains_key(delete)) else {
                 continue;
             };
             let notes = &mut Arc::make_mut(entry).deletes;
             match samples {
-                0 => notes.remove(delete),
+                0 if is_final => notes.remove(delete),
                 samples => notes.insert(*delete, Some(*samples)),
             };
         }
@@ -138,10 +158,11 @@ impl Catalogue {
         self.prune_deletes();
     }
 
-    /// Returns the deletes that a job must apply to each of its current inputs.
+    /// Returns the deletes that a job must apply to each of its current inputs: the final ones.
     pub(crate) fn deletes_of_inputs(&self, order: &JobOrder) -> BTreeMap<BlockId, BTreeSet<DeleteId>> {
         let noted = |id: &BlockId| {
-            let deletes: BTreeSet<DeleteId> = self.blocks.get(id)?.deletes.keys().copied().insert_all();
+            let noted = self.blocks.get(id)?.deletes.keys().copied();
+            let deletes: BTreeSet<DeleteId> = noted.filter(|id| !self.is_undoable(*id)).insert_all();
             (!deletes.is_empty()).then_some((*id, deletes))
         };
         order.inputs.iter().filter_map(noted).collect()
@@ -158,7 +179,7 @@ impl Catalogue {
         inputs.into_iter().filter_map(delete).collect()
     }
 
-    /// Returns the deletes requested since the job was claimed: they concern its outputs.
+    /// Returns the deletes that the job did not apply, since they came later or were not final: they concern its outputs.
     ///
     /// # Errors
     /// An explanation if one concerns only some of the inputs: their samples can no longer be distinguished.
@@ -172,28 +193,35 @@ impl Catalogue {
         let all = inputs.iter().flat_map(|input| input.deletes.keys().map(move |delete| (input, delete)));
         let new: BTreeSet<DeleteId> =
             all.filter(|(input, delete)| is_new(input, delete)).map(|(_, delete)| *delete).collect();
+        let mut passed = BTreeSet::new();
         for delete in &new {
             let range = self.deletes.get(delete).map_or(TimeRange::ALL, |request| request.order.range());
             let spared = inputs.iter().find(|i| i.meta.range.overlaps(&range) && !is_new(i, delete));
-            if let Some(spared) = spared {
+            let Some(spared) = spared else {
+                passed.insert(*delete);
+                continue;
+            };
+            if inputs.iter().filter_map(|input| input.deletes.get(delete)).any(|samples| *samples != Some(0))
+            {
                 return Err(format!(
                     "delete {delete} was requested meanwhile and does not concern block {}",
                     spared.meta.id
                 ));
             }
         }
-        Ok(new)
+        Ok(passed)
     }
 
-    /// Removes requests that have no notes left and wait for no window.
+    /// Removes final requests that have no notes left and wait for no window.
     pub(crate) fn prune_deletes(&mut self) {
         if self.deletes.is_empty() {
             return;
         }
         let noted: BTreeSet<DeleteId> =
             self.blocks.values().flat_map(|entry| entry.deletes.keys().copied()).collect();
-        let done =
-            |id: &DeleteId, request: &mut DeleteRequest| request.awaits.is_empty() && !noted.contains(id);
+        let done = |id: &DeleteId, request: &mut DeleteRequest| {
+            !request.is_undoable && !request.is_open && request.awaits.is_empty() && !noted.contains(id)
+        };
         let gone = self.deletes.extract_if(.., |id, request| done(id, request));
         self.finished_deletes.extend(gone.map(|(id, _)| id));
         let surplus = self.finished_deletes.len().saturating_sub(DELETES_REMEMBERED_MAX);

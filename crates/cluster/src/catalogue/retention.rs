@@ -11,7 +11,9 @@ impl Catalogue {
     pub(crate) fn discard(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, version: u64) {
         for id in ids {
             let Some(entry) = self.blocks.get_mut(id) else { continue };
-            Arc::make_mut(entry).is_retired = false;
+            let entry = Arc::make_mut(entry);
+            entry.is_retired = false;
+            entry.kept_for = None;
             if entry.meta.resolution_ms == 0 {
                 let until_ms = self.retired_until_ms.entry(entry.meta.shard).or_insert(TimestampMs::MIN);
                 *until_ms = entry.meta.range.end.max(*until_ms);

@@ -4,4 +4,5 @@ mod deletes;
 mod imports;
 mod jobs;
 mod planner;
+mod rebuild;
 mod state;

@@ -119,6 +119,8 @@ section! {
         downsample_5m_after: SpannedText,
         downsample_1h_after: SpannedText,
         retention_size: SpannedText,
+        undo_window: SpannedText,
+        scrub_interval: SpannedText,
         heads_memory: SpannedText,
     }
 }

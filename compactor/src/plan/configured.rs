@@ -1,0 +1,85 @@
+//! The retention that a process is configured with, and what follows from it and the retention in force.
+
+use cluster::{ClusterRetention, RetentionRules};
+
+/// The retention of a cluster for which none was ever set: 15 days, as in Prometheus.
+const DEFAULT_MS: i64 = 15 * 86_400_000;
+
+/// The retention settings of a process: `None` where there is none, 0 for no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConfiguredRetention {
+    /// Retention of raw samples, ms.
+    pub raw_ms: Option<u64>,
+    /// Retention of samples downsampled to five minutes, ms.
+    pub five_minutes_ms: Option<u64>,
+    /// Retention of samples downsampled to an hour, ms.
+    pub hour_ms: Option<u64>,
+    /// Maximum size of all blocks' objects.
+    pub size_bytes: Option<u64>,
+    /// How long a removal can be undone, ms.
+    pub undo_ms: Option<u64>,
+}
+
+impl ConfiguredRetention {
+    /// The shortest undo window: no setting alone may destroy samples within a day.
+    pub const UNDO_MS_MIN: u64 = 86_400_000;
+
+    /// Returns the rules and the undo window (ms) that this configuration puts in force.
+    ///
+    /// A configuration with a raw retention is complete: other resolutions follow it, and the size has no limit, unless they are set.
+    /// Without one, whatever is not set stays as it is.
+    pub fn over(&self, in_force: Option<ClusterRetention>) -> (RetentionRules, i64) {
+        let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
+        let limit = |ms: u64| Some(signed(ms)).filter(|ms| *ms > 0);
+        let base = match (self.raw_ms, in_force) {
+            (Some(ms), _) => RetentionRules::of_time(limit(ms)),
+            (None, Some(in_force)) => in_force.rules,
+            (None, None) => RetentionRules::of_time(Some(DEFAULT_MS)),
+        };
+        let rules = RetentionRules {
+            raw_ms: base.raw_ms,
+            five_minutes_ms: self.five_minutes_ms.map_or(base.five_minutes_ms, limit),
+            hour_ms: self.hour_ms.map_or(base.hour_ms, limit),
+            size_bytes: self.size_bytes.or(base.size_bytes).filter(|bytes| *bytes > 0),
+        };
+        let undo_ms = self.undo_ms.map(signed).or(in_force.map(|in_force| in_force.undo_ms));
+        (rules, undo_ms.unwrap_or(ClusterRetention::UNDO_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_setting_shortens_nothing() {
+        let rules = |raw_ms, five_minutes_ms, hour_ms, size_bytes| RetentionRules {
+            raw_ms,
+            five_minutes_ms,
+            hour_ms,
+            size_bytes,
+        };
+        let long =
+            ClusterRetention { rules: rules(Some(i64::MAX), None, None, Some(9)), undo_ms: 7, change: None };
+        let none = ConfiguredRetention::default();
+        let default = Some(DEFAULT_MS);
+        for (configured, in_force, expected) in [
+            (none, None, (rules(default, default, default, None), ClusterRetention::UNDO_MS)),
+            (none, Some(long), (long.rules, 7)),
+            (
+                ConfiguredRetention { size_bytes: Some(0), ..none },
+                Some(long),
+                (rules(Some(i64::MAX), None, None, None), 7),
+            ),
+            (ConfiguredRetention { undo_ms: Some(8), ..none }, Some(long), (long.rules, 8)),
+            (
+                ConfiguredRetention { raw_ms: Some(5), hour_ms: Some(0), ..none },
+                Some(long),
+                (rules(Some(5), Some(5), None, None), 7),
+            ),
+            (ConfiguredRetention { raw_ms: Some(0), ..none }, Some(long), (RetentionRules::default(), 7)),
+        ] {
+            assert_eq!(configured.over(in_force), expected, "{configured:?} over {in_force:?}");
+        }
+    }
+}

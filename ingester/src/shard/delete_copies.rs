@@ -1,0 +1,170 @@
+//! Saves what a delete masks in a head as blocks, so that the delete can be cancelled. Runs at the shard's leader.
+//!
+//! 1. Copy the matching samples. If that fails, the delete is refused and nothing is masked.
+//! 2. Propose the delete.
+//! 3. Copy the series again that got samples in between. Only these samples cannot be restored if the leader dies here.
+//!
+//! A copy may hold samples that the delete spares, since they came just after it: a cancel then adds duplicates, which readers merge.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use block::{BlockError, BlockSeries, BlockSpec, MergedBlock};
+use cluster::{ControlCommand, DeleteOrder, HistoryChange};
+use head::{DeletedRanges, Head, HeadError, HeadSeries};
+use model::{BlockId, BlockRange, Matcher, ShardId, TimestampMs};
+use object_store::ObjectStore;
+use selection::ExternalLabels;
+use session::{ClusterSession, SessionError};
+use tokio::sync::{Mutex, MutexGuard};
+use tracing::info;
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
+
+/// Writes the copies of all shards that are led here.
+pub(crate) struct DeleteCopier {
+    session: Arc<ClusterSession>,
+    objects: Arc<dyn ObjectStore>,
+    spool_dir: PathBuf,
+    /// One delete at a time: the catalogue must have the copies of one before the next is noted at the blocks.
+    turn: Mutex<()>,
+}
+
+/// The copying for one delete in one shard.
+pub(crate) struct DeleteCopy<'a> {
+    copier: &'a DeleteCopier,
+    source: Arc<CopySource>,
+    copied: SampleCounts,
+    _turn: MutexGuard<'a, ()>,
+}
+
+struct CopySource {
+    shard: ShardId,
+    head: Arc<Head>,
+    order: DeleteOrder,
+    /// What earlier deletes masked, which this one must not bring back.
+    earlier: DeletedRanges,
+}
+
+/// How many samples of each series are copied, by a hash of its labels.
+type SampleCounts = HashMap<u128, u64>;
+
+/// Why a copy was not made.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("reading the head")]
+    Head(#[from] HeadError),
+    #[error("writing the block")]
+    Block(#[from] BlockError),
+    #[error("catalogue")]
+    Catalogue(#[from] SessionError),
+}
+
+impl DeleteCopier {
+    pub(crate) fn new(
+        session: Arc<ClusterSession>,
+        objects: Arc<dyn ObjectStore>,
+        spool_dir: PathBuf,
+    ) -> Self {
+        Self { session, objects, spool_dir, turn: Mutex::new(()) }
+    }
+
+    /// Waits until earlier deletes are done; later ones wait until the result is dropped.
+    pub(crate) async fn begin(&self, shard: ShardId, head: Arc<Head>, order: DeleteOrder) -> DeleteCopy<'_> {
+        let turn = self.turn.lock().await;
+        let source = Arc::new(CopySource { shard, earlier: head.deleted_ranges(), head, order });
+        DeleteCopy { copier: self, source, copied: SampleCounts::new(), _turn: turn }
+    }
+
+    async fn propose(&self, change: HistoryChange) -> Result<(), SessionError> {
+        self.session.propose(&ControlCommand::ChangeHistory { change }).await.map(drop)
+    }
+}
+
+impl DeleteCopy<'_> {
+    /// Writes a block of the matching series that have samples which are not copied yet, if there are any.
+    pub(crate) async fn save(&mut self) -> Result<(), CopyError> {
+        let copier = self.copier;
+        let Some(spec) = self.spec()? else { return Ok(()) };
+        let source = Arc::clone(&self.source);
+        let spool_dir = copier.spool_dir.clone();
+        let mut copied = std::mem::take(&mut self.copied);
+        let build = move || source.build(&spec, &mut copied, &spool_dir).map(|built| (built, copied));
+        let built =
+            service::blocking(build).await.expect("building a block does not panic and is not cancelled");
+        let (built, copied) = built?;
+        self.copied = copied;
+        let meta = &built.meta;
+        if meta.series == 0 {
+            return Ok(());
+        }
+        let delete = self.source.order.id;
+        let at_ms = TimestampMs::now();
+        copier.propose(HistoryChange::ReserveCopy { block: meta.id, at_ms }).await?;
+        block::upload_merged(copier.objects.as_ref(), &built).await?;
+        copier.propose(HistoryChange::KeepCopy { delete, meta: Box::new(meta.clone()), at_ms }).await?;
+        info!(%delete, shard = %meta.shard, block = %meta.id, series = meta.series, samples = meta.samples, "copied samples for undoing a delete");
+        Ok(())
+    }
+
+    /// Describes the next copy; `None` if the head has no sample in the time of the delete.
+    fn spec(&self) -> Result<Option<BlockSpec>, CopyError> {
+        let CopySource { shard, head, order, .. } = &*self.source;
+        let held = head.held_range().intersect(&order.range());
+        if held.is_empty() {
+            return Ok(None);
+        }
+        let state = self.copier.session.state();
+        let settings =
+            state.settings.as_ref().ok_or_else(|| CopyError::Invalid("no control state yet".to_owned()))?;
+        let range = BlockRange::new(held.start, held.end.saturating_add(1));
+        // Attempts differ in their content, so each needs a name of its own.
+        let attempt =
+            format!("{} {shard} {} {} {}", settings.uuid, order.id, state.version, self.copied.len());
+        let hash = xxh3_128_with_seed(attempt.as_bytes(), TimestampMs::now().0 as u64);
+        Ok(Some(BlockSpec {
+            id: BlockId((range.end.0.max(0) as u128) << 80 | hash >> 48),
+            shard: *shard,
+            range,
+            level: 0,
+            // Like an import: queries read it beside the head, and every later delete concerns it.
+            cut_index: 0,
+            parents: Vec::new(),
+            resolution_ms: 0,
+            sort_range: model::SortRange::ALL,
+            external_labels: settings.external_labels.clone(),
+            metadata: Vec::new(),
+        }))
+    }
+}
+
+impl CopySource {
+    fn build(
+        &self,
+        spec: &BlockSpec,
+        copied: &mut SampleCounts,
+        spool_dir: &std::path::Path,
+    ) -> Result<MergedBlock, CopyError> {
+        let external = ExternalLabels::new(&spec.external_labels);
+        let selectors = self.order.compile().map_err(CopyError::Invalid)?;
+        let localized: Vec<Vec<Matcher>> =
+            selectors.iter().map(|matchers| external.localize(matchers)).collect();
+        let is_selected = |series: &HeadSeries| {
+            let attached = external.attach(&series.labels);
+            selectors.iter().any(|matchers| ExternalLabels::accepts(matchers, &attached))
+        };
+        let has_more = |series: &HeadSeries| {
+            let samples = series.chunks.iter().map(|chunk| u64::from(chunk.samples)).sum();
+            copied.insert(xxh3_128(series.labels.as_bytes()), samples) != Some(samples)
+        };
+        let mut damage = None;
+        let matched = self.head.matched(&localized, spec.range.closed(), &self.earlier);
+        let series = matched.map_while(|series| series.map_err(|error| damage = Some(error)).ok());
+        let series = series.filter(is_selected).filter(has_more);
+        let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
+        let built = block::build_in_files(spec, series, spool_dir)?;
+        damage.map_or(Ok(built), |error| Err(error.into()))
+    }
+}
