@@ -19,13 +19,15 @@ externalLabels: {}
 # -- How often targets are scraped, unless their job says otherwise
 scrapeInterval: 30s
 
-# -- How long samples are kept: as they came, and reduced to five minutes and to an hour
+# -- How long samples are kept: as they came, and reduced to five minutes and to an hour [default: the retention in force, at first 15d]
 retention:
-  raw: 15d
+  raw: ""
   5m: ""
   1h: ""
   # -- How much room all blocks may take, as 500GB [default: no limit]
   size: ""
+  # -- How long what retention or a delete removed can be brought back; at least 1d [default: 2d]
+  undoWindow: ""
 
 # Where blocks are kept.
 objectStore:

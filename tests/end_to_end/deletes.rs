@@ -208,6 +208,9 @@ async fn deleted_samples_are_gone_for_good() {
         model.write(window, &all).await;
     }
     compare(&model, "after all of a series was deleted").await;
+    // Blocks from before and after a delete are merged only once it is final.
+    let clean = ours.api.post("/api/v1/admin/tsdb/clean_tombstones", &[]).await;
+    assert_eq!(clean.expect("it answers"), (204, String::new()));
     // Every look is a set of queries while windows are cut, published, merged and dropped, and blocks rewritten.
     until("a merged block", async || {
         model.check(&ours.api, "while blocks are made").await?;

@@ -1,7 +1,7 @@
 # Everything that is off by default.
 objectStore: {bucket: b, region: eu-west-1, prefix: norn, existingSecret: keys}
 externalLabels: {cluster: test}
-retention: {raw: 15d, 5m: 90d, 1h: 2y, size: 500GB}
+retention: {raw: 15d, 5m: 90d, 1h: 2y, size: 500GB, undoWindow: 3d}
 seriesLimits: {label: namespace, series: 200000, overrides: {payments: 1000000}, total: 3000000}
 enforcedNamespaceLabel: namespace
 enforcedSampleLimit: 50000

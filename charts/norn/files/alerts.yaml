@@ -47,6 +47,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} blocks are damaged; queries that need the damaged parts fail"
+      - alert: NornRetentionDroppedMuch
+        expr: norn_compactor_retention_change_dropped_ratio > 0.1
+        labels: {severity: critical}
+        annotations:
+          summary: "A shorter retention removed {{ $value | humanizePercentage }} of the samples; correct it now to bring them back"
       - alert: NornDiskAlmostFull
         expr: |
           kubelet_volume_stats_available_bytes{persistentvolumeclaim=~"ingester-.+-ingester-[0-9]+"}

@@ -27,7 +27,12 @@ norn:
     {{- end }}
   storage:
     path: /data
-    retention_time: {{ .Values.retention.raw }}
+    {{- with .Values.retention.raw }}
+    retention_time: {{ . }}
+    {{- end }}
+    {{- with .Values.retention.undoWindow }}
+    undo_window: {{ . }}
+    {{- end }}
     {{- with index .Values.retention "5m" }}
     retention_5m: {{ . }}
     {{- end }}

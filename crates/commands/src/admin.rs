@@ -3,6 +3,7 @@
 //! The commands query the ingesters, as the web page does through a querier, and change nothing themselves: a change is a
 //! command to the control group, whose planner and leaders carry it out. Long operations show their progress.
 
+mod deletes;
 mod tables;
 mod top;
 mod verify;
@@ -44,6 +45,7 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Drain(flags) => admin.drain(flags, out).await,
             AdminCommand::Replace(flags) => admin.replace(flags, out).await,
             AdminCommand::Verify(flags) => verify::run(&admin, flags, out).await,
+            AdminCommand::Deletes(deletes) => deletes::run(deletes, flags.place.output, out).await,
             AdminCommand::Level(flags) => admin.level(flags.action, out).await,
         }
     })

@@ -4,6 +4,7 @@
 
 mod admin;
 mod flags;
+mod history;
 mod prometheus;
 mod query;
 mod recover;
@@ -30,6 +31,7 @@ pub(crate) use flags::{
     AlertFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags, RetentionFlags, RoleFlags,
     StandaloneFlags,
 };
+pub(crate) use history::{BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags};
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
@@ -87,8 +89,10 @@ enum RawCommand {
     Ruler(RoleFlags),
     /// Tell people of alerts: Alertmanager's configuration, API and silences
     Alertmanager(RoleFlags),
-    /// List, inspect and verify the blocks in an object store
+    /// List, inspect and verify the blocks in an object store, and give up lost ones
     Bucket(BucketFlags),
+    /// Copy a cluster's blocks and manifest to a directory or another bucket; only what is missing there
+    Backup(BackupFlags),
     /// Look into one block
     Block(BlockFlags),
     /// Show members, shards and leaders of a running cluster, and change them
@@ -163,6 +167,8 @@ pub(crate) enum CliCommand {
     Role(MemberRole, RoleFlags),
     /// Lists or verifies blocks in an object store.
     Bucket(BucketFlags),
+    /// Backs up a bucket.
+    Backup(BackupFlags),
     /// Inspects one block.
     Block(BlockFlags),
 }
@@ -222,6 +228,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
         RawCommand::Ruler(flags) => CliCommand::Role(MemberRole::Ruler, flags),
         RawCommand::Alertmanager(flags) => CliCommand::Role(MemberRole::Alertmanager, flags),
         RawCommand::Bucket(flags) => CliCommand::Bucket(flags),
+        RawCommand::Backup(flags) => CliCommand::Backup(flags),
         RawCommand::Block(flags) => CliCommand::Block(flags),
         RawCommand::Admin(flags) => CliCommand::Admin(flags),
         RawCommand::Top(flags) => CliCommand::Top(flags),

@@ -7,7 +7,7 @@
 //! 4. `tools` are the commands that inspect blocks and exit.
 //! 5. `import` brings the samples of other databases into a running cluster; it runs no role.
 //! 6. `admin` shows the members, replicas and leaders of a running cluster, and changes them.
-//! 7. `recover` rebuilds groups that lost their majority for good; it works on the data on disks and in buckets.
+//! 7. `recover` rebuilds groups that lost their majority for good; it works on the data on disks and in buckets. `backup` copies a bucket.
 //! 8. `export` writes a querier's samples as text, or as blocks of Prometheus.
 //! 9. `reload` applies changes of the configuration file while the process runs.
 //! 10. `query` has a server evaluate an expression and prints the result.
@@ -19,6 +19,7 @@
 
 mod access;
 mod admin;
+mod backup;
 mod check;
 mod cli;
 mod clusters_port;
@@ -74,6 +75,7 @@ fn run(line: CommandLine) -> Result<(), FatalError> {
             launcher::run(&flags)
         }
         CliCommand::Bucket(flags) => tools::bucket(&flags),
+        CliCommand::Backup(flags) => backup::run(&flags),
         CliCommand::Block(flags) => tools::block(&flags),
         CliCommand::Admin(flags) => admin::run(&flags),
         CliCommand::Top(flags) => admin::top(&flags),

@@ -3,6 +3,8 @@
 
 mod bucket;
 mod disk;
+mod from_blocks;
+mod missing;
 
 use crate::cli::{RecoverCommand, RecoverFlags};
 use crate::fault::FatalError;

@@ -1,10 +1,12 @@
-//! Commands that inspect blocks: they read, and change nothing.
+//! Commands that inspect blocks: they read, and only `forget` changes the catalogue.
 //!
 //! Each is a function from flags to text on standard output, or a fault in one line. They may list the bucket, which the
 //! serving path never does.
 
 mod dump;
+mod forget;
 mod inspect;
+pub(crate) mod inventory;
 mod ls;
 mod place;
 mod progress;
@@ -28,6 +30,7 @@ pub(crate) fn bucket(flags: &BucketFlags) -> Result<(), FatalError> {
     print(async |out| match &flags.command {
         BucketCommand::Ls(flags) => ls::run(flags, out).await,
         BucketCommand::Inspect(flags) => inspect::run(flags, out).await,
+        BucketCommand::Forget(flags) => forget::run(flags, out).await,
         BucketCommand::Verify(flags) => verify::run(flags, out).await,
     })
 }

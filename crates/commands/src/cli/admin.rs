@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::flags::duration;
+use super::history::DeletesFlags;
 use super::tools::OutputFormat;
 
 /// Flags that name a running cluster.
@@ -56,6 +57,8 @@ pub(crate) enum AdminCommand {
     Level(LevelFlags),
     /// Compare the replicas of shards: each must hold the same at the same place of the log
     Verify(VerifyReplicasFlags),
+    /// Preview, list and cancel deletes of series
+    Deletes(DeletesFlags),
 }
 
 /// `norn admin level`.

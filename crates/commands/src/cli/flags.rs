@@ -87,7 +87,7 @@ pub(crate) struct StorageFlags {
 /// How long samples are kept: for compactors.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RetentionFlags {
-    /// How long samples are kept, 0d for ever [default: 15d]
+    /// How long samples are kept, 0d for ever [default: the retention in force, at first 15d]
     #[arg(
         long = "storage.tsdb.retention.time",
         aliases = ["retention.resolution-raw", "storage.tsdb.retention"],
@@ -104,6 +104,12 @@ pub(crate) struct RetentionFlags {
     /// How long samples reduced to an hour are kept, 0d for ever [default: as long as the samples themselves]
     #[arg(long = "retention.resolution-1h", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) hour: Option<Duration>,
+    /// How long what retention or a delete removed can be restored; at least 1d [default: 48h]
+    #[arg(long = "retention.undo-window", value_name = "DURATION", value_parser = duration)]
+    pub(crate) undo_window: Option<Duration>,
+    /// The time in which each block is read and verified once, 0d for never [default: 30d]
+    #[arg(long = "storage.scrub-interval", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) scrub_interval: Option<Duration>,
 }
 
 /// When samples are reduced to slots: for compactors.
@@ -405,7 +411,7 @@ pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
     text.parse().or_else(|_| parse_size_bytes(text))
 }
 
-fn duration_or_zero(text: &str) -> Result<Duration, String> {
+pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(parse_duration_ms(text)?))
 }
 

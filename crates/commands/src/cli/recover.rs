@@ -29,6 +29,12 @@ pub(crate) struct RecoverBucketFlags {
     /// Object store as in Thanos (type: S3 or FILESYSTEM)
     #[arg(long = "objstore.config-file", value_name = "FILE", required_unless_present = "objstore_dir")]
     pub(crate) objstore_file: Option<PathBuf>,
+    /// Ignore the manifests, and rebuild the catalogue from the blocks themselves
+    #[arg(long = "from-blocks")]
+    pub(crate) from_blocks: bool,
+    /// Go on although objects of the manifest are missing
+    #[arg(long = "accept-missing", conflicts_with = "from_blocks")]
+    pub(crate) accept_missing: bool,
     /// Do it; without this, only say what would be kept and what is lost
     #[arg(long = "yes")]
     pub(crate) yes: bool,

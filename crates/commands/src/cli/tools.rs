@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::history::ForgetFlags;
 use super::web::HttpFlags;
 
 /// Where blocks are.
@@ -50,6 +51,8 @@ pub(crate) enum BucketCommand {
     Inspect(InspectFlags),
     /// Read every byte of blocks and check it; exit code 1 and a line for each fault
     Verify(VerifyFlags),
+    /// Give up lost blocks of a running cluster, so that queries over their time succeed without them
+    Forget(ForgetFlags),
 }
 
 /// `norn bucket ls`.
@@ -81,9 +84,12 @@ pub(crate) struct VerifyFlags {
     /// Ids of blocks
     #[arg(value_name = "ULID", required_unless_present = "all")]
     pub(crate) blocks: Vec<String>,
-    /// Verify all blocks
+    /// Verify all blocks, and that none of the manifest is missing
     #[arg(long = "all", conflicts_with = "blocks")]
     pub(crate) all: bool,
+    /// Compare only names and sizes of objects, and read none
+    #[arg(long = "quick", requires = "all")]
+    pub(crate) quick: bool,
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
     /// How to print

@@ -18,7 +18,7 @@ pub(crate) enum RouteRule {
 use RouteRule::{Admin, Probe, Read, Write};
 
 /// All routes, with the paths that their routers use.
-pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
+pub(crate) const ROUTES: [(&str, RouteRule); 92] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),
     ("/-/reload", Admin),
@@ -95,6 +95,9 @@ pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
     ("/api/v1/status/active_queries/{id}/cancel", Write),
     ("/api/v1/admin/tsdb/clean_tombstones", Admin),
     ("/api/v1/admin/tsdb/delete_series", Admin),
+    ("/api/v1/admin/tsdb/deletes", Admin),
+    ("/api/v1/admin/tsdb/deletes/preview", Admin),
+    ("/api/v1/admin/tsdb/deletes/{id}/cancel", Admin),
     ("/api/v1/admin/tsdb/snapshot", Admin),
     // The push API.
     ("/api/v1/metrics", Read),

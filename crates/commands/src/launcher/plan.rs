@@ -282,6 +282,8 @@ fn section(flags: &ClusterFlags, node: &PlannedProcess, nodes: &[PlannedProcess]
         ("retention_time", retention.time),
         ("retention_5m", retention.five_minutes),
         ("retention_1h", retention.hour),
+        ("undo_window", retention.undo_window),
+        ("scrub_interval", retention.scrub_interval),
         ("downsample_5m_after", flags.storage.downsampling.five_minutes_after),
         ("downsample_1h_after", flags.storage.downsampling.hour_after),
     ] {

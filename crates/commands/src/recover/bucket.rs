@@ -6,6 +6,7 @@ use cluster::ControlState;
 use ingester::founding::{self, BucketState};
 use model::{ShardId, TimestampMs};
 
+use super::{from_blocks, missing};
 use crate::cli::{PlaceFlags, RecoverBucketFlags};
 use crate::fault::FatalError;
 use crate::tools::table::{TextTable, time};
@@ -19,18 +20,18 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     };
     let objects =
         open_objects(&place)?.ok_or_else(|| FatalError::usage("say where the blocks are: --objstore.dir"))?;
-    let looked = founding::look(&*objects).await;
-    let found = looked.map_err(|error| FatalError::failed(format!("object store: {error}")))?;
-    let BucketState::Lost { state, .. } = found else {
-        return Err(FatalError::failed(
-            "the object store holds no manifest of a cluster: there is nothing to recover",
-        )
-        .into());
+    let state = match flags.from_blocks {
+        true => from_blocks::rebuild(&objects, out).await?,
+        false => manifest(&*objects).await?,
     };
     describe(&state, out)?;
+    missing::check(&*objects, &state, flags, out).await?;
     if !flags.yes {
         writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is permanently lost.")?;
         return Ok(());
+    }
+    if flags.from_blocks {
+        from_blocks::store(&*objects, &state).await?;
     }
     let approved = founding::approve(&*objects, state.version).await;
     approved.map_err(|error| FatalError::failed(format!("object store: {error}")))?;
@@ -39,6 +40,16 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         "Approved. Start the ingesters with empty data directories: they found the cluster on these blocks."
     )?;
     Ok(())
+}
+
+async fn manifest(objects: &dyn object_store::ObjectStore) -> Result<ControlState, FatalError> {
+    let looked = founding::look(objects).await;
+    match looked.map_err(|error| FatalError::failed(format!("object store: {error}")))? {
+        BucketState::Lost { state, .. } => Ok(*state),
+        BucketState::Nothing => Err(FatalError::failed(
+            "the object store holds no manifest of a cluster: if it has blocks, add --from-blocks",
+        )),
+    }
 }
 
 /// Prints what the bucket holds, and the time from which samples are lost.
@@ -64,8 +75,10 @@ fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> 
 }
 
 fn lost_after(state: &ControlState, shard: ShardId) -> String {
+    let ends_ms = state.catalogue.active().filter(|meta| meta.shard == shard).map(|meta| meta.range.end);
     match state.catalogue.published_until_ms(shard) {
-        TimestampMs::MIN => "everything".to_owned(),
+        // A shard may have imported blocks only.
+        TimestampMs::MIN => ends_ms.max().map_or_else(|| "everything".to_owned(), time),
         until_ms => time(until_ms),
     }
 }

@@ -1,6 +1,8 @@
 //! The compactor of this process.
 
-use ::compactor::plan::{DownsampleRules, RetentionRules};
+use std::time::Duration;
+
+use ::compactor::plan::DownsampleRules;
 use ::compactor::{Compactor, CompactorConfig};
 use cluster::MemberRole;
 
@@ -10,22 +12,19 @@ use crate::settings::{DownsamplingSettings, RetentionSettings};
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let session = builder.session(builder.session_config(MemberRole::Compactor));
-    let RetentionSettings { time_ms, five_minutes_ms, hour_ms, size_bytes } = builder.settings.retention;
+    let RetentionSettings { configured, scrub_interval_ms } = builder.settings.retention;
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
-    let retention = RetentionRules {
-        raw_ms: time_ms.map(signed),
-        five_minutes_ms: five_minutes_ms.map(signed),
-        hour_ms: hour_ms.map(signed),
-        size_bytes,
-    };
     let DownsamplingSettings { five_minutes_after_ms, hour_after_ms } = builder.settings.downsampling;
     let downsampling = DownsampleRules {
         five_minutes_after_ms: five_minutes_after_ms.map(signed),
         hour_after_ms: hour_after_ms.map(signed),
     };
     let spool_dir = builder.settings.data_dir.join("compactor");
-    let config =
-        CompactorConfig { downsampling, ..CompactorConfig::new(builder.objects(), retention, spool_dir) };
+    let config = CompactorConfig {
+        downsampling,
+        scrub_interval: scrub_interval_ms.map(Duration::from_millis),
+        ..CompactorConfig::new(builder.objects(), configured, spool_dir)
+    };
     let compactor = Compactor::build(config, builder.context, session).await;
     let compactor = compactor.map_err(|error| FatalError::of("compactor", &error))?;
     Ok(BuiltRole {

@@ -6,7 +6,6 @@ use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, Querier
 use api::{External, ProcessStatus, QueryLimits};
 use cluster::MemberRole;
 use model::TimestampMs;
-use model::time::format_duration_ms;
 use promql::EngineConfig;
 use remote_read::RemoteReads;
 use session::ClusterSession;
@@ -115,12 +114,7 @@ fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
             port: port.filter(|_| scrapes),
             origins: settings.cors_origin.clone(),
         },
-        storage_retention: match (settings.retention.time_ms, settings.retention.size_bytes) {
-            (Some(ms), Some(bytes)) => format!("{} or {bytes}B", format_duration_ms(ms)),
-            (Some(ms), None) => format_duration_ms(ms),
-            (None, Some(bytes)) => format!("{bytes}B"),
-            (None, None) => "0d".to_owned(),
-        },
+        storage_retention: settings.retention.status().summary,
         ..ProcessStatus::default()
     }
 }

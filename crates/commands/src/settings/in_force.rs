@@ -30,18 +30,15 @@ impl ProcessSettings {
             ("downsampling.5m-after", or_zero(self.downsampling.five_minutes_after_ms)),
             ("query.max-memory-bytes", self.query.memory_bytes_max.unwrap_or(memory_total / 2).to_string()),
             ("query.max-total-memory-bytes", memory_total.to_string()),
-            ("retention.resolution-1h", or_zero(self.retention.hour_ms)),
-            ("retention.resolution-5m", or_zero(self.retention.five_minutes_ms)),
             ("storage.block-duration", duration(Some(self.cluster.block_duration_ms))),
+            ("storage.scrub-interval", or_zero(self.retention.scrub_interval_ms)),
             ("storage.tsdb.path", data_dir),
-            ("storage.tsdb.retention.size", format!("{}B", self.retention.size_bytes.unwrap_or_default())),
-            ("storage.tsdb.retention.time", or_zero(self.retention.time_ms)),
             ("web.external-url", self.external_url.clone()),
             ("web.listen-address", self.node.http.address.clone()),
             ("web.max-request-memory-bytes", self.request_memory_bytes_max.to_string()),
             ("web.route-prefix", route_prefix.to_owned()),
         ];
         let known = known.into_iter().map(|(name, value)| (name.to_owned(), value));
-        self.flags.clone().into_iter().chain(known).insert_all()
+        self.flags.clone().into_iter().chain(known).chain(self.retention.status().flags).insert_all()
     }
 }

@@ -1,29 +1,25 @@
 //! How long samples are kept, and when they are downsampled.
 
 use block::ObjectStoreConfig;
+use compactor::plan::ConfiguredRetention;
 use config::Config;
 use tracing::warn;
 
 use super::ms;
 use crate::cli::{DownsamplingFlags, RetentionFlags};
 
-/// How long samples are kept by default.
-pub(super) const RETENTION_MS: u64 = 15 * 86_400_000;
+/// The time in which each block is verified once by default.
+const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
 /// When samples are downsampled to five minutes and to an hour: forty hours and ten days, as in Thanos.
 const DOWNSAMPLE_5M_AFTER_MS: u64 = 40 * 3_600_000;
 const DOWNSAMPLE_1H_AFTER_MS: u64 = 10 * 86_400_000;
 
-/// How long samples are kept.
+/// How long samples are kept, and how often they are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RetentionSettings {
-    /// Retention of raw samples; `None` for ever.
-    pub(crate) time_ms: Option<u64>,
-    /// Retention at a resolution of five minutes; `None` for ever.
-    pub(crate) five_minutes_ms: Option<u64>,
-    /// Retention at a resolution of an hour; `None` for ever.
-    pub(crate) hour_ms: Option<u64>,
-    /// The maximum size of all blocks together.
-    pub(crate) size_bytes: Option<u64>,
+    pub(crate) configured: ConfiguredRetention,
+    /// `None` for never.
+    pub(crate) scrub_interval_ms: Option<u64>,
 }
 
 /// When samples are downsampled to slots, ms; `None` for never.
@@ -36,20 +32,25 @@ pub(crate) struct DownsamplingSettings {
 impl RetentionSettings {
     pub(super) fn new(flags: &RetentionFlags, config: &Config, objects: Option<&ObjectStoreConfig>) -> Self {
         let storage = &config.norn.storage;
-        let time_ms =
-            ms(flags.time).or(storage.retention_ms).or(config.tsdb.retention_ms).unwrap_or(RETENTION_MS);
-        // By default nothing is kept longer than raw samples; zero means for ever, as in Thanos.
-        let reduced = |given: Option<u64>| Some(given.unwrap_or(time_ms)).filter(|ms| *ms > 0);
-        Self {
-            time_ms: Some(time_ms).filter(|ms| *ms > 0),
-            five_minutes_ms: reduced(ms(flags.five_minutes).or(storage.retention_5m_ms)),
-            hour_ms: reduced(ms(flags.hour).or(storage.retention_1h_ms)),
+        let configured = ConfiguredRetention {
+            raw_ms: ms(flags.time).or(storage.retention_ms).or(config.tsdb.retention_ms),
+            five_minutes_ms: ms(flags.five_minutes).or(storage.retention_5m_ms),
+            hour_ms: ms(flags.hour).or(storage.retention_1h_ms),
             size_bytes: flags
                 .size_bytes
                 .or(storage.retention_size_bytes)
                 .or(config.tsdb.retention_size_bytes)
                 .or_else(|| part_of_disk(config.tsdb.retention_percentage?, objects?)),
-        }
+            undo_ms: ms(flags.undo_window).or(storage.undo_window_ms),
+        };
+        let scrub_ms = ms(flags.scrub_interval).or(storage.scrub_interval_ms).unwrap_or(SCRUB_INTERVAL_MS);
+        Self { configured, scrub_interval_ms: Some(scrub_ms).filter(|ms| *ms > 0) }
+    }
+
+    /// Describes what these settings mean for a cluster without a retention in force.
+    pub(crate) fn status(&self) -> api::RetentionStatus {
+        let (rules, undo_ms) = self.configured.over(None);
+        querier::retention_status(rules, undo_ms)
     }
 }
 

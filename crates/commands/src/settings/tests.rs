@@ -29,31 +29,35 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
     assert_eq!(made.cluster.block_duration_ms, 600_000);
     assert_eq!(made.cluster.out_of_order_window_ms, 60_000);
     let three_days_ms = 3 * 86_400_000;
-    assert_eq!(made.retention.time_ms, Some(three_days_ms));
-    assert_eq!(made.retention.hour_ms, Some(three_days_ms), "not longer unless somebody says so");
+    let none = compactor::plan::ConfiguredRetention::default();
+    assert_eq!(made.retention.configured.raw_ms, Some(three_days_ms));
     let made = settings("norn standalone", "").expect("valid");
     assert_eq!(made.cluster.block_duration_ms, BLOCK_DURATION_MS);
     assert_eq!(made.cluster.out_of_order_window_ms, BLOCK_DURATION_MS / OUT_OF_ORDER_PART);
-    assert_eq!(made.retention.time_ms, Some(retention::RETENTION_MS));
+    assert_eq!(made.retention.configured, none);
     let five_minutes_after_ms = Some(144_000_000);
     let hour_after_ms = Some(864_000_000);
     assert_eq!(made.downsampling, DownsamplingSettings { five_minutes_after_ms, hour_after_ms });
-    let text = "norn:\n  storage: {retention_time: 3d, retention_5m: 90d, retention_size: 10GB}\n";
+    let text =
+        "norn:\n  storage: {retention_time: 3d, retention_5m: 90d, retention_size: 10GB, undo_window: 3d}\n";
     let line = "norn standalone --config.file=FILE --retention.resolution-1h=0d";
     let made = settings(line, text).expect("valid");
-    let five_minutes_ms = Some(30 * three_days_ms);
-    let hour_ms = None;
-    let time_ms = Some(three_days_ms);
-    let size_bytes = Some(10 << 30);
-    let expected = RetentionSettings { time_ms, five_minutes_ms, hour_ms, size_bytes };
-    assert_eq!(made.retention, expected);
-    let for_ever =
-        RetentionSettings { time_ms: None, five_minutes_ms: None, hour_ms: None, size_bytes: None };
+    let expected = compactor::plan::ConfiguredRetention {
+        raw_ms: Some(three_days_ms),
+        five_minutes_ms: Some(30 * three_days_ms),
+        hour_ms: Some(0),
+        size_bytes: Some(10 << 30),
+        undo_ms: Some(three_days_ms),
+    };
+    assert_eq!(made.retention.configured, expected);
     for (flag, text) in [
         ("--retention.resolution-raw=0d", ""),
         ("--config.file=FILE", "norn: {storage: {retention_time: 0d}}"),
     ] {
-        assert_eq!(settings(&format!("norn standalone {flag}"), text).expect("valid").retention, for_ever);
+        assert_eq!(
+            settings(&format!("norn standalone {flag}"), text).expect("valid").retention.configured.raw_ms,
+            Some(0)
+        );
     }
     let made = settings("norn standalone", "").expect("valid");
     assert!(made.scrapes_itself);
@@ -158,7 +162,9 @@ fn documented_defaults_are_in_force() {
         ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
         ("storage.path", settings.data_dir.display().to_string()),
         ("storage.block_duration", duration(cluster.block_duration_ms)),
-        ("storage.retention_time", after(settings.retention.time_ms)),
+        ("storage.retention_time", settings.retention.status().summary),
+        ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
+        ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
         ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
         ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),

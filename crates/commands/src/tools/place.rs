@@ -7,16 +7,15 @@ use std::sync::Arc;
 use block::{ObjectStoreConfig, ObjectStoreReader};
 use cluster::{BlockState, ControlState};
 use futures::TryStreamExt;
+use ingester::bucket_content::{self, BLOCKS};
 use model::{BlockId, BlockMeta};
 use object_store::{ObjectMeta, ObjectStore};
 
 use super::EarlyStop;
+use super::inventory::needed;
 use crate::cli::{ClusterPlace, PlaceFlags};
 use crate::contact::ClusterContact;
 use crate::fault::FatalError;
-
-/// The prefix of all block keys.
-const PREFIX: &str = "b";
 
 /// The opened object store and catalogue.
 pub(super) struct BlockStore {
@@ -90,7 +89,7 @@ impl BlockStore {
         Ok(Arc::new(ObjectStoreReader::new(Arc::clone(self.objects()?))))
     }
 
-    fn objects(&self) -> Result<&Arc<dyn ObjectStore>, EarlyStop> {
+    pub(super) fn objects(&self) -> Result<&Arc<dyn ObjectStore>, EarlyStop> {
         let advice = "this reads objects: give --objstore.dir or --objstore.config-file, too";
         Ok(self.objects.as_ref().ok_or_else(|| FatalError::usage(advice))?)
     }
@@ -135,7 +134,7 @@ impl BlockStore {
         }
         let reader = self.reader()?;
         let mut blocks = Vec::new();
-        for (id, sizes) in self.list(PREFIX).await? {
+        for (id, sizes) in self.list(BLOCKS).await? {
             let (series, chunks) = block::object_keys(id);
             let (meta, state) = match sizes {
                 [Some(series_bytes), Some(_)] => {
@@ -150,6 +149,30 @@ impl BlockStore {
             blocks.push(FoundBlock { id, meta, state });
         }
         Ok(blocks)
+    }
+
+    /// Returns the blocks that must be whole: those that the catalogue or the newest manifest needs, and without either all
+    /// that the bucket has.
+    ///
+    /// # Errors
+    /// One line when the bucket or its manifest cannot be read.
+    pub(super) async fn expected_blocks(&self) -> Result<Vec<FoundBlock>, EarlyStop> {
+        let of_state = |state: &ControlState| {
+            let found =
+                |meta: &BlockMeta| FoundBlock { id: meta.id, meta: Some(meta.clone()), state: String::new() };
+            needed(&state.catalogue).map(found).collect()
+        };
+        if let Some(state) = &self.catalogue {
+            return Ok(of_state(state));
+        }
+        let manifest = bucket_content::newest_manifest(&**self.objects()?).await;
+        match manifest.map_err(|error| FatalError::of("reading the manifest", &error))? {
+            Some(state) => Ok(of_state(&state)),
+            None => {
+                eprintln!("the bucket has no manifest, so missing blocks cannot be noticed");
+                self.blocks().await
+            }
+        }
     }
 
     /// Lists the objects of blocks below a folder.

@@ -1,4 +1,4 @@
-//! `norn bucket verify`: checks blocks for damage.
+//! `norn bucket verify`: checks blocks for damage, and that those of the catalogue are there.
 
 use std::io::Write;
 
@@ -6,6 +6,7 @@ use block::BlockVerification;
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
 
+use super::inventory::{BucketInventory, objects_of};
 use super::place::{BlockStore, FoundBlock};
 use super::progress::ByteProgress;
 use super::{EarlyStop, print_json};
@@ -34,20 +35,22 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
     let place = BlockStore::open(&flags.place).await?;
     let reader = place.reader()?;
     let found = match flags.all {
-        true => place.blocks().await?,
+        true => place.expected_blocks().await?,
         false => named(&place, &flags.blocks).await?,
     };
     let size = |meta: &BlockMeta| meta.series_object.size_bytes + meta.chunks_object.size_bytes;
     let progress = ByteProgress::new(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
+    let inventory = if flags.quick { Some(BucketInventory::of(&**place.objects()?).await?) } else { None };
     let mut damaged = 0;
     let mut all = Vec::new();
     for FoundBlock { id, meta, state } in &found {
-        let verified = match meta {
-            Some(meta) => {
+        let verified = match (meta, &inventory) {
+            (Some(meta), Some(inventory)) => VerifiedBlock::listed(meta, inventory),
+            (Some(meta), None) => {
                 let verified = block::verify(&*reader, meta, &|bytes| progress.add(bytes)).await;
                 VerifiedBlock::new(*id, &verified?)
             }
-            None => VerifiedBlock::unreadable(*id, state),
+            (None, _) => VerifiedBlock::unreadable(*id, state),
         };
         damaged += usize::from(!verified.faults.is_empty());
         if flags.output == OutputFormat::Table {
@@ -103,6 +106,25 @@ impl VerifiedBlock {
             samples: found.samples,
             bytes: found.bytes,
             faults: found.faults.iter().map(line).collect(),
+        }
+    }
+
+    /// Returns the result for a block of which only the objects' names and sizes are compared.
+    fn listed(meta: &BlockMeta, inventory: &BucketInventory) -> Self {
+        let objects = objects_of(meta);
+        let line = |object: &model::ObjectMeta| {
+            Some(FaultLine {
+                object: object.key.clone(),
+                place: "object".to_owned(),
+                fault: inventory.fault(object)?,
+            })
+        };
+        Self {
+            block: meta.id.to_string(),
+            series: meta.series,
+            samples: meta.samples,
+            bytes: objects.iter().map(|object| object.size_bytes).sum(),
+            faults: objects.into_iter().filter_map(line).collect(),
         }
     }
 

@@ -1,0 +1,168 @@
+//! `norn backup`: copies one version of the catalogue and its blocks to another bucket, from which a cluster can be recovered.
+//!
+//! 1. Pin a version, so that the cluster deletes none of its blocks meanwhile (`pin`).
+//! 2. Check that the destination is empty or a backup of the same cluster (`destination`).
+//! 3. Copy the objects that it lacks, checking their checksums (`copy`).
+//! 4. Write the manifest. Until then the destination is the previous backup, so the command may be killed at any time.
+//! 5. Remove earlier backups whose time is up.
+//!
+//! Nothing else is copied: the marks of a running cluster, and its logs, are no part of a backup.
+
+mod copy;
+mod destination;
+mod pin;
+
+use std::io::Write;
+use std::sync::Arc;
+
+use cluster::{BlockState, ControlState};
+use futures::{StreamExt, stream};
+use ingester::bucket_content;
+use model::{BlockId, BlockMeta, TimestampMs};
+use object_store::ObjectStore;
+
+use crate::cli::{BackupFlags, PlaceFlags};
+use crate::fault::FatalError;
+use crate::tools::inventory::{BucketInventory, needed, objects_of};
+use crate::tools::table::time;
+use crate::tools::{EarlyStop, open_objects, print};
+use copy::CopyError;
+use destination::BackupDestination;
+use pin::PinnedState;
+
+/// How many blocks are copied at once; each has one part of an object in memory.
+const BLOCKS_AT_ONCE: usize = 8;
+
+/// What copying the blocks of a state came to.
+#[derive(Default)]
+struct CopiedBlocks {
+    blocks: usize,
+    bytes: u64,
+    /// Active blocks that the source does not have whole.
+    damaged: usize,
+    /// Blocks that no query reads and that the source does not have whole: the cluster may have deleted them meanwhile.
+    gone: Vec<BlockId>,
+}
+
+/// Runs `norn backup`.
+///
+/// # Errors
+/// One line: a bucket or the cluster cannot be reached, the destination holds something else, or blocks are damaged.
+pub(crate) fn run(flags: &BackupFlags) -> Result<(), FatalError> {
+    print(async |out| {
+        let advice = "say which bucket to back up: --objstore.dir or --objstore.config-file";
+        let source = open_objects(&flags.place)?.ok_or_else(|| FatalError::usage(advice))?;
+        let destination = BackupDestination::new(open_destination(flags)?);
+        if flags.place.addresses.is_empty() {
+            let state = stored_state(&*source, flags.manifest).await?;
+            return back_up(&*source, &destination, state, flags, out).await;
+        }
+        let pinned = PinnedState::take(flags).await?;
+        let done = back_up(&*source, &destination, pinned.state().clone(), flags, out).await;
+        pinned.release().await;
+        done
+    })
+}
+
+fn open_destination(flags: &BackupFlags) -> Result<Arc<dyn ObjectStore>, EarlyStop> {
+    if let Some(dir) = &flags.to_dir {
+        let failed = |error| FatalError::usage(format!("--to.dir {}: {error}", dir.display()));
+        std::fs::create_dir_all(dir).map_err(failed)?;
+    }
+    let place = PlaceFlags {
+        objstore_dir: flags.to_dir.clone(),
+        objstore_file: flags.to_file.clone(),
+        ..PlaceFlags::default()
+    };
+    Ok(open_objects(&place)?.expect("one of the two flags is required"))
+}
+
+async fn stored_state(source: &dyn ObjectStore, version: Option<u64>) -> Result<ControlState, FatalError> {
+    let state = match version {
+        Some(version) => bucket_content::read_manifest(source, version).await.map(Some),
+        None => bucket_content::newest_manifest(source).await,
+    };
+    let state = state.map_err(|error| FatalError::of("reading the manifest", &error))?;
+    state.ok_or_else(|| {
+        FatalError::failed("the source has no manifest: correct --objstore.dir or --objstore.config-file")
+    })
+}
+
+async fn back_up(
+    source: &dyn ObjectStore,
+    destination: &BackupDestination,
+    mut state: ControlState,
+    flags: &BackupFlags,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    destination.claim(&state).await?;
+    let copied = copy_blocks(source, destination.objects(), &state, out).await?;
+    if copied.damaged > 0 && copied.damaged == state.catalogue.active().count() {
+        return Err(FatalError::failed(
+            "the source has none of the active blocks: is it the bucket of this cluster?",
+        )
+        .into());
+    }
+    Arc::make_mut(&mut state.catalogue).leave_out(&copied.gone);
+    let written = bucket_content::write_manifest(destination.objects(), &state).await;
+    written.map_err(|error| FatalError::of("writing the manifest", &error))?;
+    let until_ms = state.shard_ids().map(|shard| state.catalogue.published_until_ms(shard));
+    let until =
+        until_ms.filter(|ms| *ms > TimestampMs::MIN).min().map(|ms| format!(", samples until {}", time(ms)));
+    let CopiedBlocks { blocks, bytes, damaged, .. } = copied;
+    let all = needed(&state.catalogue).count();
+    writeln!(
+        out,
+        "manifest {}: {all} blocks{}; copied {blocks} blocks, {bytes} bytes",
+        state.version,
+        until.unwrap_or_default()
+    )?;
+    if damaged > 0 {
+        let text = format!(
+            "the backup lacks {damaged} damaged blocks: restore them, or give them up with norn bucket forget"
+        );
+        return Err(FatalError::failed(text).into());
+    }
+    destination.prune(flags.keep, out).await
+}
+
+async fn copy_blocks(
+    source: &dyn ObjectStore,
+    destination: &dyn ObjectStore,
+    state: &ControlState,
+    out: &mut dyn Write,
+) -> Result<CopiedBlocks, EarlyStop> {
+    let inventory = &BucketInventory::of(destination).await?;
+    let copy_block = async |meta: &BlockMeta| {
+        let mut bytes = 0;
+        for object in objects_of(meta).into_iter().filter(|object| inventory.fault(object).is_some()) {
+            copy::copy(source, destination, object).await?;
+            bytes += object.size_bytes;
+        }
+        Ok(bytes)
+    };
+    let copy_block = &copy_block;
+    let copies =
+        stream::iter(needed(&state.catalogue)).map(|meta| async move { (meta.id, copy_block(meta).await) });
+    let mut copies = copies.buffer_unordered(BLOCKS_AT_ONCE);
+    let mut copied = CopiedBlocks::default();
+    while let Some((id, result)) = copies.next().await {
+        let is_active = state.catalogue.get(id).is_some_and(|entry| entry.state == BlockState::Active);
+        match result {
+            Ok(bytes) => {
+                copied.blocks += usize::from(bytes > 0);
+                copied.bytes += bytes;
+            }
+            Err(error @ CopyError::Damaged { .. }) if is_active => {
+                writeln!(out, "{id}  DAMAGED: {error}")?;
+                copied.damaged += 1;
+            }
+            Err(error @ CopyError::Damaged { .. }) => {
+                writeln!(out, "{id}  left out, no query reads it: {error}")?;
+                copied.gone.push(id);
+            }
+            Err(error) => return Err(FatalError::of("backup not finished; run it again", &error).into()),
+        }
+    }
+    Ok(copied)
+}

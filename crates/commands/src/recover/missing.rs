@@ -1,0 +1,41 @@
+//! Checks before a recovery that the bucket has the objects which its manifest names.
+
+use std::io::Write;
+
+use cluster::ControlState;
+use object_store::ObjectStore;
+
+use crate::cli::RecoverBucketFlags;
+use crate::fault::FatalError;
+use crate::tools::EarlyStop;
+use crate::tools::inventory::{BucketInventory, objects_of};
+
+/// Prints the missing objects of active blocks, and fails if there are any that the operator did not accept.
+pub(super) async fn check(
+    objects: &dyn ObjectStore,
+    state: &ControlState,
+    flags: &RecoverBucketFlags,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    let inventory = BucketInventory::of(objects).await?;
+    let mut missing = 0;
+    for meta in state.catalogue.active() {
+        let found = objects_of(meta).into_iter().find_map(|object| Some((object, inventory.fault(object)?)));
+        if let Some((object, fault)) = found {
+            writeln!(out, "{}  LOST: {}: {fault}", meta.id, object.key)?;
+            missing += 1;
+        }
+    }
+    if missing == 0 {
+        return Ok(());
+    }
+    let fault = format!(
+        "{missing} blocks of the manifest are not whole in the bucket, and queries over their time would fail"
+    );
+    if flags.accept_missing {
+        return Ok(writeln!(out, "{fault}: give them up with norn bucket forget once the cluster runs.")?);
+    }
+    let remedy =
+        "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing";
+    Err(FatalError::failed(format!("{fault}: {remedy}")).into())
+}
