@@ -28,6 +28,7 @@ mod rulers;
 mod schedule;
 mod signals;
 mod trace;
+mod weeks;
 
 use std::process::ExitCode;
 
@@ -69,6 +70,10 @@ fn one(seed: u64, prints: PrintOptions) -> bool {
     }));
     let mut simulation = ClusterSimulation::new(environment.clone(), size);
     simulation.run();
+    let weeks = weeks::run(seed).unwrap_or_else(|(promise, how)| {
+        environment.violations.record(promise, &how);
+        String::new()
+    });
     let (hash, events) = environment.trace.digest();
     let took = ambient::real_time() - began;
     let simulated = simulation.elapsed();
@@ -80,7 +85,7 @@ fn one(seed: u64, prints: PrintOptions) -> bool {
         simulated.as_secs_f64(),
         environment.history.lock().kept(),
     );
-    println!("{} {}", fleet::REACHED, simulation.reached());
+    println!("{} {} {weeks}", fleet::REACHED, simulation.reached());
     violations.iter().for_each(|violation| println!("seed {seed}: {violation}"));
     violations.is_empty()
 }
