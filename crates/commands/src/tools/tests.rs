@@ -73,7 +73,7 @@ async fn list(dir: &Path, output: OutputFormat) -> String {
 
 async fn verified(dir: &Path, blocks: &[&str], output: OutputFormat) -> (String, Option<String>) {
     let blocks: Vec<String> = blocks.iter().map(|id| (*id).to_owned()).collect();
-    let flags = VerifyFlags { all: blocks.is_empty(), blocks, place: place(dir), output };
+    let flags = VerifyFlags { all: blocks.is_empty(), quick: false, blocks, place: place(dir), output };
     let mut out = Vec::new();
     let done = verify::run(&flags, &mut out).await;
     text(out, done)
