@@ -82,6 +82,8 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.storage.retention_5m", Restart),
     ("norn.storage.retention_1h", Restart),
     ("norn.storage.retention_size", Restart),
+    ("norn.storage.undo_window", Restart),
+    ("norn.storage.scrub_interval", Restart),
     ("norn.storage.downsample_5m_after", Restart),
     ("norn.storage.downsample_1h_after", Restart),
     ("norn.objstore", Restart),

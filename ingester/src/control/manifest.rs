@@ -40,6 +40,7 @@ impl ManifestWriter {
             let is_old = |written: &Arc<ControlState>| {
                 written.catalogue == state.catalogue
                     && written.settings == state.settings
+                    && written.retention == state.retention
                     && written.shard_map.runs == state.shard_map.runs
             };
             let news = !written.as_ref().is_some_and(is_old);

@@ -4,5 +4,6 @@ mod deletes;
 mod imports;
 mod jobs;
 mod planner;
+mod rebuild;
 mod settings;
 mod state;
