@@ -41,11 +41,13 @@ impl LateBudget {
     /// A [`Failure`] that asks the sender of the samples to retry.
     pub(crate) fn admit(&self, replica: &ShardReplica, batch: &AppendBatch) -> Result<(), Failure> {
         let late = replica.late();
-        let bytes = late.size_bytes();
-        let Some(window_ms) = late.window_ms.filter(|_| bytes >= SHARD_BYTES_MIN) else { return Ok(()) };
+        let Some(window_ms) = late.window_ms.filter(|_| late.heads().next().is_some()) else { return Ok(()) };
         let times = batch.samples().iter().map(|sample| sample.time_ms);
         let factor = budget_factor(times, replica.head().sealed_until_ms(), window_ms);
-        if factor.is_none_or(|factor| bytes < self.shard_bytes_max().saturating_mul(factor)) {
+        // Other batches must not wait for the lock of a late head, which a catch-up keeps busy.
+        let Some(factor) = factor else { return Ok(()) };
+        let bytes = late.size_bytes();
+        if bytes < self.shard_bytes_max().saturating_mul(factor) {
             return Ok(());
         }
         self.deferred.inc();
