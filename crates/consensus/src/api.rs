@@ -204,7 +204,7 @@ pub enum GroupState {
     Learner,
     /// The group no longer runs here, for this reason.
     Stopped(String),
-    /// The group stopped here at data written by a newer binary.
+    /// The group stopped here at data written by a newer binary, or at a log that contradicts the leader's.
     Unreadable(String),
 }
 

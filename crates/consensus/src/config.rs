@@ -21,6 +21,9 @@ pub struct HostConfig {
     pub node: NodeId,
     /// Directory of the log and the snapshots.
     pub dir: PathBuf,
+    /// Whether that directory was copied or restored, and so may lack entries that this node confirmed. Its replicas then take
+    /// part in an election only once all other voters have answered.
+    pub is_copy: bool,
     /// Limits of the log. Its [`wal::ExecutionMode`] also decides where everything here runs: on threads, or in place for a
     /// simulation.
     pub wal: WalConfig,
@@ -56,6 +59,7 @@ impl HostConfig {
         Self {
             node,
             dir: dir.into(),
+            is_copy: false,
             wal: WalConfig::default(),
             heartbeat: Duration::from_millis(350),
             election_min: Duration::from_millis(500),

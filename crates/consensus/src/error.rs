@@ -59,7 +59,7 @@ pub enum ConsensusError {
         group: GroupId,
     },
     /// The replica was recreated and cannot vote until it has what the deleted one had.
-    #[error("group {group}: replica was recreated and cannot vote until it has caught up")]
+    #[error("group {group}: replica was recreated or copied and cannot vote until it has caught up")]
     CatchingUp {
         /// Group of the replica.
         group: GroupId,

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use crate::error::ConsensusError;
 use crate::machine::{MachineAdapter, MachineHandle};
 use crate::promises::VotePromises;
 use crate::quorum_guard::QuorumGuard;
+use crate::rollback::VoteGuard;
 use crate::send::SnapshotReceivers;
 use crate::types::{TaggedCommand, TypeConfig};
 
@@ -48,6 +50,7 @@ pub(crate) struct RunningGroup {
     pub(crate) log: GroupLog,
     /// Votes and entries of a deleted replica of this node, which this one must respect.
     pub(crate) promises: VotePromises,
+    pub(crate) vote_guard: Arc<VoteGuard>,
     pub(crate) contact: Arc<LeaderContact>,
     pub(crate) follower_reports: Arc<FollowerReports>,
     pub(crate) commit_notices: CommitNotices,
@@ -55,6 +58,8 @@ pub(crate) struct RunningGroup {
     /// Node to which this node last transferred its leadership.
     pub(crate) successor: Arc<watch::Sender<Option<NodeId>>>,
     pub(crate) log_entries_kept: u64,
+    /// Entries after this index are not purged; see [`RaftGroup::keep_log_after`].
+    pub(crate) log_kept_after: Arc<AtomicU64>,
     pub(crate) transport: Arc<dyn RaftTransport>,
     /// Allows one snapshot at a time.
     pub(crate) snapshots: Arc<tokio::sync::Mutex<()>>,
@@ -134,6 +139,7 @@ impl RunningGroup {
     /// Purges the log up to an index covered by a snapshot, except what other replicas still need.
     async fn purge(&self, covered: u64) -> Result<(), ConsensusError> {
         let needed_after = self.snapshot_receivers.log_needed_after().unwrap_or(u64::MAX);
+        let needed_after = needed_after.min(self.log_kept_after.load(Ordering::Relaxed));
         let Some(upto) = covered.checked_sub(self.log_entries_kept).map(|upto| upto.min(needed_after)) else {
             return Ok(());
         };

@@ -4,6 +4,8 @@
 //! 2. [`RaftHost::start_group`] starts a group: snapshot, log, then elections.
 //! 3. [`RaftHost::stop`] stops the groups and closes the log. Killing the process is as safe.
 
+mod seed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
@@ -35,6 +37,7 @@ use crate::pipeline;
 use crate::promises::{self, VotePromises};
 use crate::quorum_guard::QuorumGuard;
 use crate::receive::{PartOutcome, SnapshotReceiver};
+use crate::rollback::{self, VoteGuard};
 use crate::runtime::RaftRuntime;
 use crate::send::{SnapshotRateLimit, SnapshotReceivers};
 use crate::snapshot;
@@ -115,7 +118,9 @@ impl RaftHost {
             }
             let (running, is_fresh) = self.build(group, machine, initial).await?;
             let is_only_voter = running.is_only_voter().await?;
-            if is_only_voter || (is_fresh && initial.first() == Some(&self.config.node)) {
+            if is_only_voter
+                || (is_fresh && !self.config.is_copy && initial.first() == Some(&self.config.node))
+            {
                 // The only voter needs no pre-vote.
                 let pre_vote = !is_only_voter;
                 running.raft.trigger().elect(pre_vote).await.map_err(|fatal| running.stopped(fatal))?;
@@ -149,14 +154,8 @@ impl RaftHost {
         let execution = self.config.wal.execution;
         let (promises, adapter, machine) = self.start_machine(id, machine).await?;
         let log = self.wal.create_group(id).map_err(ConsensusError::Log)?;
-        let purged = log.state().purged.map(from_wal_id);
-        if purged.is_some() && machine.shared.newest_covering(purged).is_none() {
-            let lost = "no snapshot can be read, and the log before it is gone: start this node again with an empty \
-                 data directory, and the others fill it";
-            let source = io::Error::new(io::ErrorKind::InvalidData, lost);
-            return Err(ConsensusError::Snapshot { group: id, action: "restore", source });
-        }
-        let may_start_elections = promises.are_kept_by(&log);
+        check_snapshot_covers_purged(&log, &machine)?;
+        let may_start_elections = promises.are_kept_by(&log) && !self.config.is_copy;
         let quorum_guard = Arc::<QuorumGuard>::default();
         let snapshot_receivers = Arc::<SnapshotReceivers>::default();
         let follower_reports = Arc::<FollowerReports>::default();
@@ -202,11 +201,13 @@ impl RaftHost {
             quorum_guard,
             log,
             promises,
+            vote_guard: Arc::new(VoteGuard::new(self.config.is_copy)),
             snapshot_receivers,
             follower_reports,
             commit_notices,
             successor: Arc::default(),
             log_entries_kept: self.config.log_entries_kept,
+            log_kept_after: Arc::new(u64::MAX.into()),
             contact: Arc::new(LeaderContact::new(start)),
             transport: Arc::clone(&self.transport),
             snapshots: Arc::default(),
@@ -259,7 +260,9 @@ impl RaftHost {
             wire::VOTE | wire::PRE_VOTE => {
                 let (request, _): (VoteRequest<TypeConfig>, _) =
                     wire::decode(&body).map_err(|reason| message.malformed(reason))?;
-                if !running.promises.allow_vote(&running.log, request.vote.leader_id.term) {
+                if !running.promises.allow_vote(&running.log, request.vote.leader_id.term)
+                    || !running.vote_guard.allows_vote(request.last_log_id)
+                {
                     return Err(ConsensusError::CatchingUp { group });
                 }
                 let pre = kind == wire::PRE_VOTE;
@@ -285,6 +288,10 @@ impl RaftHost {
                 let index = hosted.group.read_index().await?;
                 running.commit_notices.await_index(index);
                 Ok(wire::encode(&index))
+            }
+            wire::POSITION => {
+                let (asking, _) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
+                Ok(rollback::position(running, asking))
             }
             wire::SNAPSHOT => {
                 let (part, data) = wire::decode(&body).map_err(|reason| message.malformed(reason))?;
@@ -372,6 +379,17 @@ impl RaftHost {
         }
         self.wal.close().await;
     }
+}
+
+fn check_snapshot_covers_purged(log: &wal::GroupLog, machine: &MachineHandle) -> Result<(), ConsensusError> {
+    let purged = log.state().purged.map(from_wal_id);
+    if purged.is_none() || machine.shared.newest_covering(purged).is_some() {
+        return Ok(());
+    }
+    let lost = "no snapshot can be read, and the log before it is gone: start this node again with an empty \
+         data directory, and the others fill it";
+    let source = io::Error::new(io::ErrorKind::InvalidData, lost);
+    Err(ConsensusError::Snapshot { group: log.id(), action: "restore", source })
 }
 
 /// Opens the log on a host's disk.

@@ -12,7 +12,7 @@
 //! Read in this order: [`api`], [`config`], [`group`], `members`, `reads`, `clocks`, [`host`]; then `store` (the log),
 //! `machine` (apply and snapshots), `snapshot` and `files` (on disk), `wire`, `network`, `pipeline` and `commits` (messages),
 //! `send` and `receive` (snapshot transfer), `runtime` (openraft's timers). [`offline`] repairs groups after the
-//! permanent loss of a quorum.
+//! permanent loss of a quorum, `export` copies them elsewhere, and `rollback` detects disks that went back in time.
 
 pub mod api;
 mod clocks;
@@ -22,6 +22,7 @@ pub mod config;
 mod conformance;
 mod contact;
 mod error;
+mod export;
 mod files;
 pub mod group;
 pub mod host;
@@ -34,6 +35,7 @@ mod promises;
 mod quorum_guard;
 mod reads;
 mod receive;
+mod rollback;
 mod runtime;
 mod send;
 mod snapshot;
@@ -49,6 +51,7 @@ pub use api::{
 };
 pub use config::HostConfig;
 pub use error::ConsensusError;
+pub use export::{ExportedEntries, ExportedSnapshot};
 pub use group::RaftGroup;
 pub use host::RaftHost;
 pub use model::NodeId;

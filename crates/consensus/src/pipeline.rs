@@ -215,6 +215,7 @@ pub(crate) fn accept(
 ) -> Result<AppendEntriesRequest<TypeConfig>, ConsensusError> {
     let malformed = |reason| ConsensusError::Malformed { group: running.id, kind: wire::APPEND, reason };
     let (request, leader_report) = wire::decode_append(body).map_err(malformed)?;
+    crate::rollback::check_append(running, &request)?;
     running.contact.record_leader_report(leader_report);
     if !request.entries.is_empty() && wal.health() == WalHealth::DiskFull {
         return Err(ConsensusError::DiskFull);

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::api::GroupLeader;
 use crate::group::RunningGroup;
 use crate::types::from_wal_vote;
-use crate::{members, quorum_guard};
+use crate::{members, quorum_guard, rollback};
 
 /// Runs all tasks until the group stops.
 pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLeader>, lease: Duration) {
@@ -26,6 +26,7 @@ pub(crate) async fn run(running: RunningGroup, leadership: watch::Sender<GroupLe
         () = quorum_guard::watch(&running, lease) => {}
         () = depose_if_transfer_failed(&running, lease) => {}
         () = members::finish_changes(&running, lease) => {}
+        () = rollback::watch(&running, lease) => {}
         () = allow_elections_when_caught_up(&running, lease) => {}
     }
     leadership.send_modify(|now| now.leader = None);
@@ -79,9 +80,9 @@ async fn depose_if_transfer_failed(running: &RunningGroup, lease: Duration) {
     std::future::pending().await
 }
 
-/// Lets a recreated replica start elections once it holds everything that the deleted one had.
+/// Lets a recreated or copied replica start elections once it holds everything that it had before.
 async fn allow_elections_when_caught_up(running: &RunningGroup, lease: Duration) {
-    while !running.promises.are_kept_by(&running.log) {
+    while !running.promises.are_kept_by(&running.log) || !running.vote_guard.is_trusted() {
         tokio::time::sleep(lease).await;
     }
     running.raft.runtime_config().elect(true);

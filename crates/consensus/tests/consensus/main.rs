@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, its helpers too")]
 
 mod cluster;
+mod old_disks;
 mod recreated;
 mod simulation;
 mod support;

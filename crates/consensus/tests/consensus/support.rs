@@ -347,6 +347,15 @@ impl TestCluster {
         self.nodes.insert(node, TestNode { host, group, ledger });
     }
 
+    /// Prepares the empty disk of a node with the state that these commands give.
+    pub(crate) async fn seed(&mut self, node: u64, commands: &[(u64, Bytes)], index: u64) {
+        let host = self.open(node).await;
+        let machine =
+            LedgerMachine { is_old: false, entries: commands.to_vec(), seen: watch::Sender::default() };
+        host.seed_group(GROUP, Box::new(machine), index, &self.voters).await.unwrap();
+        host.stop().await;
+    }
+
     async fn open(&mut self, node: u64) -> RaftHost {
         let disk = self.disks.entry(node).or_default().clone();
         let line = TestTransport { net: Arc::clone(&self.net), me: node };
