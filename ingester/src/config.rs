@@ -23,6 +23,8 @@ pub struct IngesterConfig {
     pub settings: ClusterSettings,
     /// The object store for blocks.
     pub objects: Arc<dyn ObjectStore>,
+    /// How the cluster uses it besides.
+    pub bucket: crate::bucket::BucketConfig,
     /// How long a membership lives after its last heartbeat.
     pub lease: Duration,
     /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.

@@ -9,6 +9,7 @@
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use cluster::ClusterLevel;
@@ -23,6 +24,8 @@ const FORMAT: u32 = 2;
 const FORMAT_WITH_LEVEL: u32 = 3;
 const IDENTITY_FILE: &str = "identity.json";
 const LOCK_FILE: &str = "lock";
+/// Holds its own inode number, which a copy of it does not have.
+const INODE_FILE: &str = "inode";
 const CHUNKS_DIR: &str = "chunks";
 const RAFT_DIR: &str = "raft";
 
@@ -141,6 +144,21 @@ impl DataDir {
                 let what = format!("cannot be created or cleared: {error}");
                 Err(IngesterError::DataDir { path, what, source: Some(error) })
             }
+        }
+    }
+
+    /// Returns whether the files were copied since the node last caught up. A snapshot of a whole volume is not detected.
+    pub(crate) fn is_copy(&self) -> bool {
+        let file = self.path.join(INODE_FILE);
+        let noted = fs::read_to_string(&file).ok().and_then(|text| text.parse::<u64>().ok());
+        noted.zip(fs::metadata(&file).ok()).is_some_and(|(noted, found)| noted != found.ino())
+    }
+
+    /// Notes that the logs have all that was acknowledged, so that only a later copy counts as one.
+    pub(crate) fn note_caught_up(&self) {
+        let note = |mut file: File| file.write_all(file.metadata()?.ino().to_string().as_bytes());
+        if let Err(error) = File::create(self.path.join(INODE_FILE)).and_then(note) {
+            tracing::warn!(%error, "inode not noted; a copy of this data directory will not be detected");
         }
     }
 

@@ -38,6 +38,22 @@ pub enum IngesterError {
         /// The version of its last manifest.
         version: u64,
     },
+    /// The bucket has an owner, but no manifest.
+    #[error(
+        "the object store belongs to cluster {cluster:?} and has no manifest: restore manifest/, run norn recover bucket --from-blocks, or choose another bucket or prefix"
+    )]
+    ManifestsLost {
+        /// Name of the owner.
+        cluster: String,
+    },
+    /// A read-only cluster has no manifest to start from.
+    #[error(
+        "the object store is read-only and holds no manifest: name the bucket of a cluster, or allow writes"
+    )]
+    NothingToRead,
+    /// Shipped logs cannot be replayed now.
+    #[error("recovery from the bucket")]
+    Recovery(#[from] crate::shipping::ShippingError),
     /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("the object store does not say whether it holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),

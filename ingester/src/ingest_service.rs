@@ -119,6 +119,9 @@ impl IngestService {
             let text = "the batch was made before the cluster was restored from its bucket".to_owned();
             return Err(failure(ErrorKind::Unavailable, text));
         }
+        if let Some(reason) = self.shards.refusal() {
+            return Err(failure(ErrorKind::Unavailable, reason));
+        }
         let node = NodeId(request.node);
         let epoch = Epoch(request.epoch);
         if self.is_deposed(node, epoch) {

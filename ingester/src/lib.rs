@@ -6,12 +6,14 @@
 //! 3. [`IngesterRole::start`] spawns the workers: the control leader's duties (`control`), one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
 //!    reconciler of its members (`membership`). `pushes` receives pushed samples. `limits` keeps new series out.
+//!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there.
 //! 4. Shutdown stops accepting, hands leadership over where another replica is there, and closes the log.
 //!
 //! Invariants: nothing is acknowledged before it is committed and applied; only the leader of a shard builds and publishes its
 //! blocks, and a deposed one does no harm, because a block's name and bytes follow from the log.
 
 mod admission;
+pub mod bucket;
 mod config;
 mod control;
 mod data_dir;
@@ -27,6 +29,7 @@ mod pushes;
 mod reads;
 mod role;
 mod shard;
+pub mod shipping;
 mod store_service;
 pub mod survivor;
 mod unreadable;

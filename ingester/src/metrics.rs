@@ -134,7 +134,7 @@ impl IngesterMetrics {
         let own = registry.sub_registry_with_prefix("norn_ingester");
         own.register(
             "unreadable_replicas",
-            "Replicas here that stopped at something that a newer release wrote",
+            "Replicas here that stopped at something that a newer release wrote, or at an old disk in their group",
             self.unreadable_replicas.clone(),
         );
         own.register("samples", "Samples that shards led here answered, by result", self.samples.clone());

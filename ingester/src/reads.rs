@@ -71,6 +71,9 @@ impl ReadAdmission {
     /// # Errors
     /// Kind `NotLeader`, with the leader's address where that is known, or `Unavailable`: another replica is to be asked.
     pub(crate) async fn admit(&self, scope: ShardScope) -> Result<HeadRead, Status> {
+        if let Some(reason) = self.shards.refusal() {
+            return Err(status(ErrorKind::Unavailable, reason));
+        }
         let replica = self.shards.get(ShardId(scope.shard)).ok_or_else(|| not_leader(None))?;
         let address = |node| self.addresses.get(node);
         let leads = replica.group.is_leader();

@@ -27,6 +27,7 @@ use session::{ClusterSession, ShardWriter};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use crate::bucket::ClusterBucket;
 use crate::control::alert_feed::AlertFeed;
 use crate::control::alerts::{AlertBookService, AlertProposer};
 use crate::control::feed::ControlFeed;
@@ -35,7 +36,6 @@ use crate::control::leader::ControlLeader;
 use crate::control::leases::LeaseTable;
 use crate::control::level::LevelKeeper;
 use crate::control::machine::ControlMachine;
-use crate::control::manifest::ManifestWriter;
 use crate::control::notifications::NotificationsService;
 use crate::control::pod_watch::PodWatch;
 use crate::control::service::ControlService;
@@ -67,6 +67,7 @@ pub struct IngesterRole {
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     alerts: Arc<AlertFeed>,
+    bucket: ClusterBucket,
     leases: Arc<LeaseTable>,
     level: Arc<LevelKeeper>,
     addresses: Arc<PeerAddresses>,
@@ -100,7 +101,11 @@ impl IngesterRole {
         let addresses = Arc::new(PeerAddresses::new(first));
         let connector = session.connector().clone();
         let transport = Arc::new(GrpcTransport::new(founding, connector, addresses.clone()));
-        let raft = HostConfig { wal: config.log.wal, ..HostConfig::new(node, data.raft_dir()) };
+        let raft = HostConfig {
+            wal: config.log.wal,
+            is_copy: data.is_copy(),
+            ..HostConfig::new(node, data.raft_dir())
+        };
         let host = match &config.log.disk {
             Some(disk) => RaftHost::open_on(raft, disk.clone(), transport).await?,
             None => RaftHost::open(raft, transport).await?,
@@ -132,6 +137,7 @@ impl IngesterRole {
             series_use: series_use.clone(),
         });
         Ok(Self {
+            bucket: ClusterBucket::new(&config, control.clone(), feed.clone(), chunks_dir.clone(), context),
             series_use,
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
@@ -235,7 +241,7 @@ impl IngesterRole {
             key_rule: KeyRule::new(self.session.connector().has_key(), self.config.raise_level_after),
             lease: self.config.lease,
             replace_after: self.config.replace_after,
-            objects: self.config.objects.clone(),
+            bucket: self.bucket.clone(),
             settings: self.config.settings.clone(),
             limits: self.limits.clone(),
             first_ingesters: self.config.first_ingesters.clone(),
@@ -258,12 +264,7 @@ impl IngesterRole {
             count: self.metrics.unreadable_replicas.clone(),
         };
         unreadable.watch("the control group".to_owned(), self.control.clone(), shutdown());
-        let manifest = ManifestWriter {
-            group: self.control.clone(),
-            feed: self.feed.clone(),
-            objects: self.config.objects.clone(),
-        };
-        self.context.spawn("manifest writer", manifest.run(shutdown()));
+        self.bucket.start(&self.context, self.session.clone(), self.shards.clone(), self.alerts.clone());
         let shards = ShardHost {
             node: self.node,
             context: self.context.clone(),
@@ -273,7 +274,9 @@ impl IngesterRole {
             session: self.session.clone(),
             addresses: self.addresses.clone(),
             shards: self.shards.clone(),
-            objects: self.config.objects.clone(),
+            objects: self.bucket.guarded(),
+            bucket: self.bucket.clone(),
+            data: self.data.clone(),
             chunks_dir: self.chunks_dir.clone(),
             metrics: self.metrics.clone(),
             series_max: self.config.series_max,

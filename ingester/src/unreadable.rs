@@ -1,4 +1,4 @@
-//! Replicas that stopped at data that a newer release wrote.
+//! Replicas that stopped at data that a newer release wrote, or because some disk of their group went back in time.
 //!
 //! The process is not ready while it has one, which halts a rolling update and shows the operator why. It stays healthy: a
 //! restart would stop its other replicas and fix nothing.

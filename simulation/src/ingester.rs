@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ::ingester::bucket::BucketConfig;
 use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
 use cluster::{ClusterLevel, MemberRelease, MemberRole, SeriesLimits};
 use consensus::{ExecutionMode, WalConfig};
@@ -25,6 +26,8 @@ const FUTURE_MS_MAX: i64 = 5_000;
 const REPLACE_AFTER: Duration = Duration::from_secs(5);
 /// How long all members must support a higher level before it is raised.
 const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(1);
+/// Short, so that leaders change and logs are purged between rounds.
+const SHIPPING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a published window stays readable in the head.
 const PUBLISH_GRACE: Duration = Duration::from_secs(1);
 
@@ -100,6 +103,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         first_ingesters: environment.first_ingesters.to_vec(),
         settings: environment.settings(),
         objects: Arc::new(environment.objects.clone()),
+        bucket: BucketConfig { is_read_only: false, shipping_interval: Some(SHIPPING_INTERVAL) },
         lease: LEASE,
         replace_after: REPLACE_AFTER,
         raise_level_after: RAISE_LEVEL_AFTER,

@@ -51,6 +51,8 @@ impl ClusterLevel {
     pub const LATE_BLOCKS: Self = Self(4);
     /// Since this level blocks that retention removed can be revived.
     pub const RETIRED_BLOCKS: Self = Self(4);
+    /// Since this level the bucket names its owner, and leaders ship their logs to it.
+    pub const OWNED_BUCKET: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -23,6 +23,7 @@ use crate::shard_map::ShardMap;
 
 mod members;
 mod placements;
+mod recovery;
 
 /// Maximum number of members, including dead ones; further joins are refused.
 const MEMBERS_MAX: usize = 10_000;
@@ -101,6 +102,9 @@ pub struct ControlState {
     pub requires_key: bool,
     /// `None` before the cluster was founded.
     pub settings: Option<Arc<ClusterSettings>>,
+    /// `None` unless the cluster was restored from its bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Arc<crate::RecoveryOrigin>>,
     /// All members that were not removed.
     pub members: BTreeMap<NodeId, ClusterMember>,
     /// Voters of the control group. Other ingesters are its learners.

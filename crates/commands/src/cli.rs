@@ -27,8 +27,8 @@ pub(crate) use admin::{
     NodeFlags, VerifyReplicasFlags,
 };
 pub(crate) use flags::{
-    AlertFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags, RetentionFlags, RoleFlags,
-    StandaloneFlags,
+    AlertFlags, BucketUseFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags,
+    RetentionFlags, RoleFlags, StandaloneFlags,
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};

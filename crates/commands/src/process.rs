@@ -265,6 +265,12 @@ fn open_objects(
 ) -> Result<Option<Arc<dyn ObjectStore>>, FatalError> {
     let fault = |error| FatalError::usage(format!("object store: {error}"));
     let Some(config) = &settings.objects else { return Ok(None) };
+    if settings.bucket.is_read_only {
+        return block::open_store(config)
+            .map(ingester::bucket::GuardedStore::read_only)
+            .map(Some)
+            .map_err(fault);
+    }
     let ObjectStoreConfig::S3(s3) = config else { return block::open_store(config).map(Some).map_err(fault) };
     let bucket = block::open_bucket(s3).map_err(fault)?;
     // Other roles only read.

@@ -18,13 +18,14 @@ use cluster::MemberRole;
 use cluster::command::FirstIngester;
 use config::objstore::ObjstoreSource;
 use config::{Config, HttpClient, NornConfig, ValueSources};
+use ingester::bucket::BucketConfig;
 use model::{Matcher, NodeId};
 use parking_lot::RwLock;
 use querier::ClusterStanding;
 use service::http::WebPaths;
 use tracing::warn;
 
-use crate::cli::{AccessFlags, AlertFlags, LogLevel, QueryFlags, RoleFlags, StandaloneFlags};
+use crate::cli::{AccessFlags, AlertFlags, BucketUseFlags, LogLevel, QueryFlags, RoleFlags, StandaloneFlags};
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 use crate::server::read_http_config;
@@ -95,6 +96,7 @@ pub(crate) struct ProcessSettings {
     pub(crate) downsampling: DownsamplingSettings,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<ObjectStoreConfig>,
+    pub(crate) bucket: BucketConfig,
     pub(crate) cache_dir: PathBuf,
     pub(crate) gateway: config::norn::GatewayConfig,
     pub(crate) query: QueryFlags,
@@ -213,8 +215,7 @@ pub(crate) fn standalone(
         Some(objects) => objects,
         None => ObjectStoreConfig::Local { dir: storage.data_dir.join(OBJECTS_DIR) },
     };
-    let block_duration_ms =
-        ms(storage.block_duration).or(norn.storage.block_duration_ms).unwrap_or(BLOCK_DURATION_MS);
+    let block_duration_ms = block_duration_ms(storage.block_duration, &norn);
     let itself =
         FirstIngester { node: NodeId(1), name: STANDALONE.to_owned(), grpc_address: STANDALONE.to_owned() };
     Ok(ProcessSettings {
@@ -251,6 +252,7 @@ pub(crate) fn standalone(
         retention: RetentionSettings::new(&storage.retention, &config, Some(&objects)),
         downsampling: DownsamplingSettings::new(storage.downsampling, &config),
         objects: Some(objects),
+        bucket: bucket_use(storage.bucket, &config.norn),
         cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| storage.data_dir.join("cache")),
         gateway: norn.gateway,
         query: flags.process.query.clone(),
@@ -316,8 +318,7 @@ pub(crate) fn role(
     }
     let data_dir =
         flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));
-    let block_duration_ms =
-        ms(flags.block_duration).or(norn.storage.block_duration_ms).unwrap_or(BLOCK_DURATION_MS);
+    let block_duration_ms = block_duration_ms(flags.block_duration, &norn);
     Ok(ProcessSettings {
         mode: ProcessMode::Role(role),
         shown: Arc::default(),
@@ -350,6 +351,7 @@ pub(crate) fn role(
         retention: RetentionSettings::new(&flags.retention, &config, objects.as_ref()),
         downsampling: DownsamplingSettings::new(flags.downsampling, &config),
         objects,
+        bucket: bucket_use(flags.bucket, &config.norn),
         gateway: norn.gateway,
         query: flags.process.query.clone(),
         alerts: flags.process.alerts.clone(),
@@ -374,6 +376,20 @@ fn first_ingesters(norn: &NornConfig) -> Vec<FirstIngester> {
         grpc_address: ingester.address.clone(),
     };
     numbered.map(first).collect()
+}
+
+fn block_duration_ms(flag: Option<Duration>, norn: &NornConfig) -> u64 {
+    ms(flag).or(norn.storage.block_duration_ms).unwrap_or(BLOCK_DURATION_MS)
+}
+
+fn bucket_use(flags: BucketUseFlags, norn: &NornConfig) -> BucketConfig {
+    let given =
+        flags.log_shipping_interval.or(norn.storage.log_shipping_interval_ms.map(Duration::from_millis));
+    let interval = given.unwrap_or(BucketConfig::SHIPPING_INTERVAL);
+    BucketConfig {
+        is_read_only: flags.is_read_only || norn.storage.is_bucket_read_only,
+        shipping_interval: (!interval.is_zero()).then_some(interval),
+    }
 }
 
 fn replace_after(norn: &NornConfig) -> Duration {

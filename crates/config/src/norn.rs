@@ -135,6 +135,10 @@ pub struct StorageConfig {
     pub path: Option<PathBuf>,
     /// The length of a block's window.
     pub block_duration_ms: Option<u64>,
+    /// How often leaders ship their logs to the bucket; 0 for never.
+    pub log_shipping_interval_ms: Option<u64>,
+    /// Whether the process must not change the bucket.
+    pub is_bucket_read_only: bool,
     /// How much older than the newest sample a sample may be.
     pub out_of_order_window_ms: Option<u64>,
     /// How long samples are kept.
@@ -312,6 +316,9 @@ fn storage(
     StorageConfig {
         path: text(raw.path).map(|path| base_dir.join(path)),
         block_duration_ms,
+        log_shipping_interval_ms: faults
+            .duration(&place.key("log_shipping_interval"), raw.log_shipping_interval.as_ref()),
+        is_bucket_read_only: raw.read_only_bucket.unwrap_or(false),
         out_of_order_window_ms: faults.duration(&window_place, raw.out_of_order_time_window.as_ref()),
         retention_ms: faults.duration(&place.key("retention_time"), raw.retention_time.as_ref()),
         retention_5m_ms: faults.duration(&place.key("retention_5m"), raw.retention_5m.as_ref()),

@@ -2,12 +2,16 @@
 //!
 //! A bucket belongs to a cluster once the cluster has written its mark there, before its first manifest. If every disk is
 //! empty, either that cluster is lost or the wrong bucket is configured. Only an operator knows which, and confirms a loss with
-//! `norn recover bucket`, which writes a note next to the manifests. The note names one version, so it approves no later one.
+//! `norn recover bucket`, which writes a note next to the manifests. The note names one version and the owner's last heartbeat, so
+//! it is void once that cluster shows any sign of life.
 
 use cluster::ControlState;
 use futures::TryStreamExt;
+use model::TimestampMs;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+
+use crate::bucket::owner::{self, BucketOwner, TakeoverError};
 
 /// The prefix of manifests; each is named after the version of its control state.
 pub(crate) const MANIFESTS: &str = "manifest";
@@ -15,6 +19,8 @@ pub(crate) const MANIFESTS: &str = "manifest";
 const MARK: &str = "cluster/founded";
 /// The name of the note.
 const APPROVAL: &str = "recovery/approved";
+/// The prefix of manifests and logs that an operator gave up.
+const ABANDONED: &str = "abandoned";
 
 /// What a bucket holds.
 #[derive(Debug)]
@@ -35,6 +41,13 @@ pub(crate) fn manifest_path(version: u64) -> Path {
     Path::from(format!("{MANIFESTS}/{version:020}.json"))
 }
 
+/// Lists the manifests, oldest first.
+pub(crate) async fn list_manifests(objects: &dyn ObjectStore) -> object_store::Result<Vec<ObjectMeta>> {
+    let mut listed: Vec<ObjectMeta> = objects.list(Some(&Path::from(MANIFESTS))).try_collect().await?;
+    listed.sort_by(|one, other| one.location.cmp(&other.location));
+    Ok(listed)
+}
+
 /// Writes the mark. Idempotent.
 ///
 /// # Errors
@@ -52,8 +65,7 @@ pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState
         Err(object_store::Error::NotFound { .. }) => return Ok(BucketState::Nothing),
         marked => drop(marked?),
     }
-    let listed: Vec<_> = objects.list(Some(&Path::from(MANIFESTS))).try_collect().await?;
-    let Some(newest) = listed.into_iter().map(|object| object.location).max() else {
+    let Some(newest) = list_manifests(objects).await?.pop().map(|object| object.location) else {
         return Ok(BucketState::Nothing);
     };
     let bytes = objects.get(&newest).await?.bytes().await?;
@@ -61,27 +73,109 @@ pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState
         store: "manifest",
         source: format!("{newest}: {reason}").into(),
     })?;
-    let approved = match objects.get(&Path::from(APPROVAL)).await {
-        Ok(note) => note.bytes().await?.as_ref() == state.version.to_string().as_bytes(),
-        Err(object_store::Error::NotFound { .. }) => false,
-        Err(error) => return Err(error),
-    };
+    let approved = is_approved(objects, state.version, BucketOwner::read(objects).await?.as_ref()).await?;
     Ok(BucketState::Lost { state: Box::new(state), approved })
 }
 
-/// Approves that a cluster with empty disks is restored from the manifest of a version.
+fn approval(version: u64, owner: Option<&BucketOwner>) -> String {
+    match owner {
+        Some(owner) => format!("{version} {} {}", owner.generation, owner.heartbeat_ms.0),
+        None => version.to_string(),
+    }
+}
+
+/// Returns whether an operator approved a takeover of this manifest from this owner.
+pub(crate) async fn is_approved(
+    objects: &dyn ObjectStore,
+    version: u64,
+    owner: Option<&BucketOwner>,
+) -> object_store::Result<bool> {
+    match objects.get(&Path::from(APPROVAL)).await {
+        Ok(note) => Ok(note.bytes().await? == approval(version, owner)),
+        Err(object_store::Error::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
+/// [`BucketOwner::patience`] first.
 ///
 /// # Errors
-/// Any error from the object store.
-pub async fn approve(objects: &dyn ObjectStore, version: u64) -> object_store::Result<()> {
-    objects.put(&Path::from(APPROVAL), PutPayload::from(version.to_string().into_bytes())).await.map(drop)
+/// [`TakeoverError::Alive`] if the owner sends a heartbeat meanwhile; any error from the object store.
+pub async fn approve(objects: &dyn ObjectStore, version: u64) -> Result<(), TakeoverError> {
+    let owner = owner::wait_until_dead(objects).await?;
+    objects.put(&Path::from(APPROVAL), PutPayload::from(approval(version, owner.as_ref()))).await?;
+    Ok(())
+}
+
+/// Gives the bucket to the next cluster that starts on disks of its own, whatever they hold: moves all manifests and shipped logs
+/// to a prefix, which it returns. Blocks stay. Waits like [`approve`], and may be repeated.
+///
+/// # Errors
+/// As for [`approve`].
+pub async fn release(objects: &dyn ObjectStore) -> Result<String, TakeoverError> {
+    let owner = owner::wait_until_dead(objects).await?;
+    let prefix = format!("{ABANDONED}/{}", TimestampMs::now().0);
+    let logs: Vec<ObjectMeta> = objects.list(Some(&Path::from(crate::shipping::LOGS))).try_collect().await?;
+    for object in logs.into_iter().chain(list_manifests(objects).await?) {
+        objects.rename(&object.location, &Path::from(format!("{prefix}/{}", object.location))).await?;
+    }
+    let Some(owner) = owner else { return Ok(prefix) };
+    let nobody =
+        BucketOwner { generation: owner.generation + 1, uuid: None, heartbeat_interval_ms: 0, ..owner };
+    if nobody.claim(objects).await? { Ok(prefix) } else { Err(TakeoverError::Alive(nobody.name)) }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use std::time::Duration;
+
+    use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
     use object_store::memory::InMemory;
 
     use super::*;
+
+    pub(crate) fn founded(uuid: &str) -> ControlState {
+        let settings = ClusterSettings {
+            name: "test".to_owned(),
+            uuid: uuid.to_owned(),
+            external_labels: Default::default(),
+            block_duration_ms: 1,
+            out_of_order_window_ms: 0,
+            shards: 1,
+            replicas: 1,
+            exemplars_max: 0,
+            founder_level: ClusterLevel::NEWEST,
+        };
+        let mut state = ControlState::default();
+        state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        state
+    }
+
+    pub(crate) fn owner(generation: u64, uuid: &str, heartbeat_ms: TimestampMs) -> BucketOwner {
+        let uuid = Some(uuid.to_owned());
+        BucketOwner { generation, uuid, name: "test".to_owned(), heartbeat_ms, heartbeat_interval_ms: 10_000 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_refuses_a_takeover_and_voids_an_approval() {
+        let objects = InMemory::new();
+        let interval = Duration::from_secs(10);
+        // Its clock is behind, so the age of its heartbeat proves nothing.
+        let living = owner(1, "living", TimestampMs::now().saturating_sub(120_000));
+        assert!(living.claim(&objects).await.expect("memory"));
+        assert!(!owner(1, "second", TimestampMs(0)).claim(&objects).await.expect("memory"));
+        let late_heartbeat = async {
+            tokio::time::sleep(interval * 2).await;
+            living.send_heartbeat(&objects, interval).await.expect("memory");
+        };
+        let (refused, ()) = tokio::join!(approve(&objects, 7), late_heartbeat);
+        assert!(matches!(refused, Err(TakeoverError::Alive(_))), "{refused:?}");
+        approve(&objects, 7).await.expect("it is silent now");
+        let silent = BucketOwner::read(&objects).await.expect("memory");
+        assert!(is_approved(&objects, 7, silent.as_ref()).await.expect("memory"));
+        assert!(!is_approved(&objects, 7, Some(&living)).await.expect("memory"), "another heartbeat");
+    }
 
     #[tokio::test]
     async fn the_newest_manifest_is_found_and_approved_once() {

@@ -12,7 +12,6 @@ use cluster::{
     ShardMap, planner,
 };
 use consensus::RaftGroup;
-use object_store::ObjectStore;
 use service::ReadyGate;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
@@ -23,6 +22,9 @@ use super::key_rule::KeyRule;
 use super::leases::LeaseTable;
 use super::level::LevelKeeper;
 use crate::IngesterError;
+use crate::bucket::ClusterBucket;
+use crate::bucket::owner::BucketOwner;
+use crate::shipping::{self, ShippingError};
 
 /// The interval between rounds.
 const ROUND: Duration = Duration::from_millis(250);
@@ -43,7 +45,7 @@ pub(crate) struct ControlLeader {
     pub(crate) lease: Duration,
     /// How long an ingester may be unreachable before others replace it.
     pub(crate) replace_after: Duration,
-    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) bucket: ClusterBucket,
     pub(crate) settings: ClusterSettings,
     /// The series limits from this node's configuration.
     pub(crate) limits: Arc<ArcSwap<SeriesLimits>>,
@@ -152,20 +154,46 @@ impl ControlLeader {
     /// Founds the cluster: from scratch, or on the blocks of a lost cluster if an operator approved that.
     async fn found(&self) -> Result<(), IngesterError> {
         let ingesters = self.first_ingesters.clone();
-        match founding::look(&*self.objects).await.map_err(IngesterError::Bucket)? {
+        let objects = &*self.bucket.objects;
+        let is_read_only = self.bucket.config.is_read_only;
+        match founding::look(objects).await.map_err(IngesterError::Bucket)? {
+            BucketState::Nothing if is_read_only => return Err(IngesterError::NothingToRead),
             BucketState::Nothing => {
+                if let Some(owner) = BucketOwner::read(objects).await.map_err(IngesterError::Bucket)? {
+                    return Err(IngesterError::ManifestsLost { cluster: owner.name });
+                }
                 self.propose(ControlCommand::Establish { settings: self.settings.clone(), ingesters }).await;
             }
-            BucketState::Lost { mut state, approved: true } => {
-                Arc::make_mut(&mut state.catalogue).forget_log_indexes();
+            BucketState::Lost { mut state, approved } if approved || is_read_only => {
+                Box::pin(self.add_shipped(&mut state)).await?;
                 warn!(version = state.version, "founding the cluster on the blocks of the lost one");
                 self.propose(ControlCommand::Restore { state, uuid: self.settings.uuid.clone(), ingesters })
                     .await;
             }
-            BucketState::Lost { state, approved: false } => {
+            BucketState::Lost { state, .. } => {
                 return Err(IngesterError::BucketTaken { version: state.version });
             }
         }
+        Ok(())
+    }
+
+    /// Notes in a manifest where the shipped logs end, and restores the shipped alert states.
+    async fn add_shipped(&self, manifest: &mut ControlState) -> Result<(), ShippingError> {
+        let objects = &*self.bucket.objects;
+        let origin = shipping::survey(objects, manifest).await?.origin;
+        // In a drill the owner goes on: its logs may lack samples by now that only a later manifest has blocks for.
+        let newest = founding::list_manifests(objects).await?.pop().map(|object| object.location);
+        if newest != Some(founding::manifest_path(manifest.version)) {
+            return Err(ShippingError::Changed);
+        }
+        if let Some(uuid) = &origin.alerts_of {
+            shipping::alerts::restore(&self.bucket, uuid).await?;
+        }
+        // Without seeds, the logs of the shards begin at index 0 again.
+        if origin.shards.is_empty() {
+            Arc::make_mut(&mut manifest.catalogue).forget_log_indexes();
+        }
+        manifest.recovery = Some(Arc::new(origin));
         Ok(())
     }
 

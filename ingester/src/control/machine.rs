@@ -22,6 +22,8 @@ use super::feed::ControlFeed;
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// The first byte of a snapshot with alerts or silences; without any it is JSON alone.
 const WITH_ALERTS: u8 = 2;
+/// The first byte of a command that restores shipped alert states: one of their commands follows, or nothing to clear them.
+pub(crate) const RESTORED_ALERTS: u8 = 0x1f;
 
 /// Applies the control group's log.
 pub(crate) struct ControlMachine {
@@ -47,6 +49,24 @@ impl ControlMachine {
         Ok(done.map_or_else(ControlResponse::Refused, |()| ControlResponse::Done).encode().into())
     }
 
+    /// Applies a command without a lease, which is safe only before the cluster is founded.
+    fn restore_alerts(&self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
+        self.level
+            .check_reads(ClusterLevel::OWNED_BUCKET, "", "a restored alert state")
+            .map_err(NewerFormat)?;
+        let done = if self.state.settings.is_some() {
+            Err("the cluster is founded already".to_owned())
+        } else if command.is_empty() {
+            self.alerts.replace(AlertStates::default());
+            self.alerts.pass(index);
+            Ok(())
+        } else {
+            self.alerts.change(index, command, |states| states.apply(command))
+        };
+        let refused = |reason| ControlResponse::Refused(cluster::StateError::Conflict(reason));
+        Ok(done.map_or_else(refused, |()| ControlResponse::Done).encode().into())
+    }
+
     fn apply_to_alertmanager(&self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
         let command = alertmanager::AlertmanagerCommand::decode(bytes)
             .map_err(|fault| NewerFormat(fault.to_string()))?;
@@ -58,6 +78,9 @@ impl ControlMachine {
 
 impl StateMachine for ControlMachine {
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
+        if let [RESTORED_ALERTS, restored @ ..] = command {
+            return self.restore_alerts(index, restored);
+        }
         // JSON begins with a printable character, the others with their version.
         if let Some(first) = command.first().filter(|first| !(b' '..0x80).contains(*first)) {
             let what = "a command about alerts";
@@ -220,6 +243,21 @@ mod tests {
         copy.restore(&mut &before[..], &NoFiles).expect("it is whole");
         assert!(copy.alerts.known().states.is_empty());
         assert!(copy.restore(&mut &frozen[..frozen.len() - 1], &NoFiles).is_err(), "its end is missing");
+    }
+
+    #[test]
+    fn alert_states_are_restored_only_before_the_founding() {
+        let mut machine = machine(ClusterLevel::NEWEST);
+        let right = GroupRight { group: LEASE.to_owned(), epoch: Epoch(7) };
+        let take =
+            [vec![RESTORED_ALERTS], BookCommand::Take { right, at_ms: TimestampMs(1) }.encode()].concat();
+        for (command, is_there) in [(&take[..], true), (&[RESTORED_ALERTS], false), (&take, true)] {
+            assert_eq!(apply(&mut machine, command), ControlResponse::Done);
+            assert_eq!(machine.alerts.group(LEASE).is_some(), is_there);
+        }
+        with_holder(&mut machine);
+        assert!(matches!(apply(&mut machine, &[RESTORED_ALERTS]), ControlResponse::Refused(_)));
+        assert!(machine.alerts.group(LEASE).is_some());
     }
 
     #[test]

@@ -1,142 +1,223 @@
-//! Writes the control state to the bucket at each change of blocks or shards, so that a bucket alone can rebuild a cluster.
+//! Writes the control state to the bucket, so that a bucket alone can rebuild a cluster.
 //!
-//! Each version is an object of its own, created only if absent: two leaders that overlap cannot overwrite one another, and the
-//! newest version is authoritative. Old versions are deleted when newer ones are safe; one that cannot be deleted stays until a
-//! later try, and holds nothing up.
+//! Each version is an object of its own, created only if absent, and the newest one is authoritative. So any ingester may write
+//! one: the control group's leader does after a change, and a shard's leader before it ships entries that depend on a change. Old
+//! versions are deleted after each write; one that cannot be deleted stays until the next, and holds nothing up.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
 use consensus::RaftGroup;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::feed::ControlFeed;
 use super::founding::{self, manifest_path};
+use crate::bucket::FenceError;
+use crate::bucket::fence::BucketFence;
 
 /// How many versions stay in the bucket.
 const VERSIONS_KEPT: usize = 10;
-/// The pause after a failed write or delete.
+/// The pause after a failed write.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// While changes keep coming, as in an import, one manifest is written in this time.
+const WRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// How many manifests are written at once after a quiet time.
+const WRITE_BURST: u32 = 10;
+/// How long a stop waits for the last manifest.
+const STOP_PATIENCE: Duration = Duration::from_secs(2);
+/// How often an ingester looks whether it has become the leader.
+const LEADER_ROUND: Duration = Duration::from_secs(1);
 
-/// The writer of manifests; runs on every ingester but acts only while it is the leader.
+/// Which changes call for a manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ManifestScope {
+    /// See [`ControlState::is_same_for_recovery`].
+    Lasting,
+    /// Those, and changes of pushed groups.
+    WithPushed,
+}
+
+impl ManifestScope {
+    fn is_same(self, manifest: &ControlState, state: &ControlState) -> bool {
+        manifest.is_same_for_recovery(state) && (self == Self::Lasting || manifest.pushed == state.pushed)
+    }
+}
+
+/// The manifests in the bucket.
+pub(crate) struct ManifestStore {
+    objects: Arc<dyn ObjectStore>,
+    fence: Arc<BucketFence>,
+    /// The newest one that this process knows. Locked during a write.
+    newest: Mutex<Option<Arc<ControlState>>>,
+}
+
+impl ManifestStore {
+    pub(crate) fn new(objects: Arc<dyn ObjectStore>, fence: Arc<BucketFence>) -> Self {
+        Self { objects, fence, newest: Mutex::default() }
+    }
+
+    /// Returns once the bucket has all that was committed before the call, with the manifest that has it. Sends the bucket no
+    /// request if nothing has changed.
+    pub(crate) async fn flush(&self, scope: ManifestScope) -> Result<Arc<ControlState>, FenceError> {
+        let state = self.fence.current_state().await?;
+        let mut newest = self.newest.lock().await;
+        if let Some(known) = newest.as_ref().filter(|known| scope.is_same(known, &state)) {
+            return Ok(known.clone());
+        }
+        let view = self.fence.check().await?;
+        if let Some(found) = view.newest.filter(|found| scope.is_same(found, &view.state)) {
+            return Ok(newest.insert(found).clone());
+        }
+        if newest.is_none() || view.manifests.is_empty() {
+            let name = view.state.settings.as_ref().map_or("", |settings| settings.name.as_str());
+            founding::mark(&*self.objects, name).await?;
+        }
+        let path = manifest_path(view.state.version);
+        let bytes = PutPayload::from(view.state.encode());
+        match self.objects.put_opts(&path, bytes, PutMode::Create.into()).await {
+            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        for old in view.manifests.iter().filter(|old| **old < path).rev().skip(VERSIONS_KEPT - 1) {
+            match self.objects.delete(old).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => {
+                    warn!(%error, "old manifest not deleted; trying again after the next one");
+                    break;
+                }
+            }
+        }
+        Ok(newest.insert(view.state).clone())
+    }
+}
+
+/// Writes a manifest after each change; runs on every ingester but acts only while it is the leader.
 pub(crate) struct ManifestWriter {
     pub(crate) group: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,
-    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) manifests: Arc<ManifestStore>,
 }
 
 impl ManifestWriter {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
+        let mut written = None;
+        shutdown.run_until_cancelled(Box::pin(self.write_changes(&mut written))).await;
+        if written.is_some_and(|written| self.is_outdated(&written)) && self.group.is_leader() {
+            let last =
+                tokio::time::timeout(STOP_PATIENCE, self.manifests.flush(ManifestScope::Lasting)).await;
+            debug!(is_written = matches!(last, Ok(Ok(_))), "last manifest");
+        }
+        Ok(())
+    }
+
+    fn is_outdated(&self, written: &ControlState) -> bool {
+        !written.is_same_for_recovery(&self.feed.state())
+    }
+
+    async fn write_changes(&self, written: &mut Option<Arc<ControlState>>) {
         let mut states = self.feed.subscribe();
-        let mut written: Option<Arc<ControlState>> = None;
-        let mut manifests = WrittenManifests::default();
+        let mut pace = WritePace::new(Instant::now());
         loop {
             let state = states.borrow_and_update().clone();
-            let is_old = |written: &Arc<ControlState>| {
-                written.catalogue == state.catalogue && written.shard_map.runs == state.shard_map.runs
-            };
-            let news = !written.as_ref().is_some_and(is_old);
-            let mut is_done = true;
-            if news && state.settings.is_some() && self.group.is_leader() {
-                match manifests.write(&*self.objects, &state).await {
-                    Ok(()) => written = Some(state.clone()),
+            let is_due = written.as_ref().is_none_or(|written| {
+                self.is_outdated(written) && (pace.allows(Instant::now()) || has_published(written, &state))
+            });
+            if is_due && state.settings.is_some() && self.group.is_leader() {
+                match self.manifests.flush(ManifestScope::Lasting).await {
+                    Ok(manifest) => {
+                        *written = Some(manifest);
+                        pace.count(Instant::now());
+                    }
                     Err(error) => {
-                        warn!(%error, "manifest not written; trying again");
-                        is_done = false;
+                        warn!(error = service::chain(&error), "manifest not written; trying again");
+                        tokio::time::sleep(RETRY_PAUSE).await;
+                        continue;
                     }
                 }
             }
-            if let Err(error) = manifests.delete_old(&*self.objects).await {
-                warn!(%error, "old manifest not deleted; trying again");
-                is_done = false;
-            }
-            let pause = async {
-                match is_done {
-                    true => std::future::pending().await,
-                    false => tokio::time::sleep(RETRY_PAUSE).await,
-                }
-            };
-            tokio::select! {
-                () = shutdown.cancelled() => return Ok(()),
-                () = pause => {}
-                changed = states.changed() => if changed.is_err() { return Ok(()) },
+            if matches!(tokio::time::timeout(LEADER_ROUND, states.changed()).await, Ok(Err(_))) {
+                return;
             }
         }
     }
 }
 
-/// The versions that this process has written and not deleted.
-#[derive(Default)]
-struct WrittenManifests(BTreeSet<u64>);
+/// Returns whether a head has published a block since a manifest. That cannot wait: the head is about to drop the samples.
+fn has_published(manifest: &ControlState, state: &ControlState) -> bool {
+    let until = |of: &ControlState, shard| of.catalogue.published_until_ms(shard);
+    state.shard_ids().any(|shard| until(state, shard) > until(manifest, shard))
+}
 
-impl WrittenManifests {
-    async fn write(&mut self, objects: &dyn ObjectStore, state: &ControlState) -> object_store::Result<()> {
-        if self.0.is_empty() {
-            let name = state.settings.as_ref().map_or("", |settings| settings.name.as_str());
-            founding::mark(objects, name).await?;
-        }
-        let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-        let bytes = PutPayload::from(state.encode());
-        match objects.put_opts(&manifest_path(state.version), bytes, options).await {
-            Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
-            Err(error) => return Err(error),
-        }
-        self.0.insert(state.version);
-        Ok(())
+/// A token bucket of [`WRITE_BURST`] writes that gains one each [`WRITE_INTERVAL`].
+struct WritePace {
+    full_at: Instant,
+}
+
+impl WritePace {
+    fn new(now: Instant) -> Self {
+        Self { full_at: now }
     }
 
-    /// Deletes all but the newest versions.
-    async fn delete_old(&mut self, objects: &dyn ObjectStore) -> object_store::Result<()> {
-        while let Some(version) = self.too_old() {
-            match objects.delete(&manifest_path(version)).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {
-                    self.0.remove(&version);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
+    fn allows(&self, now: Instant) -> bool {
+        self.full_at <= now + WRITE_INTERVAL * (WRITE_BURST - 1)
     }
 
-    /// Returns the oldest version when there are more than are kept.
-    fn too_old(&self) -> Option<u64> {
-        self.0.first().copied().filter(|_| self.0.len() > VERSIONS_KEPT)
+    fn count(&mut self, now: Instant) {
+        self.full_at = (self.full_at.max(now) + WRITE_INTERVAL).min(now + WRITE_INTERVAL * WRITE_BURST);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::TryStreamExt;
+    use cluster::{ControlCommand, ShardMap};
     use object_store::memory::InMemory;
-    use object_store::path::Path;
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::control::founding::tests::founded;
 
-    #[tokio::test]
-    async fn the_newest_manifests_survive_an_outage_of_deletes() {
-        let objects = InMemory::new();
-        let mut manifests = WrittenManifests::default();
-        let mut state = ControlState::default();
-        for version in 1..=30 {
-            state.version = version;
-            // A version may be written again, as after an answer that was lost.
-            for _ in 0..3 {
-                manifests.write(&objects, &state).await.expect("memory");
-            }
-            assert_ne!(manifests.too_old(), Some(version));
-            if !(12..25).contains(&version) {
-                manifests.delete_old(&objects).await.expect("memory");
+    #[test]
+    fn steady_changes_get_one_manifest_in_ten_seconds() {
+        let began = Instant::now();
+        let mut pace = WritePace::new(began);
+        let mut written = Vec::new();
+        for second in 0..40 {
+            let now = began + Duration::from_secs(second);
+            if pace.allows(now) {
+                pace.count(now);
+                written.push(second);
             }
         }
-        let kept: Vec<_> =
-            objects.list(Some(&Path::from(founding::MANIFESTS))).try_collect().await.expect("memory");
-        let mut kept: Vec<Path> = kept.into_iter().map(|object| object.location).collect();
-        kept.sort();
-        assert_eq!(kept, (21..=30).map(manifest_path).collect::<Vec<_>>());
+        assert_eq!(written, (0..=10).chain([20, 30]).collect::<Vec<_>>());
+    }
+
+    #[tokio::test]
+    async fn only_changes_are_written_and_the_newest_ten_stay() {
+        let objects: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let states = watch::Sender::new(Arc::new(founded("own")));
+        let fence = Arc::new(BucketFence::of_member(objects.clone(), states.subscribe()));
+        let mut expected = Vec::new();
+        for shards in 1..=15 {
+            // Each is a new process, which also deletes what the others wrote.
+            let manifests = ManifestStore::new(objects.clone(), fence.clone());
+            states.send_modify(|state| {
+                let state = Arc::make_mut(state);
+                state.shard_map = Arc::new(ShardMap::even(vec![Vec::new(); shards]));
+                state.version += 1;
+            });
+            let version = manifests.flush(ManifestScope::Lasting).await.expect("memory").version;
+            expected.push(manifest_path(version));
+            let refused = ControlCommand::Drain { node: model::NodeId(9), draining: true };
+            states.send_modify(|state| drop(Arc::make_mut(state).apply(refused)));
+            assert_eq!(manifests.flush(ManifestScope::WithPushed).await.expect("memory").version, version);
+        }
+        let kept = founding::list_manifests(&*objects).await.expect("memory");
+        assert_eq!(kept.into_iter().map(|object| object.location).collect::<Vec<_>>(), expected[5..]);
     }
 }

@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use consensus::{GroupLeader, RaftGroup};
 use model::NodeId;
+use parking_lot::Mutex;
 use service::ReadyGate;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::HostedShards;
+use crate::DataDir;
 use crate::control::feed::ControlFeed;
 
 /// The pause before lagging replicas are checked again, unless something changes sooner.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const COPY_NOTE: &str = "this data directory was copied or restored, and votes only once all other voters have answered: start them";
 
 /// Opens its gate once, when all replicas here hold what was acknowledged before.
 pub(crate) struct CatchUp {
@@ -22,6 +25,7 @@ pub(crate) struct CatchUp {
     pub(crate) control: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) shards: Arc<HostedShards>,
+    pub(crate) data: Arc<Mutex<DataDir>>,
 }
 
 impl CatchUp {
@@ -29,11 +33,15 @@ impl CatchUp {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let mut states = self.feed.subscribe();
         let mut started = self.shards.started();
+        let is_copy = self.data.lock().is_copy();
+        if is_copy {
+            tracing::warn!("{COPY_NOTE}");
+        }
         loop {
             states.mark_unchanged();
             started.mark_unchanged();
             let Err(Obstacle { reason, leadership }) = self.look().await else { break };
-            self.gate.close(reason);
+            self.gate.close(if is_copy { format!("{reason}; {COPY_NOTE}") } else { reason });
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = tokio::time::sleep(ROUND_PAUSE) => {}
@@ -42,6 +50,7 @@ impl CatchUp {
                 () = changed(leadership) => {}
             }
         }
+        self.data.lock().note_caught_up();
         self.gate.open();
         Ok(())
     }
@@ -52,7 +61,8 @@ impl CatchUp {
         barrier(&self.control, "the control state is not up to date").await?;
         let missing = |reason: String| Obstacle { reason, leadership: None };
         let state = self.feed.state();
-        if state.shard_map.shards.is_empty() {
+        // A recovered cluster has its shards before they are placed.
+        if state.shard_map.shards.values().all(|shard| shard.replicas.is_empty()) {
             return Err(missing("waiting for the cluster to be founded".to_owned()));
         }
         for (shard, _) in state.shard_map.replicas_on(self.node) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster::{ClusterSettings, ControlState, GroupName, GroupPlacement};
@@ -10,7 +10,7 @@ use consensus::{ConsensusError, GroupId, NewerFormat, RaftGroup, RaftHost};
 use head::HeadConfig;
 use model::{NodeId, ShardId};
 use object_store::ObjectStore;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use selection::ExternalLabels;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -24,21 +24,24 @@ use super::machine::ShardMachine;
 use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
+use crate::bucket::ClusterBucket;
 use crate::control::feed::ControlFeed;
 use crate::limits::limiter;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
 use crate::unreadable::UnreadableReplicas;
+use crate::{DataDir, shipping};
 use peers::PeerAddresses;
 
-/// The pause before a failed deletion of a replica is retried.
-const DELETE_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a failed recovery or deletion of a replica is retried.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The replicas on this node.
 #[derive(Default)]
 pub(crate) struct HostedShards {
     replicas: RwLock<BTreeMap<ShardId, Arc<ShardReplica>>>,
     started: watch::Sender<()>,
+    refusal: OnceLock<String>,
 }
 
 impl HostedShards {
@@ -53,6 +56,16 @@ impl HostedShards {
     /// Returns a receiver that wakes after each replica that starts.
     pub(crate) fn started(&self) -> watch::Receiver<()> {
         self.started.subscribe()
+    }
+
+    /// Refuses all reads and writes from now on.
+    pub(crate) fn refuse(&self, reason: &str) {
+        self.refusal.get_or_init(|| reason.to_owned());
+    }
+
+    /// Returns why no replica here may be read or written.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        self.refusal.get().map(String::as_str)
     }
 
     fn add(&self, replica: Arc<ShardReplica>) {
@@ -72,6 +85,8 @@ pub(crate) struct ShardHost {
     pub(crate) addresses: Arc<PeerAddresses>,
     pub(crate) shards: Arc<HostedShards>,
     pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) bucket: ClusterBucket,
+    pub(crate) data: Arc<Mutex<DataDir>>,
     /// A directory for the heads' files.
     pub(crate) chunks_dir: PathBuf,
     pub(crate) metrics: IngesterMetrics,
@@ -98,18 +113,33 @@ impl ShardHost {
             control: self.control.clone(),
             feed: self.feed.clone(),
             shards: self.shards.clone(),
+            data: self.data.clone(),
         };
         self.context.spawn("catching up", catch_up.run(shutdown.clone()));
         let mut states = self.feed.subscribe();
+        let recovery_gate = self.context.gate("recovery");
+        let mut recovering = Ok(());
         loop {
             let state = states.borrow_and_update().clone();
             self.addresses.update(state.members.values().map(|m| (m.node, m.grpc_address.clone())));
-            self.start_missing(&state).await?;
+            let outcome = match self.start_missing(&state).await {
+                Err(crate::IngesterError::Recovery(error)) => Err(service::chain(&error)),
+                started => Ok(started?),
+            };
+            match &outcome {
+                Ok(()) => recovery_gate.open(),
+                Err(_) if outcome == recovering => {}
+                Err(reason) => {
+                    tracing::error!(reason, "shard not recovered from the bucket; trying again");
+                    recovery_gate.close(reason.clone());
+                }
+            }
+            recovering = outcome;
             let is_clean = self.delete_foreign(&state).await;
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 changed = states.changed() => if changed.is_err() { return Ok(()) },
-                () = tokio::time::sleep(DELETE_PAUSE), if !is_clean => {}
+                () = tokio::time::sleep(RETRY_PAUSE), if !is_clean || recovering.is_err() => {}
             }
         }
     }
@@ -187,7 +217,12 @@ impl ShardHost {
         let level = self.session.config().software.level;
         let (machine, shared) =
             ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);
-        let group = self.host.start_group(GroupId(shard.0), Box::new(machine), voters).await?;
+        let seeding =
+            shipping::replay::seed(&self.bucket, &self.host, (shard, voters), Box::new(machine), &shared);
+        let Some(machine) = self.context.shutdown().run_until_cancelled(Box::pin(seeding)).await else {
+            return Ok(());
+        };
+        let group = self.host.start_group(GroupId(shard.0), machine?, voters).await?;
         let over = self.context.shutdown().child_token();
         let (replica, submissions) = ShardReplica::new(shard, group.clone(), shared, over.clone());
         self.shards.add(replica.clone());
@@ -222,6 +257,23 @@ impl ShardHost {
             series_max: self.split_series,
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
+        if !self.bucket.config.is_read_only {
+            self.start_publishing(replica, settings, &over);
+        }
+        Ok(())
+    }
+
+    /// Spawns the workers of a replica that write to the bucket.
+    fn start_publishing(
+        &self,
+        replica: Arc<ShardReplica>,
+        settings: &Arc<ClusterSettings>,
+        over: &CancellationToken,
+    ) {
+        let shard = replica.shard;
+        let shutdown = || over.clone();
+        let shipper = shipping::shard::run(self.bucket.clone(), replica.clone(), shutdown());
+        self.context.spawn(format!("shipper of shard {shard}"), shipper);
         let cutter = WindowCutter {
             replica,
             session: self.session.clone(),
@@ -234,7 +286,6 @@ impl ShardHost {
             metrics: self.metrics.cutter.clone(),
         };
         self.context.spawn(format!("cutter of shard {shard}"), cutter.run(shutdown()));
-        Ok(())
     }
 }
 

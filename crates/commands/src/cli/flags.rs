@@ -76,12 +76,25 @@ pub(crate) struct StorageFlags {
     #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
     pub(crate) block_duration: Option<Duration>,
     #[command(flatten)]
+    pub(crate) bucket: BucketUseFlags,
+    #[command(flatten)]
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
     pub(crate) downsampling: DownsamplingFlags,
     /// Object store as in Thanos (type: S3 or FILESYSTEM) [default: a directory under --data.dir]
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
+}
+
+/// What is written to the bucket besides blocks.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct BucketUseFlags {
+    /// How often leaders ship their logs to the bucket, which is the most that is lost with all disks; 0s for never [default: 1m]
+    #[arg(long = "storage.log-shipping-interval", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) log_shipping_interval: Option<Duration>,
+    /// For a recovery drill: start from the bucket of another cluster, and write nothing to it
+    #[arg(long = "storage.read-only-bucket")]
+    pub(crate) is_read_only: bool,
 }
 
 /// How long samples are kept: for compactors.
@@ -364,6 +377,8 @@ pub(crate) struct RoleFlags {
     /// Ingester: length of a window that becomes one block a shard; fixed when the cluster starts first [default: 2h]
     #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
     pub(crate) block_duration: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) bucket: BucketUseFlags,
     #[command(flatten)]
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]

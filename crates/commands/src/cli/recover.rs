@@ -14,7 +14,7 @@ pub(crate) struct RecoverFlags {
 /// What to rebuild from.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RecoverCommand {
-    /// All ingesters' disks are lost: let new ones found the cluster on the blocks in the bucket
+    /// All ingesters' disks are lost: let new ones found the cluster on the blocks and shipped logs in the bucket
     Bucket(RecoverBucketFlags),
     /// Most replicas of a group are lost: look at what a surviving ingester's disk holds, and let the group go on from there
     Disk(RecoverDiskFlags),
@@ -29,6 +29,9 @@ pub(crate) struct RecoverBucketFlags {
     /// Object store as in Thanos (type: S3 or FILESYSTEM)
     #[arg(long = "objstore.config-file", value_name = "FILE", required_unless_present = "objstore_dir")]
     pub(crate) objstore_file: Option<PathBuf>,
+    /// The other way round: the ingesters keep their disks, and the bucket's manifests and shipped logs are given up
+    #[arg(long = "keep-disks")]
+    pub(crate) keep_disks: bool,
     /// Do it; without this, only say what would be kept and what is lost
     #[arg(long = "yes")]
     pub(crate) yes: bool,

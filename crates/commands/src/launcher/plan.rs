@@ -273,12 +273,16 @@ fn section(flags: &ClusterFlags, node: &PlannedProcess, nodes: &[PlannedProcess]
         let ingesters = nodes.iter().filter(|node| node.role == Some(MemberRole::Ingester)).count() as u64;
         let _ = writeln!(text, "    heads_memory: {}B", memory::for_heads_bytes() / ingesters);
     }
+    if flags.storage.bucket.is_read_only {
+        let _ = writeln!(text, "    read_only_bucket: true");
+    }
     let retention = &flags.storage.retention;
     if let Some(bytes) = retention.size_bytes {
         let _ = writeln!(text, "    retention_size: {bytes}B");
     }
     for (key, value) in [
         ("block_duration", flags.storage.block_duration),
+        ("log_shipping_interval", flags.storage.bucket.log_shipping_interval),
         ("retention_time", retention.time),
         ("retention_5m", retention.five_minutes),
         ("retention_1h", retention.hour),

@@ -1,10 +1,13 @@
-//! `norn recover bucket`: a new cluster takes over the blocks of one whose ingesters' disks are all lost.
+//! `norn recover bucket`: a new cluster takes over the blocks and shipped logs of one whose ingesters' disks are all lost.
 
 use std::io::Write;
 
 use cluster::ControlState;
+use ingester::bucket::owner::BucketOwner;
 use ingester::founding::{self, BucketState};
+use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
+use object_store::ObjectStore;
 
 use crate::cli::{PlaceFlags, RecoverBucketFlags};
 use crate::fault::FatalError;
@@ -19,21 +22,26 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     };
     let objects =
         open_objects(&place)?.ok_or_else(|| FatalError::usage("say where the blocks are: --objstore.dir"))?;
+    if flags.keep_disks {
+        return keep_disks(flags, &*objects, out).await;
+    }
     let looked = founding::look(&*objects).await;
-    let found = looked.map_err(|error| FatalError::failed(format!("object store: {error}")))?;
+    let found = looked.map_err(store_fault)?;
     let BucketState::Lost { state, .. } = found else {
         return Err(FatalError::failed(
             "the object store holds no manifest of a cluster: there is nothing to recover",
         )
         .into());
     };
-    describe(&state, out)?;
+    let shipped = shipping::survey(&*objects, &state).await.map_err(store_fault)?;
+    describe(&state, &shipped, out)?;
     if !flags.yes {
         writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is permanently lost.")?;
         return Ok(());
     }
+    announce_wait(&*objects, out).await?;
     let approved = founding::approve(&*objects, state.version).await;
-    approved.map_err(|error| FatalError::failed(format!("object store: {error}")))?;
+    approved.map_err(|error| FatalError::failed(error.to_string()))?;
     writeln!(
         out,
         "Approved. Start the ingesters with empty data directories: they found the cluster on these blocks."
@@ -41,8 +49,44 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
+/// Lets a cluster go on with disks that are older than the bucket, or whose bucket another one took.
+async fn keep_disks(
+    flags: &RecoverBucketFlags,
+    objects: &dyn ObjectStore,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    if !flags.yes {
+        writeln!(
+            out,
+            "Nothing was changed. With --yes, blocks and samples that the ingesters' disks do not know are given up."
+        )?;
+        return Ok(());
+    }
+    announce_wait(objects, out).await?;
+    let prefix = founding::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
+    writeln!(
+        out,
+        "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take the bucket."
+    )?;
+    Ok(())
+}
+
+async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let owner = BucketOwner::read(objects).await.map_err(store_fault)?;
+    let seconds = owner.map_or(0, |owner| owner.patience(TimestampMs::now()).as_secs());
+    if seconds > 0 {
+        writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
+        out.flush()?;
+    }
+    Ok(())
+}
+
+fn store_fault(error: object_store::Error) -> FatalError {
+    FatalError::failed(format!("object store: {error}"))
+}
+
 /// Prints what the bucket holds, and the time from which samples are lost.
-fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> {
+fn describe(state: &ControlState, shipped: &ShippedLogs, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let name = state.settings.as_ref().map_or("", |settings| settings.name.as_str());
     let catalogue = &state.catalogue;
     writeln!(out, "cluster {name:?}, control state version {}", state.version)?;
@@ -56,15 +100,20 @@ fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> 
             of_shard().count().to_string(),
             of_shard().map(|meta| meta.samples).sum::<u64>().to_string(),
             bytes.to_string(),
-            lost_after(state, shard),
+            lost_after(state, shipped, shard),
         ]);
     }
     table.print(out)?;
+    match shipped.alerts_at_ms {
+        Some(at_ms) => writeln!(out, "Silences and alert states were last shipped at {}.", time(at_ms))?,
+        None => writeln!(out, "Silences and alert states were not shipped, and are lost.")?,
+    }
     Ok(())
 }
 
-fn lost_after(state: &ControlState, shard: ShardId) -> String {
-    match state.catalogue.published_until_ms(shard) {
+fn lost_after(state: &ControlState, shipped: &ShippedLogs, shard: ShardId) -> String {
+    let shipped_ms = shipped.shards_at_ms.get(&shard).copied().unwrap_or(TimestampMs::MIN);
+    match state.catalogue.published_until_ms(shard).max(shipped_ms) {
         TimestampMs::MIN => "everything".to_owned(),
         until_ms => time(until_ms),
     }

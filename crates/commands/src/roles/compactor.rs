@@ -2,11 +2,19 @@
 
 use ::compactor::plan::{DownsampleRules, RetentionRules};
 use ::compactor::{Compactor, CompactorConfig};
+use ::ingester::bucket::GuardedStore;
 use cluster::MemberRole;
 
-use super::{BuiltRole, RoleBuilder};
+use super::{BuiltRole, RoleBuilder, StartRole};
 use crate::fault::FatalError;
 use crate::settings::{DownsamplingSettings, RetentionSettings};
+
+/// The compactor of a read-only cluster: its retention would hide blocks, and its merges could not be stored.
+struct IdleCompactor;
+
+impl StartRole for IdleCompactor {
+    fn start(&self) {}
+}
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let session = builder.session(builder.session_config(MemberRole::Compactor));
@@ -24,15 +32,19 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         hour_after_ms: hour_after_ms.map(signed),
     };
     let spool_dir = builder.settings.data_dir.join("compactor");
-    let config =
-        CompactorConfig { downsampling, ..CompactorConfig::new(builder.objects(), retention, spool_dir) };
+    let objects = GuardedStore::of_member(builder.objects(), session.watch());
+    let config = CompactorConfig { downsampling, ..CompactorConfig::new(objects, retention, spool_dir) };
     let compactor = Compactor::build(config, builder.context, session).await;
     let compactor = compactor.map_err(|error| FatalError::of("compactor", &error))?;
     Ok(BuiltRole {
         http: compactor.http_routes(),
         grpc: compactor.grpc_routes(),
         clusters: None,
-        role: Box::new(compactor),
+        role: if builder.settings.bucket.is_read_only {
+            Box::new(IdleCompactor)
+        } else {
+            Box::new(compactor)
+        },
         ingester: None,
     })
 }

@@ -49,6 +49,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         first_ingesters: settings.cluster.first_ingesters.clone(),
         settings: cluster_settings(settings)?,
         objects: builder.objects(),
+        bucket: settings.bucket,
         lease: IngesterConfig::LEASE,
         replace_after: settings.cluster.replace_after,
         raise_level_after: settings.cluster.raise_level_after,

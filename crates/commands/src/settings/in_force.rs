@@ -33,6 +33,11 @@ impl ProcessSettings {
             ("retention.resolution-1h", or_zero(self.retention.hour_ms)),
             ("retention.resolution-5m", or_zero(self.retention.five_minutes_ms)),
             ("storage.block-duration", duration(Some(self.cluster.block_duration_ms))),
+            (
+                "storage.log-shipping-interval",
+                duration(self.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
+            ),
+            ("storage.read-only-bucket", self.bucket.is_read_only.to_string()),
             ("storage.tsdb.path", data_dir),
             ("storage.tsdb.retention.size", format!("{}B", self.retention.size_bytes.unwrap_or_default())),
             ("storage.tsdb.retention.time", or_zero(self.retention.time_ms)),

@@ -158,6 +158,11 @@ fn documented_defaults_are_in_force() {
         ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
         ("storage.path", settings.data_dir.display().to_string()),
         ("storage.block_duration", duration(cluster.block_duration_ms)),
+        (
+            "storage.log_shipping_interval",
+            after(settings.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
+        ),
+        ("storage.read_only_bucket", settings.bucket.is_read_only.to_string()),
         ("storage.retention_time", after(settings.retention.time_ms)),
         ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
         ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),

@@ -112,6 +112,8 @@ section! {
     NornStorage {
         path: SpannedText,
         block_duration: SpannedText,
+        log_shipping_interval: SpannedText,
+        read_only_bucket: bool,
         out_of_order_time_window: SpannedText,
         retention_time: SpannedText,
         retention_5m: SpannedText,

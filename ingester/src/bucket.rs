@@ -1,0 +1,133 @@
+//! A cluster's right to its bucket.
+//!
+//! Order: [`owner`] is the record that names the owner, `fence` decides whether this cluster may change the bucket, `store`
+//! applies that to each write and deletion, and `keeper` sends the heartbeat and reports a lost right.
+
+pub(crate) mod fence;
+mod keeper;
+pub mod owner;
+mod store;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus::RaftGroup;
+use object_store::ObjectStore;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use service::ServiceContext;
+use session::ClusterSession;
+
+use crate::IngesterConfig;
+use crate::control::alert_feed::AlertFeed;
+use crate::control::feed::ControlFeed;
+use crate::control::manifest::{ManifestStore, ManifestWriter};
+use crate::shard::HostedShards;
+use crate::shipping::{self, LogLabel};
+use fence::BucketFence;
+pub use fence::FenceError;
+use keeper::BucketKeeper;
+pub use store::GuardedStore;
+
+/// The longest interval of the owner's heartbeat. A takeover waits for three.
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The shortest one: an election must not look like a death.
+const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// How an ingester uses the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BucketConfig {
+    /// Whether the cluster only reads the bucket of another one.
+    pub is_read_only: bool,
+    /// How often leaders ship their logs; `None` for never.
+    pub shipping_interval: Option<Duration>,
+}
+
+impl BucketConfig {
+    /// One minute: the most that is lost with all disks, for about 43,000 requests a shard and month.
+    pub const SHIPPING_INTERVAL: Duration = Duration::from_secs(60);
+
+    fn heartbeat_interval(self) -> Duration {
+        let interval = self.shipping_interval.unwrap_or(HEARTBEAT_INTERVAL_MAX);
+        interval.clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX)
+    }
+}
+
+service::metrics! {
+    /// Metrics of the right to the bucket, and of log shipping.
+    pub(crate) struct BucketMetrics in "norn_ingester" {
+        /// 1 while the bucket belongs to another cluster, or is newer than the disks
+        pub(crate) bucket_fenced: Gauge = "bucket_fenced",
+        /// How long a log that is led here is overdue for shipping to the bucket
+        pub(crate) shipping_delay: Family<LogLabel, Gauge> = "log_shipping_delay_seconds",
+        /// Failed rounds of log shipping; each is tried again
+        pub(crate) shipping_failures: Counter = "log_shipping_failures",
+        /// Bytes of logs, snapshots and alert states shipped to the bucket
+        pub(crate) shipped_bytes: Counter = "log_shipped_bytes",
+    }
+}
+
+/// The bucket as the workers of one ingester share it.
+#[derive(Clone)]
+pub(crate) struct ClusterBucket {
+    /// Not guarded: its users ask the fence themselves.
+    pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) config: BucketConfig,
+    pub(crate) fence: Arc<BucketFence>,
+    pub(crate) manifests: Arc<ManifestStore>,
+    pub(crate) metrics: BucketMetrics,
+    pub(crate) control: RaftGroup,
+    pub(crate) feed: Arc<ControlFeed>,
+    /// A directory for objects on their way.
+    pub(crate) spool_dir: PathBuf,
+}
+
+impl ClusterBucket {
+    pub(crate) fn new(
+        ingester: &IngesterConfig,
+        control: RaftGroup,
+        feed: Arc<ControlFeed>,
+        spool_dir: PathBuf,
+        context: &ServiceContext,
+    ) -> Self {
+        let objects = ingester.objects.clone();
+        let config = ingester.bucket;
+        let metrics = BucketMetrics::default();
+        context.metrics().register(|registry| metrics.register(registry));
+        let interval = config.heartbeat_interval();
+        let fence = BucketFence::of_ingester(objects.clone(), feed.subscribe(), control.clone(), interval);
+        let fence = Arc::new(fence);
+        let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone()));
+        Self { objects, config, fence, manifests, metrics, control, feed, spool_dir }
+    }
+
+    /// Returns the store for publishing blocks.
+    pub(crate) fn guarded(&self) -> Arc<dyn ObjectStore> {
+        GuardedStore::fenced(self.objects.clone(), self.fence.clone())
+    }
+
+    /// Spawns the workers that belong to no shard.
+    pub(crate) fn start(
+        &self,
+        context: &ServiceContext,
+        session: Arc<ClusterSession>,
+        shards: Arc<HostedShards>,
+        alerts: Arc<AlertFeed>,
+    ) {
+        if self.config.is_read_only {
+            tracing::warn!("the bucket is read-only: samples written to this cluster are never published");
+            return;
+        }
+        let keeper = BucketKeeper { bucket: self.clone(), gate: context.gate("bucket"), session, shards };
+        context.spawn("bucket keeper", keeper.run(context.shutdown()));
+        let writer = ManifestWriter {
+            group: self.control.clone(),
+            feed: self.feed.clone(),
+            manifests: self.manifests.clone(),
+        };
+        context.spawn("manifest writer", writer.run(context.shutdown()));
+        context.spawn("shipper of alerts", shipping::alerts::run(self.clone(), alerts, context.shutdown()));
+    }
+}

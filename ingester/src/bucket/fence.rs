@@ -1,0 +1,302 @@
+//! Decides whether this cluster may change the bucket: it must own it, and know all that the newest manifest knows.
+//!
+//! A check reads the bucket first and the control state second, so a manifest can be ahead of the state only if the disks are
+//! older than the bucket. An ingester's check also claims a bucket that is free, or that an operator gave to this cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{BlockState, ClusterLevel, ControlState};
+use consensus::{ConsensusError, RaftGroup};
+use model::TimestampMs;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::owner::BucketOwner;
+use crate::control::founding;
+
+/// Why the bucket must not be changed now.
+#[derive(Debug, thiserror::Error)]
+pub enum FenceError {
+    /// Another cluster owns the bucket.
+    #[error(
+        "the bucket belongs to cluster {name:?} ({uuid}), so nothing is published or deleted: stop this cluster, or give it a bucket or prefix of its own"
+    )]
+    Foreign {
+        /// Name of that cluster.
+        name: String,
+        /// Its uuid.
+        uuid: String,
+    },
+    /// The bucket has a later state of this cluster than its disks.
+    #[error(
+        "the disks are older than the bucket, which has {0}: stop the ingesters, empty their disks and run norn recover bucket"
+    )]
+    OldDisks(String),
+    /// A recovery from the newest manifest would need the object.
+    #[error("the newest manifest still needs {0}")]
+    Needed(Path),
+    /// The process was started with a read-only bucket.
+    #[error("the bucket is read-only for this cluster")]
+    ReadOnly,
+    /// There is no control state yet.
+    #[error("the cluster is not founded yet")]
+    NotFounded,
+    /// The control state may be stale.
+    #[error("the control state is not up to date")]
+    Control(#[from] ConsensusError),
+    /// The object store failed.
+    #[error(transparent)]
+    Store(#[from] object_store::Error),
+}
+
+/// What the checks have found so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BucketStanding {
+    /// Whether a check has passed since the process started.
+    pub(crate) has_passed: bool,
+    /// This cluster's record at the last check that passed; `None` before level 4.
+    pub(crate) owner: Option<BucketOwner>,
+    /// Why the last check that got an answer did not pass.
+    pub(crate) refusal: Option<String>,
+    /// Set for good if the process started on disks that are older than the bucket.
+    pub(crate) old_disks: Option<String>,
+}
+
+impl BucketStanding {
+    pub(crate) fn problem(&self) -> Option<&String> {
+        self.old_disks.as_ref().or(self.refusal.as_ref())
+    }
+}
+
+/// The result of a check that passed.
+pub(crate) struct BucketView {
+    pub(crate) state: Arc<ControlState>,
+    /// The names of all manifests, oldest first.
+    pub(crate) manifests: Vec<Path>,
+    /// The newest one, unless it is damaged.
+    pub(crate) newest: Option<Arc<ControlState>>,
+    owner: Option<BucketOwner>,
+}
+
+/// What only an ingester has.
+struct ControlReplica {
+    group: RaftGroup,
+    heartbeat_interval: Duration,
+}
+
+/// The check, and its results.
+pub(crate) struct BucketFence {
+    objects: Arc<dyn ObjectStore>,
+    states: watch::Receiver<Arc<ControlState>>,
+    replica: Option<ControlReplica>,
+    /// The manifest that was read last: it may have megabytes.
+    cached: Mutex<Option<(ObjectMeta, Arc<ControlState>)>>,
+    standing: watch::Sender<BucketStanding>,
+}
+
+impl BucketFence {
+    /// Returns the fence of a member whose state may lag. It neither claims the bucket nor detects old disks.
+    pub(crate) fn of_member(
+        objects: Arc<dyn ObjectStore>,
+        states: watch::Receiver<Arc<ControlState>>,
+    ) -> Self {
+        Self { objects, states, replica: None, cached: Mutex::default(), standing: watch::Sender::default() }
+    }
+
+    pub(crate) fn of_ingester(
+        objects: Arc<dyn ObjectStore>,
+        states: watch::Receiver<Arc<ControlState>>,
+        group: RaftGroup,
+        heartbeat_interval: Duration,
+    ) -> Self {
+        Self {
+            replica: Some(ControlReplica { group, heartbeat_interval }),
+            ..Self::of_member(objects, states)
+        }
+    }
+
+    pub(crate) fn standing(&self) -> watch::Receiver<BucketStanding> {
+        self.standing.subscribe()
+    }
+
+    /// Returns the control state; at an ingester, with all that was committed before the call.
+    pub(crate) async fn current_state(&self) -> Result<Arc<ControlState>, FenceError> {
+        if let Some(replica) = &self.replica {
+            replica.group.read_barrier().await?;
+        }
+        Ok(self.states.borrow().clone())
+    }
+
+    /// Asks the bucket, with three requests or more.
+    pub(crate) async fn check(&self) -> Result<BucketView, FenceError> {
+        let checked = Box::pin(self.judge()).await;
+        self.standing.send_modify(|standing| match &checked {
+            Ok(view) => {
+                standing.has_passed = true;
+                standing.owner.clone_from(&view.owner);
+                standing.refusal = None;
+            }
+            Err(error @ FenceError::OldDisks(_)) if !standing.has_passed => {
+                standing.old_disks = Some(error.to_string());
+            }
+            Err(error @ (FenceError::OldDisks(_) | FenceError::Foreign { .. })) => {
+                standing.refusal = Some(error.to_string());
+            }
+            Err(_) => {}
+        });
+        if checked.is_ok() && self.standing.borrow().old_disks.is_some() {
+            return Err(FenceError::OldDisks("a later state of this cluster".to_owned()));
+        }
+        checked
+    }
+
+    /// Relies on the last check if that passed. Enough for objects that have this cluster's uuid in their names.
+    pub(crate) async fn check_unless_passed(&self) -> Result<(), FenceError> {
+        let has_passed = {
+            let standing = self.standing.borrow();
+            standing.has_passed && standing.problem().is_none()
+        };
+        if has_passed { Ok(()) } else { self.check().await.map(drop) }
+    }
+
+    /// Checks, and also that a recovery would not miss the object.
+    pub(crate) async fn check_deletion(&self, path: &Path) -> Result<(), FenceError> {
+        let Some(manifest) = self.check().await?.newest else { return Ok(()) };
+        let mut kept =
+            manifest.catalogue.iter().filter(|entry| entry.state == BlockState::Active || entry.is_retired);
+        let key: &str = path.as_ref();
+        if kept.any(|entry| entry.meta.series_object.key == key || entry.meta.chunks_object.key == key) {
+            return Err(FenceError::Needed(path.clone()));
+        }
+        Ok(())
+    }
+
+    /// Records that the bucket has a part of this cluster's history that the disks lacked when the process started.
+    pub(crate) fn note_old_disks(&self, what: String) {
+        self.standing
+            .send_modify(|standing| standing.old_disks = Some(FenceError::OldDisks(what).to_string()));
+    }
+
+    async fn judge(&self) -> Result<BucketView, FenceError> {
+        let manifests = founding::list_manifests(&*self.objects).await?;
+        let newest = match manifests.last() {
+            Some(object) => self.read_manifest(object).await?,
+            None => None,
+        };
+        let owner = BucketOwner::read(&*self.objects).await?;
+        let state = self.current_state().await?;
+        let own = state.settings.clone().ok_or(FenceError::NotFounded)?;
+        let is_owner = owner.as_ref().is_some_and(|owner| owner.uuid.as_ref() == Some(&own.uuid));
+        if !is_owner {
+            self.check_free(owner.as_ref(), newest.as_deref(), &state).await?;
+        }
+        if let Some(manifest) = newest.as_deref().filter(|_| self.replica.is_some()) {
+            self.check_history(manifest, &state).await?;
+        }
+        let owner = if is_owner { owner } else { self.claim(owner, &state).await? };
+        let manifests = manifests.into_iter().map(|object| object.location).collect();
+        Ok(BucketView { state, manifests, newest, owner })
+    }
+
+    /// Returns `None` for a damaged manifest: refusing to write would keep it the newest.
+    async fn read_manifest(&self, object: &ObjectMeta) -> object_store::Result<Option<Arc<ControlState>>> {
+        let cached = self.cached.lock().clone().filter(|(known, _)| known == object);
+        if let Some((_, state)) = cached {
+            return Ok(Some(state));
+        }
+        let bytes = self.objects.get(&object.location).await?.bytes().await?;
+        let decoded = ControlState::decode(&bytes);
+        let state =
+            decoded.inspect_err(|reason| warn!(manifest = %object.location, reason, "damaged manifest"));
+        let state = state.ok().map(Arc::new);
+        *self.cached.lock() = state.clone().map(|state| (object.clone(), state));
+        Ok(state)
+    }
+
+    /// Checks that a bucket without this cluster's record belongs to nobody else, or that an operator gave it to this cluster.
+    async fn check_free(
+        &self,
+        owner: Option<&BucketOwner>,
+        newest: Option<&ControlState>,
+        state: &ControlState,
+    ) -> Result<(), FenceError> {
+        let holder = match owner {
+            Some(BucketOwner { uuid: Some(uuid), name, .. }) => {
+                Some(FenceError::Foreign { name: name.clone(), uuid: uuid.clone() })
+            }
+            // Before level 4 only manifests tell whose bucket it is.
+            _ => newest.and_then(|manifest| foreign_writer(manifest, state)),
+        };
+        let Some(refusal) = holder else { return Ok(()) };
+        let restored = state.recovery.as_ref().map(|origin| origin.version);
+        match newest.map(|manifest| manifest.version).filter(|version| Some(*version) == restored) {
+            Some(version) if founding::is_approved(&*self.objects, version, owner).await? => Ok(()),
+            _ => Err(refusal),
+        }
+    }
+
+    /// Checks that the state follows from a manifest. Versions alone do not tell: they also grow on old disks.
+    async fn check_history(&self, manifest: &ControlState, state: &ControlState) -> Result<(), FenceError> {
+        let is_ahead = manifest.version > state.version;
+        if let Some(refusal) = foreign_writer(manifest, state) {
+            return if is_ahead { Err(refusal) } else { Ok(()) };
+        }
+        if is_ahead {
+            let what = format!("control state version {} against {} here", manifest.version, state.version);
+            return Err(FenceError::OldDisks(what));
+        }
+        let is_later = |shard: &_| {
+            manifest.catalogue.published_until_ms(*shard) > state.catalogue.published_until_ms(*shard)
+        };
+        if let Some(shard) = manifest.shard_ids().find(is_later) {
+            return Err(FenceError::OldDisks(format!("later blocks of shard {shard}")));
+        }
+        let unknown = manifest.catalogue.active().find(|meta| state.catalogue.get(meta.id).is_none());
+        let Some(unknown) = unknown else { return Ok(()) };
+        // An earlier release deletes blocks without waiting for a manifest.
+        match self.objects.head(&Path::from(unknown.series_object.key.as_str())).await {
+            Ok(_) => Err(FenceError::OldDisks(format!("block {}", unknown.id))),
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Writes the next generation, from level 4 on.
+    async fn claim(
+        &self,
+        before: Option<BucketOwner>,
+        state: &ControlState,
+    ) -> Result<Option<BucketOwner>, FenceError> {
+        let is_due = state.level >= ClusterLevel::OWNED_BUCKET || before.is_some();
+        let Some(replica) = self.replica.as_ref().filter(|_| is_due) else { return Ok(None) };
+        let settings = state.settings.as_ref().ok_or(FenceError::NotFounded)?;
+        let own = BucketOwner {
+            generation: before.map_or(1, |before| before.generation + 1),
+            uuid: Some(settings.uuid.clone()),
+            name: settings.name.clone(),
+            heartbeat_ms: TimestampMs::now(),
+            heartbeat_interval_ms: replica.heartbeat_interval.as_millis() as u64,
+        };
+        if own.claim(&*self.objects).await? {
+            info!(generation = own.generation, "this cluster owns the bucket");
+        }
+        // Read back: another ingester or cluster may have been first, or, on a store without conditions, last.
+        match BucketOwner::read(&*self.objects).await? {
+            Some(BucketOwner { uuid, name, .. }) if uuid != own.uuid => {
+                Err(FenceError::Foreign { name, uuid: uuid.unwrap_or_default() })
+            }
+            found => Ok(found),
+        }
+    }
+}
+
+/// Returns the refusal if another cluster wrote the manifest.
+fn foreign_writer(manifest: &ControlState, state: &ControlState) -> Option<FenceError> {
+    let writer = manifest.settings.as_ref()?;
+    let is_own = state.settings.as_ref().is_some_and(|own| own.uuid == writer.uuid);
+    (!is_own).then(|| FenceError::Foreign { name: writer.name.clone(), uuid: writer.uuid.clone() })
+}

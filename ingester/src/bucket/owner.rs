@@ -1,0 +1,129 @@
+//! The record that names the bucket's owner.
+//!
+//! Each generation is an object of its own, created only if absent, so two clusters cannot both get it. That is the one condition
+//! that S3, MinIO and a directory all have. The highest generation owns the bucket, and overwrites its own record as a
+//! heartbeat. Records are never deleted. `docs/formats/bucket-state.md` specifies them.
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use model::TimestampMs;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use serde::{Deserialize, Serialize};
+
+const OWNERS: &str = "cluster/owner";
+/// How many heartbeats must be missing before the owner counts as dead.
+const HEARTBEATS_MISSED: u32 = 3;
+/// A heartbeat of this age is stale even if the clocks differ, so nobody waits for the next.
+const STALE_AFTER_MS: i64 = 600_000;
+/// How often a takeover looks for the next heartbeat.
+const LOOK_PAUSE: Duration = Duration::from_millis(500);
+
+/// One generation of ownership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketOwner {
+    /// Grows by one with each owner, from 1.
+    pub generation: u64,
+    /// Uuid of the cluster; `None` if an operator released the bucket to the next cluster that starts.
+    pub uuid: Option<String>,
+    /// Name of the cluster, for people.
+    pub name: String,
+    /// Wall clock of the last heartbeat.
+    pub heartbeat_ms: TimestampMs,
+    /// Time between two heartbeats.
+    pub heartbeat_interval_ms: u64,
+}
+
+/// Why a bucket cannot be taken from its owner.
+#[derive(Debug, thiserror::Error)]
+pub enum TakeoverError {
+    /// The owner sent a heartbeat just now.
+    #[error(
+        "cluster {0:?} is running and owns this bucket: stop its ingesters first, or for a drill start a cluster with --storage.read-only-bucket"
+    )]
+    Alive(String),
+    /// The object store failed.
+    #[error("object store: {0}")]
+    Store(object_store::Error),
+}
+
+impl From<object_store::Error> for TakeoverError {
+    fn from(error: object_store::Error) -> Self {
+        Self::Store(error)
+    }
+}
+
+fn path_of(generation: u64) -> Path {
+    Path::from(format!("{OWNERS}/{generation:020}.json"))
+}
+
+impl BucketOwner {
+    /// Reads the highest generation; `None` before cluster level 4.
+    ///
+    /// # Errors
+    /// Any error from the object store; [`object_store::Error::Generic`] when the record is damaged.
+    pub async fn read(objects: &dyn ObjectStore) -> object_store::Result<Option<Self>> {
+        let listed: Vec<_> = objects.list(Some(&Path::from(OWNERS))).try_collect().await?;
+        let Some(newest) = listed.into_iter().map(|object| object.location).max() else { return Ok(None) };
+        let bytes = objects.get(&newest).await?.bytes().await?;
+        serde_json::from_slice(&bytes).map(Some).map_err(|fault| object_store::Error::Generic {
+            store: "owner",
+            source: format!("{newest} is damaged ({fault}): delete it").into(),
+        })
+    }
+
+    /// Returns how long to watch for a heartbeat before this owner counts as dead.
+    pub fn patience(&self, now_ms: TimestampMs) -> Duration {
+        if now_ms.ms_since(self.heartbeat_ms) >= STALE_AFTER_MS {
+            return Duration::ZERO;
+        }
+        Duration::from_millis(self.heartbeat_interval_ms) * HEARTBEATS_MISSED
+    }
+
+    /// Writes this generation unless another cluster has; returns whether it did.
+    pub(crate) async fn claim(&self, objects: &dyn ObjectStore) -> object_store::Result<bool> {
+        match objects.put_opts(&path_of(self.generation), self.encode(), PutMode::Create.into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether there is a later generation.
+    pub(crate) async fn is_replaced(&self, objects: &dyn ObjectStore) -> object_store::Result<bool> {
+        match objects.head(&path_of(self.generation + 1)).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes the record again, with the present time.
+    pub(crate) async fn send_heartbeat(
+        &self,
+        objects: &dyn ObjectStore,
+        interval: Duration,
+    ) -> object_store::Result<()> {
+        let heartbeat_interval_ms = interval.as_millis() as u64;
+        let renewed = Self { heartbeat_ms: TimestampMs::now(), heartbeat_interval_ms, ..self.clone() };
+        objects.put(&path_of(self.generation), renewed.encode()).await.map(drop)
+    }
+
+    fn encode(&self) -> PutPayload {
+        serde_json::to_vec(self).expect("texts and numbers").into()
+    }
+}
+
+/// Returns the owner, if any, once it has missed its heartbeats.
+pub(crate) async fn wait_until_dead(objects: &dyn ObjectStore) -> Result<Option<BucketOwner>, TakeoverError> {
+    let Some(owner) = BucketOwner::read(objects).await? else { return Ok(None) };
+    let deadline = tokio::time::Instant::now() + owner.patience(TimestampMs::now());
+    while tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(LOOK_PAUSE).await;
+        if let Some(living) = BucketOwner::read(objects).await?.filter(|now| *now != owner) {
+            return Err(TakeoverError::Alive(living.name));
+        }
+    }
+    Ok(Some(owner))
+}

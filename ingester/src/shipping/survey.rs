@@ -1,0 +1,55 @@
+//! Finds what the bucket has beyond a manifest.
+
+use std::collections::BTreeMap;
+
+use cluster::{ClusterLevel, ControlState, RecoveryOrigin, ShardSeed, ShippedLogEnd};
+use model::{ShardId, TimestampMs};
+use object_store::ObjectStore;
+
+use super::chain::LogChain;
+use super::{alerts, list};
+
+/// What a recovery from a manifest replays.
+#[derive(Clone, Debug, Default)]
+pub struct ShippedLogs {
+    /// For the control state of the recovered cluster.
+    pub origin: RecoveryOrigin,
+    /// When the shards that have a log were last shipped, by the store's clock.
+    pub shards_at_ms: BTreeMap<ShardId, TimestampMs>,
+    /// When the alert states were last shipped, if ever.
+    pub alerts_at_ms: Option<TimestampMs>,
+}
+
+/// Lists the logs that belong to a manifest.
+///
+/// A cluster that was lost during its own recovery may not have shipped yet; then the logs that it began with are still there.
+///
+/// # Errors
+/// Any error from the object store.
+pub async fn survey(objects: &dyn ObjectStore, manifest: &ControlState) -> object_store::Result<ShippedLogs> {
+    let mut found = ShippedLogs::default();
+    found.origin.version = manifest.version;
+    let settings = manifest.settings.as_ref().filter(|_| manifest.level >= ClusterLevel::OWNED_BUCKET);
+    let Some(settings) = settings else { return Ok(found) };
+    let earlier = manifest.recovery.as_deref();
+    for shard in manifest.shard_map.shards.keys().copied() {
+        let listed = list(objects, &shard.to_string()).await?;
+        let seed = earlier.and_then(|earlier| earlier.shards.get(&shard)?.log.as_ref());
+        let mut shippers = std::iter::once(&settings.uuid).chain(seed.map(|log| &log.uuid));
+        let chain = shippers.find_map(|uuid| Some((uuid.clone(), LogChain::find(&listed, uuid, u64::MAX)?)));
+        found.shards_at_ms.extend(chain.as_ref().map(|(_, chain)| (shard, chain.shipped_at_ms())));
+        let log = chain.map(|(uuid, chain)| ShippedLogEnd { uuid, index: chain.end.last_index });
+        let published_until_ms = manifest.catalogue.published_until_ms(shard);
+        found.origin.shards.insert(shard, ShardSeed { published_until_ms, log });
+    }
+    let listed = list(objects, alerts::ALERTS).await?;
+    for uuid in std::iter::once(&settings.uuid).chain(earlier.and_then(|earlier| earlier.alerts_of.as_ref()))
+    {
+        if let Some(object) = listed.iter().find(|object| object.location == alerts::path_of(uuid)) {
+            found.origin.alerts_of = Some(uuid.clone());
+            found.alerts_at_ms = Some(TimestampMs(object.last_modified.timestamp_millis()));
+            break;
+        }
+    }
+    Ok(found)
+}
