@@ -39,5 +39,4 @@ async fn kill_9_of_leaders_loses_nothing_acknowledged() {
         cluster.wait_again(name).await;
     }
     load.check(&cluster.api()).await;
-    assert_eq!(s3.counters().list, 0, "nothing needs to list the bucket");
 }

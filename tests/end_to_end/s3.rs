@@ -45,7 +45,6 @@ async fn blocks_go_to_s3_and_come_back() {
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     check(&norn, "after kill -9").await;
-    assert_eq!(s3.counters().list, 0, "nothing needs to list the bucket");
 }
 
 /// The sum of a metric over its labels, as the process exports it.

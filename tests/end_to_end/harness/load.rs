@@ -1,6 +1,7 @@
 //! A steady load of writes, of which every acknowledged sample is checked in the end.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
@@ -91,6 +92,11 @@ impl SteadyLoad {
         }
     }
 
+    /// Returns how many steps were acknowledged as a whole.
+    pub(crate) fn steps(&self) -> i64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
     /// Waits until some more steps were acknowledged.
     pub(crate) async fn more(&self) {
         let goal = self.steps.load(Ordering::Relaxed) + STEPS_BETWEEN;
@@ -103,6 +109,11 @@ impl SteadyLoad {
 
     /// Checks that exactly what was acknowledged is answered: every sample, each value, nothing else.
     pub(crate) async fn check(&self, api: &ApiClient) {
+        self.check_apart_from(api, 0..0).await;
+    }
+
+    /// As [`SteadyLoad::check`], but samples of the steps in `lost` may be missing.
+    pub(crate) async fn check_apart_from(&self, api: &ApiClient, lost: Range<i64>) {
         let steps = self.steps.load(Ordering::Relaxed);
         let found =
             until("an answer", async || api.raw("load[1h]", self.start_ms + steps * STEP_MS).await).await;
@@ -113,8 +124,10 @@ impl SteadyLoad {
         }
         assert_eq!(by_series.len(), WRITERS * SERIES);
         for ((writer, index), samples) in by_series {
+            let is_due =
+                |step: &i64| !lost.contains(step) || samples.contains(&self.sample(writer, index, *step));
             let expected: Vec<ResultSample> =
-                (0..steps).map(|step| self.sample(writer, index, step)).collect();
+                (0..steps).filter(is_due).map(|step| self.sample(writer, index, step)).collect();
             assert_eq!(samples, expected, "writer {writer}, series {index}");
         }
     }

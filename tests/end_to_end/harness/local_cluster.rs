@@ -10,7 +10,7 @@ use proto::control::control_client::ControlClient;
 use proto::control::{StatusRequest, StatusResponse};
 use proto::key::ClusterKeys;
 
-use crate::harness::process::{print_end, send_signal};
+use crate::harness::process::{print_end, recovered, send_signal};
 use crate::harness::{ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_ports, until};
 
 /// The processes that the table must show: ingesters, scrapers, querier, gateway, compactor, ruler.
@@ -66,6 +66,7 @@ impl LocalCluster {
         arguments.push(format!("--cluster.base-port={}", first + 1));
         arguments.push(format!("--data.dir={}", dir.join("data").display()));
         arguments.extend(more.iter().cloned());
+        recovered::lose_first_cluster(release, dir, &address, &arguments).await;
         let mut launcher = NornProcess::start_release(release, dir, "launcher", &address, &arguments);
         until("the cluster's readiness", async || launcher.still_runs_without("ready in")).await;
         let nodes: Vec<ListedProcess> =

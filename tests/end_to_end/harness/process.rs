@@ -1,5 +1,9 @@
 //! One process of the binary under test.
 
+// With a path, because other test binaries include this file by one.
+#[path = "recovered.rs"]
+pub(crate) mod recovered;
+
 use std::fs::{self, File};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -101,6 +105,7 @@ impl NornProcess {
             fs::write(dir.join("still.yml"), "scrape_configs: []\n").expect("a file");
             arguments.push(format!("--config.file={}", dir.join("still.yml").display()));
         }
+        recovered::lose_first_cluster(release, dir, &address, &arguments).await;
         let mut norn = Self::start_release(release, dir, "standalone", &address, &arguments);
         norn.ready().await;
         norn
