@@ -255,8 +255,12 @@ metaMonitoring:
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
 
 recovery:
-  # -- Found a new cluster on the blocks that a lost one left in the bucket
+  # -- Found a new cluster on the blocks and logs that a lost one left in the bucket. Its Job fails while a cluster runs there
   takeOverBucket: false
+  # -- How often logs are shipped to the bucket, which is about what is lost with all volumes; 0s for never [default: 1m]
+  logShippingInterval: ""
+  # -- For a drill: start from the bucket of another cluster, and write nothing to it
+  readOnlyBucket: false
 
 # An S3-compatible store for trials, with one disk and no copy. Any image will do that takes the arguments.
 minio:

@@ -56,6 +56,6 @@ web:
     tls_config: {ca_file: /etc/norn/web/ca.crt, server_name: norn}
   roleSecrets: {querier: norn-readers}
 adminApi: {enabled: true, webConfigSecret: norn-admins}
-recovery: {takeOverBucket: true}
+recovery: {takeOverBucket: true, logShippingInterval: 30s}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: '{{ include "norn.fullname" . }}-extra'}, data: {a: b}}

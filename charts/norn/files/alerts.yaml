@@ -41,6 +41,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pod }} cannot bring a block to the bucket"
+      - alert: NornBucketFenced
+        expr: max by (namespace) (norn_ingester_bucket_fenced) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The bucket belongs to another cluster or is newer than the disks; nothing is published"
+      - alert: NornLogShippingBehind
+        expr: max by (namespace, log) (norn_ingester_log_shipping_delay_seconds) > 120
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log {{ $labels.log }} is {{ $value | humanizeDuration }} late in the bucket; that much more would be lost with all disks"
       - alert: NornBlockDamaged
         expr: norn_blocks_quarantined > 0 or norn_compactor_merge_blocks_set_aside > 0
         for: 2m

@@ -27,6 +27,12 @@ norn:
     {{- end }}
   storage:
     path: /data
+    {{- with .Values.recovery.logShippingInterval }}
+    log_shipping_interval: {{ . }}
+    {{- end }}
+    {{- if .Values.recovery.readOnlyBucket }}
+    read_only_bucket: true
+    {{- end }}
     retention_time: {{ .Values.retention.raw }}
     {{- with index .Values.retention "5m" }}
     retention_5m: {{ . }}

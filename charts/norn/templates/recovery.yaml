@@ -1,5 +1,5 @@
 {{- if .Values.recovery.takeOverBucket }}
-# Agrees that a new cluster, with empty disks, goes on with the blocks of a lost one. For one that lives it has no meaning.
+# Agrees that a new cluster, with empty disks, goes on with the blocks of a lost one. It waits 30 s for that cluster's heartbeat, and fails if one comes.
 apiVersion: batch/v1
 kind: Job
 metadata:
