@@ -63,6 +63,8 @@ impl ClusterLevel {
     pub const RETIRED_BLOCKS: Self = Self(4);
     /// Since this level the state has the retention, deletes can be cancelled, and lost blocks can be given up.
     pub const UNDO: Self = Self(4);
+    /// Since this level the bucket names its owner, and leaders ship their logs to it.
+    pub const OWNED_BUCKET: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -27,6 +27,7 @@ mod history;
 mod members;
 mod placements;
 mod rebuild;
+mod recovery;
 
 pub use rebuild::SurveyedBlock;
 
@@ -116,6 +117,9 @@ pub struct ControlState {
     /// What live ingesters ask for, where it differs from `settings`. Level 4.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub wanted_settings: BTreeMap<NodeId, WantedSettings>,
+    /// `None` unless the cluster was restored from its bucket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Arc<crate::RecoveryOrigin>>,
     /// All members that were not removed.
     pub members: BTreeMap<NodeId, ClusterMember>,
     /// Voters of the control group. Other ingesters are its learners.

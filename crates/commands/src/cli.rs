@@ -28,8 +28,8 @@ pub(crate) use admin::{
     NodeFlags, VerifyReplicasFlags,
 };
 pub(crate) use flags::{
-    AlertFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags, RetentionFlags, RoleFlags,
-    StandaloneFlags,
+    AlertFlags, BucketUseFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags,
+    RetentionFlags, RoleFlags, StandaloneFlags,
 };
 pub(crate) use history::{BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags};
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};

@@ -213,6 +213,7 @@ pub(crate) fn accept(
 ) -> Result<AppendEntriesRequest<TypeConfig>, ConsensusError> {
     let malformed = |reason| ConsensusError::Malformed { group: running.id, kind: wire::APPEND, reason };
     let (request, leader_report) = wire::decode_append(body).map_err(malformed)?;
+    crate::rollback::check_append(running, &request)?;
     running.contact.record_leader_report(leader_report);
     if !request.entries.is_empty() {
         running.admit_entries(body.len() as u64)?;

@@ -14,7 +14,7 @@ pub(crate) struct RecoverFlags {
 /// What to rebuild from.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RecoverCommand {
-    /// All ingesters' disks are lost: let new ones found the cluster on the blocks in the bucket
+    /// All ingesters' disks are lost: let new ones found the cluster on the blocks and shipped logs in the bucket
     Bucket(RecoverBucketFlags),
     /// Most replicas of a group are lost: look at what a surviving ingester's disk holds, and let the group go on from there
     Disk(RecoverDiskFlags),
@@ -35,6 +35,9 @@ pub(crate) struct RecoverBucketFlags {
     /// Go on although objects of the manifest are missing
     #[arg(long = "accept-missing", conflicts_with = "from_blocks")]
     pub(crate) accept_missing: bool,
+    /// The other way round: the ingesters keep their disks, and the bucket's manifests and shipped logs are given up
+    #[arg(long = "keep-disks", conflicts_with_all = ["from_blocks", "accept_missing"])]
+    pub(crate) keep_disks: bool,
     /// Do it; without this, only say what would be kept and what is lost
     #[arg(long = "yes")]
     pub(crate) yes: bool,

@@ -1,10 +1,13 @@
-//! `norn recover bucket`: a new cluster takes over the blocks of one whose ingesters' disks are all lost.
+//! `norn recover bucket`: a new cluster takes over the blocks and shipped logs of one whose ingesters' disks are all lost.
 
 use std::io::Write;
 
 use cluster::ControlState;
+use ingester::bucket::owner::BucketOwner;
 use ingester::founding::{self, BucketState};
+use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
+use object_store::ObjectStore;
 
 use super::{from_blocks, missing};
 use crate::cli::{PlaceFlags, RecoverBucketFlags};
@@ -20,21 +23,27 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     };
     let objects =
         open_objects(&place)?.ok_or_else(|| FatalError::usage("say where the blocks are: --objstore.dir"))?;
+    if flags.keep_disks {
+        return keep_disks(flags, &*objects, out).await;
+    }
     let state = match flags.from_blocks {
         true => from_blocks::rebuild(&objects, out).await?,
         false => manifest(&*objects).await?,
     };
-    describe(&state, out)?;
+    let shipped = shipping::survey(&*objects, &state).await.map_err(store_fault)?;
+    describe(&state, &shipped, out)?;
     missing::check(&*objects, &state, flags, out).await?;
     if !flags.yes {
         writeln!(out, "Nothing was changed. Add --yes when every ingester's disk is permanently lost.")?;
         return Ok(());
     }
+    announce_wait(&*objects, out).await?;
+    let approved = founding::approve(&*objects, state.version).await;
+    approved.map_err(|error| FatalError::failed(error.to_string()))?;
+    // Only now is the owner known to be dead.
     if flags.from_blocks {
         from_blocks::store(&*objects, &state).await?;
     }
-    let approved = founding::approve(&*objects, state.version).await;
-    approved.map_err(|error| FatalError::failed(format!("object store: {error}")))?;
     writeln!(
         out,
         "Approved. Start the ingesters with empty data directories: they found the cluster on these blocks."
@@ -42,9 +51,9 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     Ok(())
 }
 
-async fn manifest(objects: &dyn object_store::ObjectStore) -> Result<ControlState, FatalError> {
+async fn manifest(objects: &dyn ObjectStore) -> Result<ControlState, FatalError> {
     let looked = founding::look(objects).await;
-    match looked.map_err(|error| FatalError::failed(format!("object store: {error}")))? {
+    match looked.map_err(store_fault)? {
         BucketState::Lost { state, .. } => Ok(*state),
         BucketState::Nothing => Err(FatalError::failed(
             "the object store holds no manifest of a cluster: if it has blocks, add --from-blocks",
@@ -52,8 +61,44 @@ async fn manifest(objects: &dyn object_store::ObjectStore) -> Result<ControlStat
     }
 }
 
+/// Lets a cluster go on with disks that are older than the bucket, or whose bucket another one took.
+async fn keep_disks(
+    flags: &RecoverBucketFlags,
+    objects: &dyn ObjectStore,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    if !flags.yes {
+        writeln!(
+            out,
+            "Nothing was changed. With --yes, blocks and samples that the ingesters' disks do not know are given up."
+        )?;
+        return Ok(());
+    }
+    announce_wait(objects, out).await?;
+    let prefix = founding::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
+    writeln!(
+        out,
+        "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take the bucket."
+    )?;
+    Ok(())
+}
+
+async fn announce_wait(objects: &dyn ObjectStore, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let owner = BucketOwner::read(objects).await.map_err(store_fault)?;
+    let seconds = owner.map_or(0, |owner| owner.patience(TimestampMs::now()).as_secs());
+    if seconds > 0 {
+        writeln!(out, "Waiting for {seconds} s without a heartbeat of the cluster that owns the bucket.")?;
+        out.flush()?;
+    }
+    Ok(())
+}
+
+fn store_fault(error: object_store::Error) -> FatalError {
+    FatalError::failed(format!("object store: {error}"))
+}
+
 /// Prints what the bucket holds, and the time from which samples are lost.
-fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> {
+fn describe(state: &ControlState, shipped: &ShippedLogs, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let name = state.settings.as_ref().map_or("", |settings| settings.name.as_str());
     let catalogue = &state.catalogue;
     writeln!(out, "cluster {name:?}, control state version {}", state.version)?;
@@ -67,16 +112,21 @@ fn describe(state: &ControlState, out: &mut dyn Write) -> Result<(), EarlyStop> 
             of_shard().count().to_string(),
             of_shard().map(|meta| meta.samples).sum::<u64>().to_string(),
             bytes.to_string(),
-            lost_after(state, shard),
+            lost_after(state, shipped, shard),
         ]);
     }
     table.print(out)?;
+    match shipped.alerts_at_ms {
+        Some(at_ms) => writeln!(out, "Silences and alert states were last shipped at {}.", time(at_ms))?,
+        None => writeln!(out, "Silences and alert states were not shipped, and are lost.")?,
+    }
     Ok(())
 }
 
-fn lost_after(state: &ControlState, shard: ShardId) -> String {
+fn lost_after(state: &ControlState, shipped: &ShippedLogs, shard: ShardId) -> String {
+    let shipped_ms = shipped.shards_at_ms.get(&shard).copied().unwrap_or(TimestampMs::MIN);
     let ends_ms = state.catalogue.active().filter(|meta| meta.shard == shard).map(|meta| meta.range.end);
-    match state.catalogue.published_until_ms(shard) {
+    match state.catalogue.published_until_ms(shard).max(shipped_ms) {
         // A shard may have imported blocks only.
         TimestampMs::MIN => ends_ms.max().map_or_else(|| "everything".to_owned(), time),
         until_ms => time(until_ms),

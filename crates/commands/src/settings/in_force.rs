@@ -31,6 +31,11 @@ impl ProcessSettings {
             ("query.max-memory-bytes", self.query.memory_bytes_max.unwrap_or(memory_total / 2).to_string()),
             ("query.max-total-memory-bytes", memory_total.to_string()),
             ("storage.block-duration", duration(Some(self.cluster.block_duration_ms))),
+            (
+                "storage.log-shipping-interval",
+                duration(self.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
+            ),
+            ("storage.read-only-bucket", self.bucket.is_read_only.to_string()),
             ("storage.scrub-interval", or_zero(self.retention.scrub_interval_ms)),
             ("storage.tsdb.path", data_dir),
             ("web.external-url", self.external_url.clone()),

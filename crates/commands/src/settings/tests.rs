@@ -162,6 +162,11 @@ fn documented_defaults_are_in_force() {
         ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
         ("storage.path", settings.data_dir.display().to_string()),
         ("storage.block_duration", duration(cluster.block_duration_ms)),
+        (
+            "storage.log_shipping_interval",
+            after(settings.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
+        ),
+        ("storage.read_only_bucket", settings.bucket.is_read_only.to_string()),
         ("storage.retention_time", settings.retention.status().summary),
         ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
         ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
