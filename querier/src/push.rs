@@ -262,7 +262,9 @@ async fn from_blocks(
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
     let ShardGroup { view, gateways, .. } = group;
-    let blocks = view.plan(needed)?.blocks;
+    // The gateway chooses among these. Finer blocks right before the range tell it that no slots are needed there.
+    let coarsest = view.state.catalogue.active().max_by_key(|meta| meta.resolution_ms);
+    let blocks = view.plan(coarsest.map_or(needed, |meta| selection::reach(meta, needed)))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
         evaluate(client, group.request(fragment.clone(), scope), memory.clone())
     };

@@ -12,8 +12,8 @@ const WINDOW_MS: i64 = 12 * HOUR_MS;
 const STEP_MS: i64 = 30_000;
 /// Hours that are written: two windows, and what must come for the second one to be cut.
 const HOURS: i64 = 24 + 4;
-/// What of six hours may be missing where the first of six slots is only continued: a part of one.
-const NEAR: f64 = 0.15;
+/// Raw samples are extrapolated over one interval of a window, and slots are not.
+const NEAR: f64 = 0.005;
 const RESOLUTIONS: [&str; 3] = ["0s", "5m", "1h"];
 
 /// Whole numbers, so that sums have no last digit to argue about.

@@ -9,6 +9,7 @@ pub(crate) mod info;
 mod modifier;
 mod node;
 mod selects;
+mod slot_borders;
 mod slots;
 
 use std::ops::{Index, IndexMut};
@@ -17,6 +18,7 @@ use model::{TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest};
 
 pub(crate) use self::node::NodePlan;
+pub(crate) use self::slot_borders::{SlotBorders, without_overhang};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
@@ -101,21 +103,9 @@ impl TimeReference {
     /// Returns the steps that may see one of these times, which ascend; all other steps see none.
     pub(crate) fn steps_near(&self, times: &[TimestampMs], grid: &StepGrid) -> std::ops::Range<usize> {
         let Some((first, last)) = times.first().zip(times.last()) else { return 0..0 };
-        let back_ms = self.range_ms.max(self.coarse.map_or(0, |coarse| coarse.resolution_ms));
+        let back_ms = self.range_ms.saturating_add(self.coarse.map_or(0, |coarse| 2 * coarse.resolution_ms));
         let early = grid.steps_while(|time| self.window_end(time).saturating_add(self.after_ms) < *first);
         early..grid.steps_while(|time| self.window_end(time).saturating_sub(back_ms) < *last)
-    }
-
-    /// Returns how far back from a window's end an instant selector looks: as far as a slot, where there are slots.
-    pub(crate) fn lookback_ms(&self, end_ms: TimestampMs) -> i64 {
-        match self.coarse {
-            Some(DownsampledSpan { resolution_ms, until_ms })
-                if end_ms.saturating_sub(self.range_ms) < until_ms =>
-            {
-                self.range_ms.max(resolution_ms)
-            }
-            _ => self.range_ms,
-        }
     }
 
     /// Returns all times that the windows of a grid cover, closed.

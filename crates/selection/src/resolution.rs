@@ -38,10 +38,10 @@ impl CoveredElsewhere {
     }
 }
 
-/// Returns the range to search in a block. A slot's timestamp is its end, so the slot of a time may end after
-/// that time, and the newest slot of a step may end up to one slot length before the step.
+/// Returns the range to search in a block. The newest whole slot of a step may end up to one slot length before the
+/// step, and a counter's increase in it is measured from the slot before.
 pub fn reach(meta: &BlockMeta, range: TimeRange) -> TimeRange {
-    let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms };
+    let slack_ms = if range.is_empty() { 0 } else { meta.resolution_ms.saturating_mul(2) };
     TimeRange { start: range.start.saturating_sub(slack_ms), ..range }
 }
 
@@ -77,10 +77,13 @@ pub fn choose<'a>(
 
 /// Returns the downsampled part of the chosen blocks, if there is one.
 pub fn coarse_of(chosen: &[ChosenBlock<'_>]) -> Option<DownsampledSpan> {
-    let coarse = || chosen.iter().map(|chosen| chosen.meta).filter(|meta| meta.resolution_ms > 0);
-    let resolution_ms = coarse().map(|meta| meta.resolution_ms).max()?;
-    let until_ms = coarse().map(|meta| meta.range.end).max()?;
-    Some(DownsampledSpan { resolution_ms, until_ms })
+    let span = |ChosenBlock { meta, range, others }: &ChosenBlock<'_>| {
+        // The chosen range ends with the select's, or where other blocks take over.
+        let next_ms = range.end.saturating_add(1);
+        let is_taken_over = others.0.iter().any(|(other, _)| other.contains(next_ms));
+        DownsampledSpan::new(meta.resolution_ms, if is_taken_over { next_ms } else { meta.range.end })
+    };
+    chosen.iter().filter(|chosen| chosen.meta.resolution_ms > 0).map(span).reduce(DownsampledSpan::hull)
 }
 
 /// Chooses a block unless others answer for all of it.
@@ -149,7 +152,7 @@ mod tests {
         check((0, 199), 0, i64::MAX, &[(1, (0, 99)), (2, (100, 199))]);
         check((0, 199), 5, i64::MAX, &[(3, (0, 149)), (2, (150, 199))]);
         check((0, 199), 99, 99, &[(4, (0, 49)), (3, (50, 149)), (2, (150, 199))]);
-        check((60, 120), 10, 10, &[(3, (55, 120))]);
+        check((70, 120), 10, 10, &[(3, (60, 120))]);
         check((0, 10), 4, 4, &[(1, (0, 10))]);
         // Raw samples are gone.
         check((0, 199), 0, 0, &[(1, (0, 99)), (2, (100, 199))]);
@@ -158,10 +161,13 @@ mod tests {
         assert_eq!(shown(kept, (0, 199), 0, 0), [(2, (100, 199))]);
         assert_eq!(shown(&blocks[3..], (0, 199), 0, i64::MAX), [(4, (0, 49))]);
         let chosen = choose(kept.iter(), TimeRange::from_ms(0, 199), ResolutionRange::default());
-        assert_eq!(
-            coarse_of(&chosen),
-            Some(DownsampledSpan { resolution_ms: 5, until_ms: TimestampMs(150) })
-        );
+        assert_eq!(coarse_of(&chosen), Some(DownsampledSpan::new(5, TimestampMs(100))));
+        let coarsest = ResolutionRange { preferred_ms: 10, coarsest_ms: 10 };
+        let both = DownsampledSpan {
+            longest_until_ms: TimestampMs(50),
+            ..DownsampledSpan::new(10, TimestampMs(150))
+        };
+        assert_eq!(coarse_of(&choose(kept.iter(), TimeRange::from_ms(0, 120), coarsest)), Some(both));
         assert_eq!(
             coarse_of(&choose(blocks.iter(), TimeRange::from_ms(0, 199), ResolutionRange::default())),
             None
@@ -171,8 +177,8 @@ mod tests {
     #[test]
     fn a_slot_that_ended_before_a_range_is_within_reach() {
         let blocks = [block(1, 10, (0, 50), SortRange::ALL)];
-        assert_eq!(shown(&blocks, (55, 60), 10, 10), [(1, (45, 49))]);
-        assert_eq!(shown(&blocks, (60, 70), 10, 10), []);
+        assert_eq!(shown(&blocks, (55, 60), 10, 10), [(1, (35, 49))]);
+        assert_eq!(shown(&blocks, (70, 80), 10, 10), []);
         assert_eq!(shown(&blocks, (5, 4), 10, 10), []);
         let both = [block(1, 10, (0, 50), SortRange::ALL), block(2, 0, (0, 50), SortRange::ALL)];
         assert_eq!(shown(&both, (55, 60), 0, i64::MAX), [], "samples are there, and none is in the range");

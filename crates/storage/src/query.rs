@@ -56,6 +56,27 @@ pub struct DownsampledSpan {
     pub resolution_ms: i64,
     /// All slots end before it, ms.
     pub until_ms: TimestampMs,
+    /// The longest slots end before it, ms.
+    pub longest_until_ms: TimestampMs,
+}
+
+impl DownsampledSpan {
+    /// The length of the finer slots: five minutes, in ms.
+    pub const FINE_MS: i64 = 300_000;
+    /// The length of the coarser slots: an hour, in ms.
+    pub const COARSE_MS: i64 = 3_600_000;
+
+    /// Returns a span of slots of one length.
+    pub fn new(resolution_ms: i64, until_ms: TimestampMs) -> Self {
+        Self { resolution_ms, until_ms, longest_until_ms: until_ms }
+    }
+
+    /// Returns the span that covers the slots of both.
+    pub fn hull(self, other: Self) -> Self {
+        let (resolution_ms, longest_until_ms) =
+            (self.resolution_ms, self.longest_until_ms).max((other.resolution_ms, other.longest_until_ms));
+        Self { resolution_ms, until_ms: self.until_ms.max(other.until_ms), longest_until_ms }
+    }
 }
 
 /// How coarse samples may be.

@@ -338,10 +338,8 @@ impl RemoteQuerier {
         while let Some(part) = next {
             set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
             if part.resolution_ms > 0 {
-                set.coarse = Some(DownsampledSpan {
-                    resolution_ms: part.resolution_ms,
-                    until_ms: TimestampMs(part.coarse_until_ms),
-                });
+                set.coarse =
+                    Some(DownsampledSpan::new(part.resolution_ms, TimestampMs(part.coarse_until_ms)));
             }
             if let Some(packed) = part.frame {
                 self.count(&packed, request)?;

@@ -107,8 +107,7 @@ fn counted(clusters: &[&KnownCluster], alike: &[AlikeClusters<'_>]) -> Vec<Count
 fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
     let Some(one) = a else { return a.or(b) };
     let Some(other) = b else { return a.or(b) };
-    let resolution_ms = one.resolution_ms.max(other.resolution_ms);
-    Some(DownsampledSpan { resolution_ms, until_ms: one.until_ms.max(other.until_ms) })
+    Some(one.hull(other))
 }
 
 fn wire_labels(scope: Scope, request: &LabelRequest, name: &str) -> LabelsRequest {

@@ -5,6 +5,7 @@
 //! sum of increases is the same as over all samples.
 
 use model::{SampleValue, TimestampMs};
+use storage::DownsampledSpan;
 
 use super::{SlotColumns, slot_end};
 
@@ -32,7 +33,7 @@ pub(super) struct SlotThinner {
     sample: Option<TimedValue>,
     /// The value of `sample` when the slot began.
     before_slot: Option<SampleValue>,
-    /// The slot's first sample, when its predecessor is unknown.
+    /// The slot's first sample, when its predecessor is unknown or the slot before is empty.
     first: Option<TimedValue>,
     reset: Option<CounterReset>,
     /// How many resets the slot had.
@@ -82,14 +83,20 @@ impl SlotThinner {
             (self.sample, self.before_slot, self.reset, self.resets) = (None, None, None, 0);
             self.is_new = true;
         }
-        if std::mem::take(&mut self.is_new) {
+        // A rate has no slot to start from after an empty one.
+        let previous_slot_ms = end_ms.saturating_sub(2 * self.resolution_ms);
+        let follows_gap = self.sample.as_ref().is_some_and(|sample| sample.time_ms <= previous_slot_ms);
+        if std::mem::take(&mut self.is_new) || follows_gap {
             self.first = Some(point.clone());
         }
         self.resets += u64::from(hidden);
         if let Some(sample) = self.sample.take().filter(|sample| is_reset(&sample.value, &point.value)) {
             self.resets += 1;
-            self.reset =
-                Some(CounterReset { before: self.raised(sample, &point.value), after: point.clone() });
+            // After a gap the first sample is kept, and shows the reset by itself.
+            if !follows_gap {
+                self.reset =
+                    Some(CounterReset { before: self.raised(sample, &point.value), after: point.clone() });
+            }
         }
         self.sample = Some(point);
     }
@@ -135,8 +142,11 @@ impl SlotThinner {
         for TimedValue { time_ms, value } in points {
             slots.counter.push_value(time_ms, TimestampMs::ZERO, value);
         }
+        // A long slot tells, to five minutes, when a series without a staleness marker ended.
+        let seen_ms =
+            slot_end(last.time_ms, self.resolution_ms.min(DownsampledSpan::FINE_MS)).min(self.end_ms);
         let (column, time_ms) =
-            if lives { (&mut slots.last, self.end_ms) } else { (&mut slots.counter, last.time_ms) };
+            if lives { (&mut slots.last, seen_ms) } else { (&mut slots.counter, last.time_ms) };
         column.push_value(time_ms, TimestampMs::ZERO, last.value);
         let hidden = std::mem::take(&mut self.resets).saturating_sub(shown);
         if hidden > 0 {

@@ -242,5 +242,5 @@ async fn the_form_and_the_bytes_of_a_downsampled_block() {
     assert_eq!(value("norn.windows").as_deref(), Some("[0,7200000]"));
     assert_eq!(value("norn.stats").as_deref(), Some(r#"{"series":3,"samples":68}"#));
     let facts = [&made.series_object, &made.chunks_object].map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
-    assert_eq!(facts, [(1989, 1370, 742_510_815), (2048, 961, 3_124_273_792)]);
+    assert_eq!(facts, [(1990, 1371, 3_271_387_985), (2052, 961, 3_818_714_972)]);
 }

@@ -9,7 +9,7 @@ use super::measure::{NodeClock, NodeStats, StepSamples};
 use super::meter::{Meter, MeterReading};
 use super::operands::{HeldResult, NodeResult, Operands};
 use super::partial::{PartialTable, PushedNode};
-use super::selector::{SelectorOutput, SeriesScan, range_to_read};
+use super::selector::{SelectorOutput, SeriesScan};
 use super::vector::{VectorRows, changed};
 use super::{EvalWorkers, QueryBudget, binary, result};
 use crate::annotation::{AnnotationLevel, AnnotationPlace, QueryAnnotations};
@@ -243,7 +243,7 @@ impl<'a> Evaluator<'a> {
             series,
             plan,
             reference: TimeReference { coarse: *coarse, ..plan.reference },
-            range: range_to_read(&self.plan.selects[select], *coarse),
+            range: self.plan.selects[select].range,
             span: self.expr.node(id).span,
             use_start_timestamps: self.config.use_start_timestamps,
             step_samples: self.step_samples,

@@ -2,7 +2,7 @@
 //!
 //! A series is read once into a buffer; the windows of all steps are slices of it. Windows are open at their start and
 //! closed at their end, and hold no staleness markers. Those of `anchored` and `smoothed` ranges also hold the samples
-//! next to the borders.
+//! next to the borders. Over downsampled data they are whole slots (`slots`).
 
 mod counter;
 mod cursor;
@@ -14,6 +14,7 @@ mod over_time;
 mod pace;
 mod regression;
 mod samples;
+mod slots;
 mod start_time;
 mod transitions;
 
@@ -25,6 +26,7 @@ use self::cursor::WindowCursor;
 use self::pace::BudgetCheck;
 pub(super) use self::samples::split;
 use self::samples::{HistogramSeries, HistogramsSeen, cells_to_histograms};
+use self::slots::SlotWindows;
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::meter::Meter;
 use super::quantile;
@@ -55,6 +57,8 @@ pub(super) struct RangeWindow<'a> {
     pub(super) end_ms: TimestampMs,
     /// How far before the start a sample may stand in for it.
     pub(super) before_ms: i64,
+    /// The time over which the samples show the whole change, if they are slots; it may differ from the range.
+    pub(super) slots_ms: Option<i64>,
     /// The step's time; differs from `end_ms` by offset and `@`.
     pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
@@ -141,16 +145,16 @@ impl<'a> RangeCall<'a> {
         buffer: &mut Samples,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
-        let histograms = self.range.samples.read(index, buffer)?;
+        let (histograms, slots) = self.read(index, buffer)?;
         self.check_factors(buffer, &histograms)?;
         if !histograms.is_empty() {
-            return self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, row);
+            return self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, slots, row);
         }
         // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
         if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
-            self.fill_floats(buffer, counter::rate, row)?;
+            self.fill_floats(buffer, slots, counter::rate, row)?;
         } else {
-            self.fill_floats(buffer, self.compute, row)?;
+            self.fill_floats(buffer, slots, self.compute, row)?;
         }
         if matches!(self.kind, FunctionKind::Rate | FunctionKind::Increase)
             && self.has_overlap(&buffer.timestamps, &buffer.start_timestamps)
@@ -160,10 +164,37 @@ impl<'a> RangeCall<'a> {
         Ok(())
     }
 
+    /// Reads all samples of a series, without staleness markers. Puts the floats into `out`; returns the histograms, and
+    /// the windows where the series is downsampled.
+    fn read(
+        &self,
+        index: usize,
+        out: &mut Samples,
+    ) -> Result<(HistogramSeries, Option<SlotWindows>), QueryError> {
+        match &self.range.samples {
+            RangeSamples::Stored(scan) => {
+                scan.read(&scan.series[index], out)?;
+                let slots = SlotWindows::of(self.kind, &scan.reference, &self.grid, &out.timestamps);
+                Ok((split(out), slots))
+            }
+            RangeSamples::Computed(vector, grid) => {
+                out.clear();
+                for (step, value) in vector.row(index).iter().enumerate() {
+                    if !is_absent(*value) {
+                        out.push(grid.time(step), *value);
+                    }
+                }
+                let histograms = vector.cells(index).map(|cells| cells_to_histograms(cells, grid));
+                Ok((histograms.unwrap_or_default(), None))
+            }
+        }
+    }
+
     /// Fills the row of a series without histograms.
     fn fill_floats(
         &self,
         samples: &Samples,
+        slots: Option<SlotWindows>,
         compute: impl Fn(&RangeWindow<'_>) -> Option<f64>,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
@@ -171,14 +202,19 @@ impl<'a> RangeCall<'a> {
         let mut pace = BudgetCheck::new(self.meter);
         let mut cursor = WindowCursor::new(&samples.timestamps, reference);
         let falls = falls(&samples.floats);
-        for step in reference.steps_near(&samples.timestamps, &self.grid) {
+        let near =
+            self.scan().map_or(reference, |scan| &scan.reference).steps_near(&samples.timestamps, &self.grid);
+        for step in near {
             let step_time = self.grid.time(step);
-            let Some(seen) = cursor.advance(reference.window_end(step_time)) else { continue };
+            let found = cursor.advance_over(slots.as_ref(), reference.window_end(step_time));
+            let Some((seen, slots_ms)) = found else { continue };
             if !pace.goes_on(seen.len(), 0) {
                 break;
             }
             let window = window_of(samples, seen, reference, step_time);
-            if let Some(value) = compute(&RangeWindow { falls, params: self.params(step), ..window }) {
+            if let Some(value) =
+                compute(&RangeWindow { falls, slots_ms, params: self.params(step), ..window })
+            {
                 row.values[step] = value;
             }
         }
@@ -206,7 +242,7 @@ impl<'a> RangeCall<'a> {
             return Ok(());
         }
         let mut problem = None;
-        self.each_window(samples, histograms, |_, window| {
+        self.each_window(samples, histograms, None, |_, window| {
             problem = problem.take().or_else(|| regression::invalid_factor(&window.params));
         });
         problem.map_or(Ok(()), |problem| Err(QueryError::Execution(problem)))
@@ -255,8 +291,8 @@ impl<'a> RangeCall<'a> {
             let mut seen = vec![false; steps];
             let mut buffer = Samples::default();
             for index in block {
-                let histograms = self.range.samples.read(index, &mut buffer)?;
-                self.each_window(&buffer, &histograms, |step, _| seen[step] = true);
+                let (histograms, slots) = self.read(index, &mut buffer)?;
+                self.each_window(&buffer, &histograms, slots, |step, _| seen[step] = true);
             }
             present.lock().iter_mut().zip(seen).for_each(|(present, seen)| *present |= seen);
             Ok(())
@@ -269,6 +305,7 @@ impl<'a> RangeCall<'a> {
         &self,
         samples: &Samples,
         histograms: &HistogramSeries,
+        slots: Option<SlotWindows>,
         mut visit: impl FnMut(usize, &RangeWindow<'_>),
     ) {
         let reference = &self.range.reference;
@@ -278,13 +315,15 @@ impl<'a> RangeCall<'a> {
         for step in 0..self.grid.steps {
             let step_time = self.grid.time(step);
             let end_ms = reference.window_end(step_time);
-            let seen = cursor.advance(end_ms);
-            let histograms_seen = histogram_cursor.advance(end_ms);
+            let (seen, floats_ms) = cursor.advance_over(slots.as_ref(), end_ms).unzip();
+            let (histograms_seen, histograms_ms) =
+                histogram_cursor.advance_over(slots.as_ref(), end_ms).unzip();
             if seen.is_none() && histograms_seen.is_none() {
                 continue;
             }
             let window = RangeWindow {
                 falls,
+                slots_ms: floats_ms.or(histograms_ms).flatten(),
                 histograms: histograms.seen(histograms_seen.unwrap_or_default()),
                 params: self.params(step),
                 ..window_of(samples, seen.unwrap_or_default(), reference, step_time)
@@ -315,26 +354,6 @@ impl RangeSamples<'_> {
             Self::Computed(vector, _) => vector.series[index].labels.metric_name(),
         }
     }
-
-    /// Reads all samples of a series, without staleness markers. Puts the floats into `out` and returns the histograms.
-    fn read(&self, index: usize, out: &mut Samples) -> Result<HistogramSeries, QueryError> {
-        match self {
-            Self::Stored(scan) => {
-                scan.read(&scan.series[index], out)?;
-                Ok(split(out))
-            }
-            Self::Computed(vector, grid) => {
-                out.clear();
-                for (step, value) in vector.row(index).iter().enumerate() {
-                    if !is_absent(*value) {
-                        out.push(grid.time(step), *value);
-                    }
-                }
-                let cells = vector.cells(index);
-                Ok(cells.map_or_else(HistogramSeries::default, |cells| cells_to_histograms(cells, grid)))
-            }
-        }
-    }
 }
 
 /// Returns a window of floats, for a function without further arguments.
@@ -356,6 +375,7 @@ fn window_of<'a>(
         start_ms: end_ms.saturating_sub(reference.range_ms),
         end_ms,
         before_ms: reference.before_ms,
+        slots_ms: None,
         step_time,
         params: [0.0; 2],
     }

@@ -5,8 +5,8 @@ mod smoothed;
 
 use std::sync::Arc;
 
-use model::{SlotAggregate, TimeRange, TimestampMs, is_stale};
-use storage::{DownsampledSpan, QuerySeries, Samples, SelectRequest};
+use model::{TimeRange, TimestampMs, is_stale};
+use storage::{QuerySeries, Samples};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
 use super::measure::StepSamples;
@@ -16,7 +16,7 @@ use super::rows::vector_of_rows;
 use super::vector::{SeriesMeta, VectorRow, VectorRows, histogram_samples};
 use crate::ast::{PositionRange, RangeMode};
 use crate::error::QueryError;
-use crate::plan::{NodePlan, StepGrid, TimeReference};
+use crate::plan::{NodePlan, SlotBorders, StepGrid, TimeReference};
 use crate::value::MatrixSeries;
 
 /// The size of a decoded float: its time and its value.
@@ -39,7 +39,7 @@ pub(super) struct SeriesScan<'a> {
     pub(super) plan: &'a NodePlan,
     /// The plan's time reference, completed with the resolution of the selected series.
     pub(super) reference: TimeReference,
-    /// The times of all samples that are read.
+    /// The times that the windows cover.
     pub(super) range: TimeRange,
     /// The position of the selector in the query.
     pub(super) span: PositionRange,
@@ -47,18 +47,6 @@ pub(super) struct SeriesScan<'a> {
     /// Where the samples that each step looks at are counted, if they are.
     pub(super) step_samples: Option<&'a StepSamples>,
     pub(super) meter: &'a Meter<'a>,
-}
-
-/// Returns the times of the samples to read for a request, of which some may be the values of slots.
-pub(super) fn range_to_read(request: &SelectRequest, coarse: Option<DownsampledSpan>) -> TimeRange {
-    let TimeRange { start, end } = request.range;
-    match (request.aggregate, coarse) {
-        // The newest slot of a step may end up to one slot length before the step.
-        (SlotAggregate::Last, Some(coarse)) => {
-            TimeRange::new(start.saturating_sub(coarse.resolution_ms), end)
-        }
-        _ => request.range,
-    }
 }
 
 impl SeriesScan<'_> {
@@ -115,13 +103,28 @@ impl SeriesScan<'_> {
 
     /// Reads the samples of a series that the steps look at.
     pub(super) fn read(&self, series: &QuerySeries, out: &mut Samples) -> Result<(), QueryError> {
+        // The newest whole slot of a step, and the one before it, may end before the step's window.
+        let slack_ms = self.reference.coarse.map_or(0, |coarse| 2 * coarse.resolution_ms);
+        self.read_within(
+            series,
+            TimeRange { start: self.range.start.saturating_sub(slack_ms), ..self.range },
+            out,
+        )
+    }
+
+    fn read_within(
+        &self,
+        series: &QuerySeries,
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<(), QueryError> {
         out.clear();
         let more = series.samples.sample_count_max().saturating_sub(out.timestamps.capacity());
         if more > 0 {
             // There must be room for the decoded samples; the worker holds the buffer's bytes.
             self.meter.block_memory().grow(more as u64 * SAMPLE_BYTES)?;
         }
-        series.samples.read(self.range, out)?;
+        series.samples.read(range, out)?;
         if !self.use_start_timestamps {
             out.start_timestamps.clear();
         }
@@ -142,7 +145,7 @@ impl SeriesScan<'_> {
             let mut kept = self.meter.block_memory();
             let mut part = Vec::new();
             for series in &self.series[block] {
-                self.read(series, &mut buffer)?;
+                self.read_within(series, self.range, &mut buffer)?;
                 let histograms = split(&mut buffer);
                 if let Some(mode) = self.reference.mode.filter(|_| !histograms.times.is_empty()) {
                     let message = format!("{} modifier is not supported with histograms", mode.as_str());
@@ -235,6 +238,7 @@ fn each_newest(
     grid: &StepGrid,
     mut visit: impl FnMut(usize, usize),
 ) {
+    let borders = SlotBorders::of(reference.coarse, &samples.timestamps);
     let mut next = 0;
     for step in reference.steps_near(&samples.timestamps, grid) {
         let end = reference.window_end(grid.time(step));
@@ -244,7 +248,13 @@ fn each_newest(
         let Some(newest) = next.checked_sub(1) else {
             continue;
         };
-        if samples.timestamps[newest] > end.saturating_sub(reference.lookback_ms(end)) {
+        let time_ms = samples.timestamps[newest];
+        // Within a slot, the state at its start is the newest that is known.
+        let was_newest_at_border = |borders: SlotBorders| {
+            let border_ms = borders.at_or_before(end.saturating_add(1));
+            (border_ms.saturating_sub(reference.range_ms)..border_ms).contains(&time_ms) && border_ms < end
+        };
+        if time_ms > end.saturating_sub(reference.range_ms) || borders.is_some_and(was_newest_at_border) {
             visit(step, newest);
         }
     }

@@ -1,19 +1,22 @@
 //! Chooses downsampled data for each selector: the aggregate that represents a slot's samples, and the coarsest
 //! resolution that is as good as raw samples.
 //!
-//! Slots of a fifth of a step or of a window change neither by much more than the scrapes' own timing does. An instant
-//! query asks for the state at one time, so it prefers raw samples; so does every function that no aggregate answers
-//! exactly.
+//! Slots answer as raw samples do if steps and windows begin and end at their borders, as Grafana's do, or if a slot is
+//! too short to be seen. An instant query asks for the state at one time, so it prefers raw samples; so does every
+//! function that no aggregate answers exactly.
 
 use model::SlotAggregate;
-use storage::ResolutionRange;
+use storage::{DownsampledSpan, ResolutionRange};
 
+use super::slot_borders::OVERHANG_MS_MAX;
 use super::{NodePlan, QueryPlan};
 use crate::ast::{Expr, NodeId, NodeKind};
 use crate::function::FunctionKind;
 
 /// How many slots a step and a window have at least.
 const SLOTS_MIN: i64 = 5;
+/// An error of one part in this many of a window or step is not seen.
+const UNSEEN_PARTS: i64 = 100;
 
 /// The downsampled data that a selector needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +38,14 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
             // A range that is the whole query, or else a function that comes later here.
             NodeKind::Range(selector, _) => nodes[selector.index()].slots.exact = false,
             NodeKind::Call(function, args) => {
-                for arg in args {
-                    if let NodeKind::Range(selector, _) = expr.node(expr.unwrap_parens(*arg)).kind {
-                        nodes[selector.index()].slots = ask(function.kind);
+                for arg in args.iter().map(|arg| expr.unwrap_parens(*arg)) {
+                    match expr.node(arg).kind {
+                        NodeKind::Range(selector, _) => nodes[selector.index()].slots = ask(function.kind),
+                        // Slots do not keep the times of samples.
+                        NodeKind::Selector(_) if function.kind == FunctionKind::Timestamp => {
+                            nodes[arg.index()].slots.exact = false;
+                        }
+                        _ => {}
                     }
                 }
             }
@@ -58,7 +66,6 @@ fn ask(kind: FunctionKind) -> SlotRequest {
         K::AvgOverTime => (SlotAggregate::Average, true),
         K::MinOverTime => (SlotAggregate::Min, true),
         K::MaxOverTime => (SlotAggregate::Max, true),
-        K::LastOverTime | K::Delta | K::Deriv | K::PredictLinear => (SlotAggregate::Last, true),
         _ => (SlotAggregate::Last, false),
     };
     SlotRequest { aggregate, exact }
@@ -70,13 +77,28 @@ impl QueryPlan {
         if let Some(coarsest_ms) = self.resolution_max_ms {
             return ResolutionRange { preferred_ms: coarsest_ms, coarsest_ms };
         }
-        let NodePlan { grid, reference, is_ranged, slots, .. } = &self[id];
-        let is_selector = matches!(expr.node(id).kind, NodeKind::Selector(_));
-        let window_ms = if *is_ranged { reference.range_ms } else { i64::MAX };
+        let node = &self[id];
+        let may_use_slots = matches!(expr.node(id).kind, NodeKind::Selector(_)) && node.slots.exact;
+        let lengths_ms = [DownsampledSpan::COARSE_MS, DownsampledSpan::FINE_MS];
+        let fitting = lengths_ms.into_iter().find(|slot_ms| may_use_slots && self.fits(node, *slot_ms));
+        ResolutionRange { preferred_ms: fitting.unwrap_or(0), ..ResolutionRange::default() }
+    }
+
+    /// Returns whether slots of a length give a selector the answer of raw samples.
+    fn fits(&self, node: &NodePlan, slot_ms: i64) -> bool {
+        let NodePlan { grid, reference, is_ranged, slots, .. } = node;
         let step_ms = self.query.step_ms.min(grid.step_ms);
-        let preferred_ms = step_ms.min(window_ms) / SLOTS_MIN;
-        let preferred_ms = if is_selector && slots.exact { preferred_ms } else { 0 };
-        ResolutionRange { preferred_ms, ..ResolutionRange::default() }
+        let window_ms = if *is_ranged { reference.range_ms } else { step_ms };
+        // A slot ends a millisecond before its border, so a step may be at either.
+        let is_at_borders = grid.step_ms % slot_ms == 0
+            && reference.window_end(grid.start_ms).saturating_add(1).phase_ms(slot_ms) <= 1;
+        let is_whole = match slots.aggregate {
+            _ if !is_ranged => reference.range_ms % DownsampledSpan::FINE_MS == 0,
+            SlotAggregate::Counter => window_ms % slot_ms <= OVERHANG_MS_MAX,
+            _ => window_ms % slot_ms <= OVERHANG_MS_MAX.min(window_ms / UNSEEN_PARTS),
+        };
+        slot_ms <= step_ms.min(window_ms) / SLOTS_MIN
+            && (is_at_borders && is_whole || slot_ms <= window_ms / UNSEEN_PARTS)
     }
 }
 
@@ -110,16 +132,30 @@ mod tests {
     fn slots_are_a_fifth_of_steps_and_windows_at_the_most() {
         use SlotAggregate as A;
         check("up", 0, &[(A::Last, 0)]);
-        check("up", 60, &[(A::Last, 12)]);
+        check("up", 60, &[(A::Last, 5)]);
         check("rate(up[10m])", 0, &[(A::Counter, 0)]);
-        check("rate(up[10m])", 60, &[(A::Counter, 2)]);
-        check("increase((up[5h]))", 60, &[(A::Counter, 12)]);
+        check("rate(up[10m])", 60, &[(A::Counter, 0)]);
+        check("increase((up[5h]))", 60, &[(A::Counter, 5)]);
         check("max_over_time(up[5h]) / min_over_time(up[5h])", 600, &[(A::Max, 60), (A::Min, 60)]);
-        check("avg_over_time(up[2h]) + sum_over_time(up[1h])", 600, &[(A::Average, 24), (A::Sum, 12)]);
-        check("count_over_time(up[1h]) + resets(up[1h])", 600, &[(A::Count, 12), (A::Resets, 12)]);
+        check("avg_over_time(up[2h]) + sum_over_time(up[1h])", 600, &[(A::Average, 5), (A::Sum, 5)]);
+        check("count_over_time(up[1h]) + resets(up[1h])", 600, &[(A::Count, 5), (A::Resets, 5)]);
         check("quantile_over_time(0.5, up[1d]) + irate(up[1d])", 600, &[(A::Last, 0), (A::Counter, 0)]);
+        check("deriv(up[1d]) + timestamp(up)", 600, &[(A::Last, 0), (A::Last, 0)]);
         check("up[1d]", 0, &[(A::Last, 0)]);
-        check("max_over_time(rate(up[1h])[1d:10m])", 600, &[(A::Counter, 2)]);
-        check("max_over_time(rate(up[1h])[1d:10m])", 0, &[(A::Counter, 0)]);
+        check("max_over_time(rate(up[1h])[1d:30m])", 600, &[(A::Counter, 5)]);
+        check("max_over_time(rate(up[1h])[1d:30m])", 0, &[(A::Counter, 0)]);
+    }
+
+    #[test]
+    fn steps_and_windows_between_borders_get_finer_data() {
+        use SlotAggregate as A;
+        check("rate(up[6h15s])", 360, &[(A::Counter, 60)]);
+        check("rate(up[6h] offset 30m)", 360, &[(A::Counter, 5)]);
+        check("rate(up[6h] offset 7m)", 360, &[(A::Counter, 0)]);
+        check("rate(up[1d] offset 7m)", 360, &[(A::Counter, 5)]);
+        check("rate(up[33m])", 30, &[(A::Counter, 0)]);
+        check("rate(up[31m]) + sum_over_time(up[31m])", 30, &[(A::Counter, 5), (A::Sum, 0)]);
+        check("up", 361, &[(A::Last, 0)]);
+        check("up", 1441, &[(A::Last, 5)]);
     }
 }

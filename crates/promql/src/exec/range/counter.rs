@@ -77,6 +77,10 @@ pub(super) struct WindowCoverage {
 /// samples cover, before the first.
 #[inline(always)]
 pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero: Option<f64>) -> f64 {
+    if let Some(slots_ms) = window.slots_ms {
+        // Slots hold the whole change of their time, also where the series begins or ends.
+        return (window.end_ms - window.start_ms) as f64 / slots_ms as f64;
+    }
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);
     let mut to_end = seconds(sampled.last_ms, window.end_ms);

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use model::TimestampMs;
 
+use super::slots::SlotWindows;
 use crate::ast::RangeMode;
 use crate::plan::TimeReference;
 
@@ -20,6 +21,19 @@ pub(super) struct WindowCursor<'a> {
 impl<'a> WindowCursor<'a> {
     pub(super) fn new(times: &'a [TimestampMs], reference: &'a TimeReference) -> Self {
         Self { times, reference, first: 0, next: 0 }
+    }
+
+    /// Like [`Self::advance`] for a series that may be downsampled; also returns the length of a window of slots.
+    #[inline(always)]
+    pub(super) fn advance_over(
+        &mut self,
+        slots: Option<&SlotWindows>,
+        end_ms: TimestampMs,
+    ) -> Option<(Range<usize>, Option<i64>)> {
+        match slots.and_then(|slots| slots.find(self.times, end_ms)) {
+            Some((seen, length_ms)) => (!seen.is_empty()).then_some((seen, Some(length_ms))),
+            None => self.advance(end_ms).map(|seen| (seen, None)),
+        }
     }
 
     /// Returns the samples of the window with this end, which must not be before the one asked for last; `None` when there

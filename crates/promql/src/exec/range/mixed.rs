@@ -9,6 +9,7 @@ use storage::Samples;
 use super::over_time::total;
 use super::pace::BudgetCheck;
 use super::samples::{HistogramSeries, HistogramsSeen};
+use super::slots::SlotWindows;
 use super::transitions::{self, StartedSample};
 use super::{RangeCall, RangeWindow, histogram};
 use crate::error::QueryError;
@@ -82,6 +83,7 @@ impl RangeCall<'_> {
         metric: &str,
         floats: &Samples,
         mut histograms: HistogramSeries,
+        slots: Option<SlotWindows>,
         row: &mut VectorRow,
     ) -> Result<(), QueryError> {
         let mut notes = EvalNotes::default();
@@ -94,7 +96,7 @@ impl RangeCall<'_> {
         if matches!(self.kind, K::Rate | K::Increase) {
             histograms.find_resets();
         }
-        self.each_window(floats, &histograms, |step, window| {
+        self.each_window(floats, &histograms, slots, |step, window| {
             if !pace.goes_on(window.values.len(), window.histograms.values.len()) {
                 return;
             }
