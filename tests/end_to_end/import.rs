@@ -124,7 +124,7 @@ async fn blocks_of_prometheus_come_in_and_go_out() {
     let import = [&["import", "tsdb"], &target[..]].concat();
 
     let planned = succeeds(&[&import[..], &["--dry-run"]].concat(), dir.path());
-    assert!(planned.contains("2 of 2 windows to import"), "{planned}");
+    assert!(planned.contains("1 of 1 parts to import"), "{planned}");
     die_at_work(&import, dir.path()).await;
     let done = succeeds(&import, dir.path());
     assert!(done.contains("imported 1 blocks"), "{done}");
@@ -175,7 +175,7 @@ async fn die_at_work(arguments: &[&str], dir: &Path) {
     let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
     let mut running = NornProcess::start(dir, "import", "", &arguments);
     until("the import to begin", async || match running.log_text() {
-        text if text.contains("windows to import") => Ok(()),
+        text if text.contains("parts to import") => Ok(()),
         text => Err(text),
     })
     .await;

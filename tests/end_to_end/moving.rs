@@ -192,13 +192,13 @@ fn upload(dir: &Path, blocks: &Path, cluster: &str, replica: &str) -> PathBuf {
     file
 }
 
-/// Imports the blocks of one replica of a cluster.
+/// Imports the blocks of a cluster, its replicas merged.
 fn import(bucket: &Path, cluster: &str, grpc: &str, dir: &Path) {
     let mut import = Command::new(env!("CARGO_BIN_EXE_norn"));
     import.args(["import", "tsdb"]).arg(bucket).args(["--cluster.address", grpc, "--data.dir=data"]);
     import.arg("--config.file=norn.yml");
     import.args(["--block-label", &format!("cluster={cluster}")]);
-    import.args(["--block-label", &format!("{REPLICA}=a"), "--label", &format!("{REPLICA}=")]);
+    import.args(["--replica-label", REPLICA]);
     let imported = import.current_dir(dir).output().expect("the binary starts");
     assert!(imported.status.success(), "{}", String::from_utf8_lossy(&imported.stderr));
 }

@@ -7,6 +7,7 @@
 //! Nothing here reads a clock, draws a random number or names the program's release, so replicas that build from equal
 //! heads upload equal objects.
 
+mod imported;
 mod values;
 
 use std::borrow::Borrow;
@@ -29,6 +30,7 @@ use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockSeries;
 use crate::series::{self, SeriesRow, WrittenChunks};
+pub use imported::{ImportedSeries, SeriesAggregates, build_imported};
 use values::{SpooledValues, ValueStore};
 
 /// The description of a block, apart from its series.

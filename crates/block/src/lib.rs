@@ -34,6 +34,7 @@ mod order;
 mod place;
 mod range;
 mod reader;
+mod sample_table;
 mod section;
 mod series;
 mod slots;
@@ -41,7 +42,10 @@ mod upload;
 mod verify;
 
 pub use bucket::{MissingCapability, ObjectBucket, open_bucket};
-pub use build::{BlockInput, BlockSpec, BuiltBlock, SeriesInput, build, build_in_files};
+pub use build::{
+    BlockInput, BlockSpec, BuiltBlock, ImportedSeries, SeriesAggregates, SeriesInput, build, build_imported,
+    build_in_files,
+};
 pub use config::{ObjectStoreConfig, S3Config, S3Credentials, S3Encryption, S3Options, open_store};
 pub use describe::{describe, sum_up};
 pub use erase::{BlockDeletions, NoDeletions};
@@ -56,5 +60,6 @@ pub use merge::{
 pub use place::ObjectPlace;
 pub use range::{ObjectStoreReader, RangeReader, coalesce, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
+pub use sample_table::{SampleTable, TableRow, TableSeries};
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};

@@ -58,7 +58,7 @@ impl SlotColumns {
 }
 
 /// Encodes a column's samples in a window.
-fn value(column: &Samples, window: BlockRange) -> Bytes {
+pub(crate) fn value(column: &Samples, window: BlockRange) -> Bytes {
     let before = |time_ms: TimestampMs| column.timestamps.partition_point(|time| *time < time_ms);
     let within = before(window.start)..before(window.end);
     if within.is_empty() {

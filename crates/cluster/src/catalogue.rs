@@ -101,6 +101,9 @@ pub struct Catalogue {
     /// Started and finished imports, by the text of their unit.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     imports: BTreeMap<String, ImportState>,
+    /// Number of finished imports whose notes were dropped. Level 4.
+    #[serde(default, skip_serializing_if = "imports::is_zero")]
+    imports_forgotten: usize,
     /// Greatest end (exclusive, ms) of the raw blocks that retention deleted, per shard: the samples behind older slots
     /// are gone.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -220,6 +220,11 @@ pub enum ControlCommand {
         #[serde(default)]
         at_ms: TimestampMs,
     },
+    /// Drops the notes that parts are imported, so that they can be imported again. Their blocks stay. Level 4.
+    ForgetImports {
+        /// Parts to forget; those that are not done are ignored.
+        units: Vec<ImportUnit>,
+    },
     /// Acquires a lease that no live member holds, or confirms the member's own.
     AcquireLease {
         /// Name of the lease.
@@ -402,6 +407,10 @@ impl ControlCommand {
         match self {
             Self::RaiseLevel { level, release, .. } => (*level, release),
             Self::Restore { state, .. } => (state.level, ""),
+            Self::ForgetImports { .. } => (ClusterLevel::IMPORTED_SLOTS, ""),
+            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
+                (ClusterLevel::IMPORTED_SLOTS, "")
+            }
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),

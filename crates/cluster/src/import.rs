@@ -1,8 +1,8 @@
 //! Imports: blocks made from the blocks of another database.
 //!
-//! The unit is one aligned part of one foreign block. Life cycle:
+//! The unit is a time range of one foreign block, or of several that overlap. Life cycle:
 //! 1. a claim names the unit; the state reserves block names and an epoch, as for a job (`crate::job`);
-//! 2. a commit activates the unit's blocks at once and records the unit as done for ever, or
+//! 2. a commit activates the unit's blocks at once and records the unit as done, or
 //! 3. the end of the importer's membership frees the unit, and the names become orphans.
 //!
 //! Not here: reading foreign blocks, and which parts there are (the command `norn import`).
@@ -19,13 +19,16 @@ use crate::lease::Lease;
 pub const IMPORT_OUTPUTS_MAX: usize = 4096;
 /// Maximum number of units in progress or recorded as done; further claims are refused.
 pub const IMPORTS_MAX: usize = 200_000;
+/// Maximum number of notes that stay from level 4 on; those of the oldest samples are dropped. A cluster of Thanos needs
+/// about 30 for a year.
+pub const IMPORT_NOTES_MAX: usize = 20_000;
 /// Maximum length of a foreign block's name in bytes; those of Prometheus have 26.
 pub const IMPORT_SOURCE_BYTES_MAX: usize = 128;
 
-/// One part of a foreign block, which is imported completely or not at all.
+/// One part of an import, which is imported completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportUnit {
-    /// Unique name of the foreign block: its ULID.
+    /// Unique name of what is imported: a hash of the foreign ULIDs and the added labels; before release 0.3.0, one ULID.
     pub source: String,
     /// Time range that contains all samples of the unit.
     pub range: BlockRange,
@@ -38,6 +41,11 @@ impl fmt::Display for ImportUnit {
 }
 
 impl ImportUnit {
+    /// Returns the end of the range in a unit's text.
+    pub(crate) fn end_of(text: &str) -> Option<i64> {
+        text.rsplit(' ').next()?.parse().ok()
+    }
+
     /// Checks the unit itself.
     pub(crate) fn check(&self, outputs: u32) -> Result<(), String> {
         if self.source.is_empty() || self.source.len() > IMPORT_SOURCE_BYTES_MAX {

@@ -47,6 +47,8 @@ impl ClusterLevel {
     pub const HEARTBEAT_LIFETIME: Self = Self(4);
     /// Since this level a delete names the blocks that it concerns by time too, so that it reaches those of a lost log.
     pub const DELETES_BY_TIME: Self = Self(4);
+    /// Since this level downsampled blocks can be imported, and the notes of imports can be dropped.
+    pub const IMPORTED_SLOTS: Self = Self(4);
     /// Since this level the catalogue notes blocks that came after the slots of their time.
     pub const LATE_BLOCKS: Self = Self(4);
     /// Since this level blocks that retention removed can be revived.

@@ -237,6 +237,7 @@ impl ControlState {
             ControlCommand::CommitImport { unit, epoch, blocks, at_ms } => {
                 self.commit_import(&unit, epoch, blocks, at_ms)
             }
+            ControlCommand::ForgetImports { units } => self.edit(|blocks, _| blocks.forget_imports(&units)),
             ControlCommand::AcquireLease { lease, node, member_epoch } => {
                 self.acquire(lease, node, member_epoch)
             }
@@ -430,7 +431,7 @@ impl ControlState {
             self.shard_map.shards.contains_key(&block.shard)
                 && block.external_labels == settings.external_labels
                 && block.cut_index == 0
-                && block.resolution_ms == 0
+                && (block.resolution_ms == 0 || self.level >= ClusterLevel::IMPORTED_SLOTS)
         };
         match blocks.iter().find(|block| !is_ours(block)) {
             None => Ok(()),

@@ -38,7 +38,7 @@ pub(crate) use tools::{
     CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
     CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, PlaceFlags, VerifyFlags,
 };
-pub(crate) use transfer::{ExportBlocksFlags, ExportFlags, ExportTextFlags, ImportFlags};
+pub(crate) use transfer::{ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags};
 pub(crate) use web::{AccessFlags, HttpFlags};
 
 /// What `norn --help` says beyond the commands.
@@ -111,7 +111,7 @@ enum RawCommand {
     /// Bring blocks of another database into a running cluster
     #[command(subcommand)]
     Import(RawImport),
-    /// Write samples of a querier, or of any server with remote read, to files
+    /// Write samples of a querier, of any server with remote read, or of a bucket to files
     #[command(subcommand)]
     Export(RawExport),
 }
@@ -122,6 +122,8 @@ enum RawExport {
     Openmetrics(ExportTextFlags),
     /// As blocks of Prometheus
     Tsdb(ExportBlocksFlags),
+    /// As a Parquet file with a row for each sample, from the bucket alone
+    Parquet(ExportTableFlags),
 }
 
 #[derive(Subcommand)]
@@ -159,6 +161,8 @@ pub(crate) enum CliCommand {
     ExportText(ExportTextFlags),
     /// Exports blocks: `norn export tsdb`.
     ExportBlocks(ExportBlocksFlags),
+    /// Exports a table: `norn export parquet`.
+    ExportTable(ExportTableFlags),
     /// Runs one role in this process.
     Role(MemberRole, RoleFlags),
     /// Lists or verifies blocks in an object store.
@@ -234,6 +238,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
         RawCommand::Import(RawImport::Tsdb(flags)) => CliCommand::Import(flags),
         RawCommand::Export(RawExport::Openmetrics(flags)) => CliCommand::ExportText(flags),
         RawCommand::Export(RawExport::Tsdb(flags)) => CliCommand::ExportBlocks(flags),
+        RawCommand::Export(RawExport::Parquet(flags)) => CliCommand::ExportTable(flags),
     };
     Ok(CommandLine { command, shown, without_effect })
 }

@@ -5,21 +5,27 @@
 //! 2. [`openmetrics`] writes lines; or one block per window is written (crate `tsdb`).
 //!
 //! Any server that speaks Prometheus's remote read can be exported from. Series without a metric name are left out.
+//! [`bucket`] needs no server: it writes the blocks of a bucket as one table.
 
+mod bucket;
 mod openmetrics;
 mod remote;
+mod rows;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write};
 
-use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, labels};
+use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs, labels};
+use storage::DownsampledSpan;
 use tsdb::BlockWriter;
 
 use crate::cli::{ExportBlocksFlags, ExportFlags, ExportTextFlags};
 use crate::fault::FatalError;
 use crate::import::progress::SampleProgress;
 use crate::server::ServerAddress;
+use crate::tools::table::time;
+pub(crate) use bucket::table;
 use openmetrics::WrittenCounts;
 use remote::{ReadError, RemoteReadServer};
 
@@ -34,6 +40,8 @@ struct RunningExport {
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
     progress: SampleProgress,
+    /// The times of the points that were slots, if there were any.
+    downsampled: Option<TimeRange>,
 }
 
 /// Writes OpenMetrics text.
@@ -57,6 +65,7 @@ pub(crate) fn text(flags: &ExportTextFlags) -> Result<(), FatalError> {
             None => export.write_text(&mut BufWriter::new(io::stdout()), &mut write).await?,
         }
         export.progress.clear();
+        export.warn_of_slots();
         eprintln!("{left}, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
     })
@@ -103,6 +112,7 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
             );
             blocks += 1;
         }
+        export.warn_of_slots();
         println!("{blocks} blocks, {samples} samples, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
     })
@@ -124,6 +134,19 @@ fn windows(range: TimeRange, window_ms: i64) -> impl Iterator<Item = TimeRange> 
     })
 }
 
+/// Returns the times that are those of slots. Remote read does not mark them, but each is at the last millisecond of five
+/// minutes, and no other sample is in these.
+fn slots_among(times: &[TimestampMs]) -> impl Iterator<Item = TimestampMs> {
+    let slot_ms = DownsampledSpan::FINE_MS;
+    let slots = times.chunk_by(move |a, b| a.align_down(slot_ms) == b.align_down(slot_ms));
+    slots.map(|slot| slot[0]).filter(move |first_ms| first_ms.phase_ms(slot_ms) == slot_ms - 1)
+}
+
+fn widened(range: Option<TimeRange>, time_ms: TimestampMs) -> Option<TimeRange> {
+    let TimeRange { start, end } = range.unwrap_or(TimeRange::new(time_ms, time_ms));
+    Some(TimeRange::new(start.min(time_ms), end.max(time_ms)))
+}
+
 /// Makes a unique block name from the block's time and random bits.
 fn random_id(range: BlockRange) -> io::Result<BlockId> {
     let mut bits = [0; 16];
@@ -143,7 +166,19 @@ impl RunningExport {
         if range.is_empty() {
             return Err(FatalError::usage("--start is after --end: there is nothing between them"));
         }
-        Ok(Self { server, selectors, range, progress: SampleProgress::new(0) })
+        Ok(Self { server, selectors, range, progress: SampleProgress::new(0), downsampled: None })
+    }
+
+    /// Warns if the server had only downsampled data for some time.
+    fn warn_of_slots(&self) {
+        if let Some(TimeRange { start, end }) = self.downsampled {
+            eprintln!(
+                "warning: from {} to {} only downsampled data is left, and only the last sample of each 5m or 1h was written; \
+                 norn export parquet also writes count, sum, minimum and maximum",
+                time(start),
+                time(end)
+            );
+        }
     }
 
     /// Returns the names of the metrics in the range.
@@ -182,6 +217,7 @@ impl RunningExport {
                     });
                     for (labels, samples) in fresh {
                         self.progress.add(samples.len() as u64, name);
+                        self.downsampled = slots_among(&samples.timestamps).fold(self.downsampled, widened);
                         found.entry(labels).or_default().extend_from(&samples, 0..samples.len());
                     }
                 }

@@ -8,7 +8,7 @@
 //! 5. `import` brings the samples of other databases into a running cluster; it runs no role.
 //! 6. `admin` shows the members, replicas and leaders of a running cluster, and changes them.
 //! 7. `recover` rebuilds groups that lost their majority for good; it works on the data on disks and in buckets.
-//! 8. `export` writes a querier's samples as text, or as blocks of Prometheus.
+//! 8. `export` writes a querier's samples as text or as blocks of Prometheus, and a bucket's as Parquet.
 //! 9. `reload` applies changes of the configuration file while the process runs.
 //! 10. `query` has a server evaluate an expression and prints the result.
 //! 11. `check` validates files, and `test_rules` runs unit tests of rules.
@@ -86,6 +86,7 @@ fn run(line: CommandLine) -> Result<(), FatalError> {
         CliCommand::Key(flags) => key::run(&flags),
         CliCommand::ExportText(flags) => export::text(&flags),
         CliCommand::ExportBlocks(flags) => export::blocks(&flags),
+        CliCommand::ExportTable(flags) => export::table(&flags),
         CliCommand::Standalone(flags) => {
             if let Some(parent) = flags.launcher_pid {
                 launcher::die_with_parent(parent)?;

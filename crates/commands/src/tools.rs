@@ -18,6 +18,7 @@ use std::io::{self, Write};
 
 use crate::cli::{BlockCommand, BlockFlags, BucketCommand, BucketFlags};
 use crate::fault::FatalError;
+pub(crate) use dump::histogram_value;
 pub(crate) use place::open_objects;
 
 /// Runs `norn bucket`.

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use model::{Samples, TimeRange};
 
-use crate::chunk;
+use crate::aggregates::AggregateChunk;
+use crate::chunk::{self, ChunkEncoding};
 use crate::error::TsdbError;
 use crate::index::{BlockIndex, IndexReader, SeriesEntry};
 use crate::meta::TsdbMeta;
@@ -24,17 +25,9 @@ impl TsdbBlock {
     /// Opens a directory: reads `meta.json`, the index's symbols, and the tombstones.
     ///
     /// # Errors
-    /// [`TsdbError`] when a file is missing or damaged; [`TsdbError::Unsupported`] for a downsampled block.
+    /// [`TsdbError`] when a file is missing or damaged.
     pub fn open(dir: &Path) -> Result<Self, TsdbError> {
         let meta = TsdbMeta::read(dir)?;
-        if meta.resolution_ms() != 0 {
-            let what = format!(
-                "block {} is downsampled to {} ms: only raw blocks are read",
-                meta.ulid,
-                meta.resolution_ms()
-            );
-            return Err(TsdbError::Unsupported { path: dir.to_owned(), what });
-        }
         let index = BlockIndex::open(dir)?;
         Ok(Self { meta, index, segments: ChunkSegments::open(dir)?, tombstones: BlockTombstones::read(dir)? })
     }
@@ -86,6 +79,24 @@ impl SeriesCursor<'_> {
         self.index.at(reference)
     }
 
+    /// Returns the chunks of a series in a downsampled block that overlap a closed range; they are not clipped to it.
+    ///
+    /// # Errors
+    /// Fails like [`Self::read`].
+    pub fn read_aggregates(
+        &mut self,
+        series: &SeriesEntry,
+        range: TimeRange,
+    ) -> Result<Vec<AggregateChunk>, TsdbError> {
+        let wanted =
+            series.chunks.iter().filter(|chunk| chunk.start_ms <= range.end && chunk.end_ms >= range.start);
+        let read = |chunk: &crate::ChunkRef| {
+            let (code, data, place) = self.chunks.read(chunk.reference)?;
+            AggregateChunk::decode(code, data).map_err(|fault| place.corrupt_or_unsupported(&fault))
+        };
+        wanted.map(read).collect()
+    }
+
     /// Appends the samples of a series within a closed range, in time order, without deleted ones. Where chunks
     /// overlap, the first chunk wins at equal timestamps.
     ///
@@ -102,9 +113,10 @@ impl SeriesCursor<'_> {
         let mut overlaps = false;
         let wanted = |chunk: &&crate::ChunkRef| chunk.start_ms <= range.end && chunk.end_ms >= range.start;
         for chunk in series.chunks.iter().filter(wanted) {
-            let (encoding, data, place) = chunks.read(chunk.reference)?;
+            let (code, data, place) = chunks.read(chunk.reference)?;
             let before = scratch.len();
-            let decoded = chunk::decode(encoding, data, scratch);
+            let decoded =
+                ChunkEncoding::of_code(code).and_then(|encoding| chunk::decode(encoding, data, scratch));
             decoded.map_err(|fault| place.corrupt_or_unsupported(&fault))?;
             let read = &scratch.timestamps[before..];
             if read.first() != Some(&chunk.start_ms) || read.last() != Some(&chunk.end_ms) {

@@ -5,12 +5,13 @@
 //! that the format has is verified before the bytes are trusted. Damaged or hostile files are an error that
 //! names the file and the offset, never a panic, and take memory within named bounds.
 //!
-//! Not here: postings of a foreign index (an import reads everything), write-ahead logs, downsampled chunks of Thanos,
+//! Not here: postings of a foreign index (an import reads everything), write-ahead logs,
 //! and where blocks come from. Bytes: Prometheus `tsdb/docs/format`; `docs/formats/tsdb.md` says which parts are read
 //! and written.
 //!
-//! Read in this order: [`TsdbMeta`], `bits`, `chunk`, `segments`, `index`, [`BlockTombstones`], [`TsdbBlock`], [`BlockWriter`].
+//! Read in this order: [`TsdbMeta`], `bits`, `chunk`, `aggregates`, `segments`, `index`, [`BlockTombstones`], [`TsdbBlock`], [`BlockWriter`].
 
+mod aggregates;
 mod bits;
 mod block;
 mod chunk;
@@ -21,10 +22,11 @@ mod segments;
 mod tombstones;
 mod write;
 
+pub use aggregates::AggregateChunk;
 pub use block::{SeriesCursor, TsdbBlock};
 pub use chunk::{ChunkEncoding, TsdbChunk, decode, decode_counter, encode, runs};
 pub use error::{ChunkFault, TsdbError};
 pub use index::{ChunkRef, SeriesEntry};
-pub use meta::{META_FILE, ThanosDownsample, ThanosMeta, TsdbCompaction, TsdbMeta, TsdbStats};
+pub use meta::{META_FILE, ThanosDownsample, ThanosFile, ThanosMeta, TsdbCompaction, TsdbMeta, TsdbStats};
 pub use tombstones::{BlockTombstones, TOMBSTONES_FILE};
 pub use write::{BlockWriter, WrittenBlock};

@@ -81,6 +81,19 @@ pub struct ThanosMeta {
     pub labels: BTreeMap<String, String>,
     /// How coarse the samples are.
     pub downsample: ThanosDownsample,
+    /// The files that were uploaded; old releases list none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<ThanosFile>,
+}
+
+/// One file of a block.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ThanosFile {
+    /// The path within the block's directory.
+    pub rel_path: String,
+    /// Absent for `meta.json`.
+    pub size_bytes: Option<u64>,
 }
 
 /// The resolution of a block.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use model::varint::{ByteCursor, push_unsigned};
 
-use crate::chunk::{ChunkEncoding, TsdbChunk};
+use crate::chunk::TsdbChunk;
 use crate::error::TsdbError;
 
 /// The directory of the segments.
@@ -83,11 +83,8 @@ impl<'a> ChunkReader<'a> {
         Self { segments, segment: usize::MAX, start: 0, window: Vec::new() }
     }
 
-    /// Returns the encoding and the data of the chunk that a reference names, checked; with its location for errors.
-    pub(crate) fn read(
-        &mut self,
-        reference: u64,
-    ) -> Result<(ChunkEncoding, &[u8], ChunkPlace<'a>), TsdbError> {
+    /// Returns the encoding byte and the data of the chunk that a reference names, checked; with its location for errors.
+    pub(crate) fn read(&mut self, reference: u64) -> Result<(u8, &[u8], ChunkPlace<'a>), TsdbError> {
         let segment = (reference >> 32) as usize;
         let offset = reference & u64::from(u32::MAX);
         let segments = self.segments;
@@ -117,9 +114,7 @@ impl<'a> ChunkReader<'a> {
         if crc32c::crc32c(body).to_be_bytes() != crc {
             return Err(place.corrupt("checksum mismatch"));
         }
-        let encoding =
-            ChunkEncoding::of_code(body[0]).map_err(|error| place.corrupt_or_unsupported(&error))?;
-        Ok((encoding, &body[1..], place))
+        Ok((body[0], &body[1..], place))
     }
 
     /// Returns bytes of a segment, all of which exist.

@@ -52,6 +52,7 @@ pub(crate) fn check_command(
         | ControlCommand::AbortJob { .. }
         | ControlCommand::ClaimImport { .. }
         | ControlCommand::CommitImport { .. }
+        | ControlCommand::ForgetImports { .. }
         | ControlCommand::TombstoneBlocks { .. }
         | ControlCommand::RetireBlocks { .. }
         | ControlCommand::ReviveBlocks { .. }

@@ -1,9 +1,9 @@
 //! Imports in the catalogue: claiming a unit, committing its blocks.
 
-use model::TimestampMs;
+use model::{SharedSort as _, TimestampMs};
 
 use super::*;
-use crate::import::{IMPORTS_MAX, ImportState, ImportUnit};
+use crate::import::{IMPORT_NOTES_MAX, IMPORTS_MAX, ImportState, ImportUnit};
 use crate::job::ORPHANS_MAX;
 use crate::lease::Lease;
 use crate::state::StateError;
@@ -16,7 +16,31 @@ impl Catalogue {
 
     /// Returns the number of finished imports. It only grows.
     pub fn imports_done(&self) -> usize {
-        self.imports.values().filter(|import| **import == ImportState::Done).count()
+        self.imports.values().filter(|import| **import == ImportState::Done).count() + self.imports_forgotten
+    }
+
+    /// Drops the notes of finished units; ignores others.
+    pub(crate) fn forget_imports(&mut self, units: &[ImportUnit]) {
+        units.iter().for_each(|unit| self.forget_import(&unit.to_string()));
+    }
+
+    fn forget_import(&mut self, text: &str) {
+        if self.imports.get(text) == Some(&ImportState::Done) {
+            self.imports.remove(text);
+            self.imports_forgotten += 1;
+        }
+    }
+
+    /// Drops the notes of the oldest finished units beyond a limit.
+    fn forget_oldest_imports(&mut self, notes_max: usize) {
+        let excess = self.imports.len().saturating_sub(notes_max);
+        if excess == 0 {
+            return;
+        }
+        let done = self.imports.iter().filter(|(_, import)| **import == ImportState::Done);
+        let mut texts: Vec<String> = done.map(|(text, _)| text.clone()).collect();
+        texts.sort_shared_by_key(|text| ImportUnit::end_of(text));
+        texts.iter().take(excess).for_each(|text| self.forget_import(text));
     }
 
     /// Checks whether a unit can be claimed; returns `Some` if it is done, or already claimed by this member.
@@ -88,20 +112,41 @@ impl Catalogue {
         for (at, block) in blocks.iter().enumerate() {
             let named = minted.contains(&block.id) && blocks[..at].iter().all(|other| other.id != block.id);
             let within = unit.range.start <= block.range.start && block.range.end <= unit.range.end;
-            if !named || !within {
+            let slot_ms = block.resolution_ms;
+            let is_whole = slot_ms == 0
+                || slot_ms > 0 && block.range.closed().whole_slots(slot_ms) == block.range.closed();
+            if !named || !within || !is_whole {
                 let text = format!("block {} has another name or range than its import", block.id);
                 return Err(StateError::Conflict(text));
             }
         }
         let unused = minted.into_iter().filter(|id| blocks.iter().all(|block| block.id != *id));
         self.orphans.extend(unused.map(|id| (id, None)));
+        if level >= ClusterLevel::IMPORTED_SLOTS {
+            self.forget_oldest_imports(IMPORT_NOTES_MAX);
+        }
         self.imports.insert(unit.to_string(), ImportState::Done);
         for meta in blocks {
-            let is_late = self.outdate_slots(&meta, at_ms, version, level);
+            let is_late = match meta.resolution_ms {
+                0 => self.outdate_slots(&meta, at_ms, version, level),
+                _ => self.admit_slots(&meta),
+            };
             // Earlier deletes concern only what existed then.
             self.blocks.insert(meta.id, Arc::new(BlockEntry { is_late, ..BlockEntry::active(meta) }));
         }
         Ok(())
+    }
+
+    /// Prepares for imported slots; returns whether they are late. No raw samples are behind them, so they must never be
+    /// ended to be made again, and they lack the samples of the finer blocks of their time.
+    fn admit_slots(&mut self, slots: &BlockMeta) -> bool {
+        let until_ms = self.retired_until_ms(slots.shard).max(slots.range.end);
+        self.retired_until_ms.insert(slots.shard, until_ms);
+        let finer =
+            self.meeting(slots.range, slots).filter(|other| other.resolution_ms < slots.resolution_ms);
+        let finer: Vec<BlockId> = finer.map(|other| other.id).collect();
+        self.set_late(&finer, true);
+        self.has_coarser(slots)
     }
 
     /// Returns whether a member has an import in progress.
@@ -122,4 +167,25 @@ impl Catalogue {
 
 fn is_open_by(import: &ImportState, node: NodeId) -> bool {
     matches!(import, ImportState::Open { lease, .. } if lease.holder == node)
+}
+
+pub(super) fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_notes_of_the_oldest_samples_go_first_and_still_count() {
+        let unit = |end_ms| ImportUnit { source: "a b".to_owned(), range: BlockRange::from_ms(-9, end_ms) };
+        let mut catalogue = Catalogue::default();
+        catalogue
+            .imports
+            .extend([100, 9, -5, 20].map(|end_ms| (unit(end_ms).to_string(), ImportState::Done)));
+        catalogue.forget_oldest_imports(2);
+        let is_noted = [100, 9, -5, 20].map(|end_ms| catalogue.import(&unit(end_ms)).is_some());
+        assert_eq!((is_noted, catalogue.imports_done()), ([true, false, false, true], 4));
+    }
 }

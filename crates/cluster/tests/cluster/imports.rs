@@ -248,3 +248,43 @@ fn an_import_during_a_downsampling_of_its_time_refuses_the_commit() {
     assert!(matches!(refused, ControlResponse::Refused(StateError::Conflict(_))), "{refused:?}");
     assert!(!is_active(&state, slots));
 }
+
+/// Imports one block of the first shard; returns its id.
+fn import(state: &mut ControlState, member: (NodeId, Epoch), source: &str, resolution_ms: i64) -> BlockId {
+    let unit = ImportUnit { source: source.to_owned(), ..unit() };
+    let claim = ControlCommand::ClaimImport {
+        unit: unit.clone(),
+        outputs: 1,
+        node: member.0,
+        member_epoch: member.1,
+    };
+    let (epoch, ids) = claimed(state.apply(claim));
+    let blocks = vec![BlockMeta { resolution_ms, range: unit.range, ..block(ids[0], 1) }];
+    let commit = ControlCommand::CommitImport { unit, epoch, blocks, at_ms: TimestampMs(7) };
+    assert_eq!(state.apply(commit), ControlResponse::Done);
+    ids[0]
+}
+
+#[test]
+fn imported_slots_stay_and_cover_no_other_block() {
+    for order in [[0, 100, 1000], [1000, 100, 0], [100, 0, 1000]] {
+        let mut state = founded();
+        state.level = cluster::ClusterLevel::NEWEST;
+        let member = join(&mut state);
+        let ids =
+            order.map(|resolution_ms| import(&mut state, member, &resolution_ms.to_string(), resolution_ms));
+        assert_eq!(state.catalogue.active().count(), 3, "{order:?}");
+        let is_late = ids.map(|id| state.catalogue.get(id).expect("imported").is_late);
+        assert_eq!(is_late, order.map(|resolution_ms| resolution_ms < 1000), "{order:?}");
+    }
+}
+
+#[test]
+fn a_forgotten_unit_is_imported_again() {
+    let mut state = founded();
+    let member = join(&mut state);
+    let first = import(&mut state, member, &unit().source, 0);
+    assert_eq!(state.apply(ControlCommand::ForgetImports { units: vec![unit()] }), ControlResponse::Done);
+    assert_ne!(import(&mut state, member, &unit().source, 0), first);
+    assert_eq!(state.catalogue.imports_done(), 2, "caches of results see both");
+}

@@ -40,6 +40,21 @@ pub(crate) struct ImportFlags {
     /// may be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
+    /// Label that tells the replicas of an HA pair apart: it is dropped, and their series are merged; may be repeated
+    #[arg(long = "replica-label", value_name = "NAME")]
+    pub(crate) replica_labels: Vec<String>,
+    /// Only samples from this time on, as RFC 3339 or in seconds since 1970
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: Option<TimestampMs>,
+    /// Only samples before this time, in the same forms
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) end_ms: Option<TimestampMs>,
+    /// Import also what was imported before, such as after a delete by mistake
+    #[arg(long = "again")]
+    pub(crate) again: bool,
+    /// Leave out what the retention would delete at once, instead of refusing the import
+    #[arg(long = "skip-expired")]
+    pub(crate) skip_expired: bool,
     /// Say what would be imported, and do nothing
     #[arg(long = "dry-run")]
     pub(crate) dry_run: bool,
@@ -85,6 +100,29 @@ pub(crate) struct ExportBlocksFlags {
     /// Length of the window of one block
     #[arg(long = "block-duration", value_name = "DURATION", value_parser = duration, default_value = "2h")]
     pub(crate) block_duration: Duration,
+}
+
+/// `norn export parquet`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportTableFlags {
+    /// Directory that is the object store; that of a standalone process is `<data dir>/objects`
+    #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
+    pub(crate) objstore_dir: Option<PathBuf>,
+    /// Object store as in Thanos (type: S3 or FILESYSTEM)
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_file: Option<PathBuf>,
+    /// Series to export [default: all]; may be repeated
+    #[arg(long = "match", value_name = "SELECTOR")]
+    pub(crate) selectors: Vec<String>,
+    /// First sample, as RFC 3339 or in seconds since 1970 [default: the oldest]
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: Option<TimestampMs>,
+    /// Last sample, in the same forms [default: the newest]
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) end_ms: Option<TimestampMs>,
+    /// File to write
+    #[arg(long = "output", value_name = "FILE")]
+    pub(crate) output: PathBuf,
 }
 
 /// Reads a label: a name, `=`, a value.

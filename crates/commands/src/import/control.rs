@@ -27,6 +27,8 @@ const OTHER_PAUSE: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How many times a command is proposed while the control group has no leader.
 const PROPOSALS_MAX: u32 = 5;
+/// How many units one command forgets.
+const FORGOTTEN_UNITS_MAX: usize = 1000;
 
 /// Cluster into which blocks are imported.
 #[derive(Clone, Debug)]
@@ -140,6 +142,14 @@ impl ImportSession {
             ControlResponse::ImportClaimed { epoch, outputs } => Ok(ClaimResult::Ours(epoch, outputs)),
             other => Err(SessionError::Malformed(format!("an import was answered with {other:?}"))),
         }
+    }
+
+    /// Drops the notes that parts are imported.
+    pub(super) async fn forget(&self, units: &[ImportUnit]) -> Result<(), SessionError> {
+        for units in units.chunks(FORGOTTEN_UNITS_MAX) {
+            self.propose(&ControlCommand::ForgetImports { units: units.to_vec() }).await?;
+        }
+        Ok(())
     }
 
     /// Publishes the blocks made from a part.

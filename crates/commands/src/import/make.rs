@@ -1,23 +1,24 @@
-//! Makes the blocks of one part of a foreign block: one per shard that has a series there. CPU-bound.
+//! Makes the blocks of one unit: one per shard that has a series there, or several if it has too many. CPU-bound.
 //!
-//! Held at once: references of all series, four bytes each; for each shard that is being built, its labels and encoded
-//! samples of one window, and one series decoded.
+//! Held at once: 48 bytes for each series of each foreign block; for each block that is being built, its labels and one
+//! series decoded. Encoded samples wait in temporary files.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use block::{BlockSpec, BuiltBlock, SeriesInput};
-use chunk::ChunkError;
-use cluster::ShardMap;
-use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortRange, TimeRange, TimestampMs};
-use tsdb::{SeriesCursor, TsdbBlock, TsdbError};
+use block::{BlockSpec, ImportedSeries, MergedBlock, SplitLimits};
+use cluster::{ClusterSettings, ShardMap};
+use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortKey, SortRange};
+use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
+use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
 
-use super::plan::AddedLabels;
+use super::aggregates;
+use super::units::PlannedUnit;
 
-/// The series of each shard, as the foreign index names them.
-pub(super) type ShardSeries = Vec<(ShardId, Vec<u32>)>;
+/// The longest block of each level below the last, in block durations.
+const LEVEL_DURATIONS: [i64; 3] = [1, 4, 12];
 
-/// Why a part was not made.
+/// Why a unit was not made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum MakeError {
     #[error(transparent)]
@@ -26,130 +27,233 @@ pub(super) enum MakeError {
     Block(#[from] block::BlockError),
     #[error("the cluster has no shards yet")]
     NoShards,
+    #[error("two series of block {ulid} become {labels}: one has an added label already")]
+    SameLabels { ulid: String, labels: LabelSet },
 }
 
-/// Determines which shard each series of a block belongs to now, with the labels it will have.
-pub(super) fn divide(
-    block: &TsdbBlock,
-    added: &AddedLabels,
-    shards: &ShardMap,
-) -> Result<ShardSeries, MakeError> {
-    let mut division: ShardSeries = shards.shards.keys().map(|shard| (*shard, Vec::new())).collect();
-    let mut cursor = block.series();
-    while let Some(entry) = cursor.next_series()? {
-        let shard = shards.shard_of(&added.to(&entry.labels)).ok_or(MakeError::NoShards)?;
-        let at =
-            division.binary_search_by_key(&shard, |(shard, _)| *shard).map_err(|_| MakeError::NoShards)?;
-        // A reference is a 16th of an offset, as 32 bits in the format's own postings.
-        division[at].1.push(entry.reference as u32);
+/// A series in one foreign block.
+struct SeriesPlace {
+    metric: Arc<str>,
+    /// Of its labels in the cluster.
+    hash: u64,
+    /// The position of the block in the unit, and the reference in its index.
+    place: (u32, u32),
+    /// The first place of the same series in any block.
+    first_place: (u32, u32),
+}
+
+/// The series of one block that is made.
+pub(super) struct OutputPart {
+    shard: ShardId,
+    sort_range: SortRange,
+    /// In the order of the foreign indexes, which are read through a window; the places of a series together.
+    places: Vec<SeriesPlace>,
+}
+
+impl OutputPart {
+    /// Returns how many series of foreign blocks it reads.
+    pub(super) fn places(&self) -> usize {
+        self.places.len()
     }
-    Ok(division)
 }
 
-/// Returns the division as it was at a time, before later shards got their slots from earlier ones.
-pub(super) fn division_at(division: &ShardSeries, shards: &ShardMap, time_ms: TimestampMs) -> ShardSeries {
-    let mut owners = BTreeMap::<ShardId, Vec<u32>>::new();
-    for (shard, series) in division {
-        owners.entry(shards.owner_at(*shard, time_ms)).or_default().extend(series);
-    }
-    // In the order of the index, as they are read.
-    owners.values_mut().for_each(|series| series.sort_unstable());
-    owners.into_iter().collect()
+/// Which server wrote a series: the external labels of its block, and its own replica labels.
+type Replica<'a> = (Option<&'a BTreeMap<String, String>>, LabelSet);
+
+/// A unit with its foreign blocks opened.
+pub(super) struct OpenUnit {
+    pub(super) planned: PlannedUnit,
+    pub(super) inputs: Vec<Arc<TsdbBlock>>,
 }
 
-/// Builds the block of one shard; `None` when it has no sample in the range.
-pub(super) fn build(
-    source: &TsdbBlock,
-    series: &[u32],
-    added: &AddedLabels,
-    spec: &BlockSpec,
-) -> Result<Option<BuiltBlock>, MakeError> {
-    let fault = RefCell::new(None);
-    let mut cursor = source.series();
-    let inputs = series.iter().filter_map(|reference| {
-        if fault.borrow().is_some() {
-            return None;
-        }
-        match read(&mut cursor, *reference, added, spec.range) {
-            Ok(input) => input,
-            Err(error) => {
-                *fault.borrow_mut() = Some(error);
-                None
+impl OpenUnit {
+    /// Assigns each series to the shard that owned it at the unit's time, with the labels that it will have.
+    pub(super) fn divide(
+        &self,
+        shards: &ShardMap,
+        limits: SplitLimits,
+    ) -> Result<Vec<OutputPart>, MakeError> {
+        let range = self.planned.unit.range;
+        let mut of_shard: BTreeMap<ShardId, Vec<SeriesPlace>> = BTreeMap::new();
+        let mut metric: Arc<str> = Arc::from("");
+        for (input, block) in (0..).zip(&self.inputs) {
+            let mut cursor = block.series();
+            while let Some(entry) = cursor.next_series()? {
+                if !entry.chunks.iter().any(|chunk| chunk.start_ms < range.end && chunk.end_ms >= range.start)
+                {
+                    continue;
+                }
+                let labels = self.planned.labels.of(&entry.labels);
+                let shard =
+                    shards.owner_at(shards.shard_of(&labels).ok_or(MakeError::NoShards)?, range.start);
+                if *metric != *labels.metric_name() {
+                    metric = labels.metric_name().into();
+                }
+                // A reference is a 16th of an offset, as 32 bits in the format's own postings.
+                let place = (input, entry.reference as u32);
+                let series = SeriesPlace {
+                    metric: Arc::clone(&metric),
+                    hash: labels.stable_hash(),
+                    place,
+                    first_place: place,
+                };
+                of_shard.entry(shard).or_default().push(series);
             }
         }
-    });
-    let built = block::build(spec, inputs);
-    match fault.into_inner() {
-        Some(fault) => Err(fault.into()),
-        None => Ok(Some(built?).filter(|built| built.meta.samples > 0)),
+        let bytes = self.inputs.iter().map(|block| block.size_bytes()).max().unwrap_or(0)
+            / of_shard.len().max(1) as u64;
+        Ok(of_shard.into_iter().flat_map(|(shard, places)| parts_of(shard, places, bytes, limits)).collect())
+    }
+
+    /// Builds one block; `None` when it has no sample. `on_read` is told how many foreign series were read since its last call.
+    pub(super) fn build(
+        &self,
+        part: &OutputPart,
+        id: BlockId,
+        settings: &ClusterSettings,
+        mut on_read: impl FnMut(usize),
+    ) -> Result<Option<MergedBlock>, MakeError> {
+        let mut cursors: Vec<SeriesCursor<'_>> = self.inputs.iter().map(|block| block.series()).collect();
+        let series = part.places.chunk_by(|a, b| a.first_place == b.first_place).flat_map(|places| {
+            on_read(places.len());
+            match self.read(&mut cursors, places) {
+                Ok(series) => series.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
+        });
+        let built = block::build_imported(&self.spec(part, id, settings), series, &std::env::temp_dir())?;
+        Ok(Some(built).filter(|built| built.meta.samples > 0))
+    }
+
+    /// Reads the series at places with one hash: nearly always one series.
+    fn read(
+        &self,
+        cursors: &mut [SeriesCursor<'_>],
+        places: &[SeriesPlace],
+    ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
+        let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
+        for SeriesPlace { place: (input, reference), .. } in places {
+            let input = *input as usize;
+            let meta = self.inputs[input].meta();
+            let entry = cursors[input].series_at(u64::from(*reference))?;
+            let labels = self.planned.labels.of(&entry.labels);
+            let external = meta.thanos.as_ref().map(|thanos| &thanos.labels);
+            let replica = (external, self.planned.labels.replica_of(&entry.labels));
+            let known = copies.entry(labels.clone()).or_default();
+            if known.iter().any(|(other, of, _)| *other == input && *of == replica) {
+                return Err(MakeError::SameLabels { ulid: meta.ulid.clone(), labels });
+            }
+            known.push((input, replica, entry));
+        }
+        let merge = |(labels, copies)| Ok((labels, self.merge(cursors, copies)?));
+        copies.into_iter().map(merge).collect()
+    }
+
+    /// Reads the copies of a series as one.
+    fn merge(
+        &self,
+        cursors: &mut [SeriesCursor<'_>],
+        copies: Vec<(usize, Replica<'_>, SeriesEntry)>,
+    ) -> Result<ImportedSeries, MakeError> {
+        let range = self.planned.unit.range;
+        let mut raw: BTreeMap<Replica<'_>, Samples> = BTreeMap::new();
+        let mut parts = Vec::new();
+        for (input, replica, entry) in copies {
+            let slot_ms = self.inputs[input].meta().resolution_ms();
+            if slot_ms > 0 {
+                let chunks = cursors[input].read_aggregates(&entry, range.closed())?;
+                parts.push((replica, aggregates::of_chunks(chunks, slot_ms, range)));
+                continue;
+            }
+            let mut samples = Samples::default();
+            cursors[input].read(&entry, range.closed(), &mut samples)?;
+            let all = raw.entry(replica).or_default();
+            if all.timestamps.last() < samples.timestamps.first() {
+                all.extend_from(&samples, 0..samples.len());
+            } else {
+                *all = chain(std::mem::take(all), samples);
+            }
+        }
+        if self.planned.resolution_ms > 0 {
+            parts
+                .extend(raw.into_iter().map(|(replica, samples)| (replica, aggregates::of_samples(samples))));
+            return Ok(ImportedSeries::Aggregates(aggregates::merged(parts, self.planned.resolution_ms)));
+        }
+        let mut replicas: Vec<Samples> = raw.into_values().collect();
+        replicas.sort_by_key(|samples| samples.timestamps.first().copied());
+        Ok(ImportedSeries::Raw(merge_replicas(replicas, ReplicaDedup::Penalty, SeriesKind::Any)))
+    }
+
+    fn spec(&self, part: &OutputPart, id: BlockId, settings: &ClusterSettings) -> BlockSpec {
+        let range: BlockRange = self.planned.unit.range;
+        let is_exceeded = |durations: &&i64| {
+            range.end.ms_since(range.start) > settings.block_duration_ms.saturating_mul(**durations)
+        };
+        BlockSpec {
+            id,
+            shard: part.shard,
+            range,
+            level: LEVEL_DURATIONS.iter().filter(is_exceeded).count() as u8,
+            // No head cut it.
+            cut_index: 0,
+            parents: Vec::new(),
+            resolution_ms: self.planned.resolution_ms,
+            sort_range: part.sort_range.clone(),
+            external_labels: settings.external_labels.clone(),
+            // Blocks of Prometheus do not say what their metrics are.
+            metadata: Vec::new(),
+        }
     }
 }
 
-fn read(
-    cursor: &mut SeriesCursor<'_>,
-    reference: u32,
-    added: &AddedLabels,
-    range: BlockRange,
-) -> Result<Option<DecodedSeries>, TsdbError> {
-    let entry = cursor.series_at(u64::from(reference))?;
-    let mut samples = Samples::default();
-    cursor.read(&entry, range.closed(), &mut samples)?;
-    Ok((!samples.is_empty()).then(|| DecodedSeries { labels: added.to(&entry.labels), samples }))
-}
-
-/// Returns the parameters of a block apart from its series.
-pub(super) fn spec(
-    id: BlockId,
+/// Cuts the series of a shard into parts that are not too large for a block.
+fn parts_of(
     shard: ShardId,
-    range: BlockRange,
-    settings: &cluster::ClusterSettings,
-) -> BlockSpec {
-    BlockSpec {
-        id,
-        shard,
-        range,
-        level: 0,
-        // No head cut it.
-        cut_index: 0,
-        parents: Vec::new(),
-        resolution_ms: 0,
-        sort_range: SortRange::ALL,
-        external_labels: settings.external_labels.clone(),
-        // Blocks of Prometheus do not say what their metrics are.
-        metadata: Vec::new(),
+    mut places: Vec<SeriesPlace>,
+    bytes: u64,
+    limits: SplitLimits,
+) -> Vec<OutputPart> {
+    places.sort_by(|a, b| (&a.metric, a.hash, a.place).cmp(&(&b.metric, b.hash, b.place)));
+    let mut series = 0;
+    for same in places.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
+        let first_place = same[0].place;
+        same.iter_mut().for_each(|place| place.first_place = first_place);
+        series += 1;
     }
-}
-
-/// A series read from a foreign block.
-struct DecodedSeries {
-    labels: LabelSet,
-    samples: Samples,
-}
-
-impl SeriesInput for DecodedSeries {
-    fn read(&self, _range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
-        out.extend_from(&self.samples, 0..self.samples.len());
-        Ok(())
+    let series_per_part = u64::div_ceil(series, limits.parts_of(series, bytes) as u64);
+    let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, places: Vec::new() }];
+    let mut taken = 0;
+    for place in places {
+        let begins_series = place.place == place.first_place;
+        if begins_series && taken == series_per_part {
+            let key = Some(SortKey { metric: place.metric.to_string(), hash: place.hash });
+            parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
+            parts.push(OutputPart {
+                shard,
+                sort_range: SortRange { start: key, end: None },
+                places: Vec::new(),
+            });
+            taken = 0;
+        }
+        taken += u64::from(begins_series);
+        parts.last_mut().expect("there is one at least").places.push(place);
     }
-
-    fn into_labels(self) -> LabelSet {
-        self.labels
-    }
+    parts.iter_mut().for_each(|part| part.places.sort_by_key(|place| (place.first_place, place.place)));
+    parts
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-    use std::sync::Arc;
+    use std::collections::BTreeSet;
 
     use block::{BlockReader, ObjectStoreReader};
-    use model::{MatchOp, Matcher, NodeId};
+    use model::{MatchOp, Matcher, NodeId, TimeRange, TimestampMs};
     use object_store::ObjectStore;
     use object_store::memory::InMemory;
     use tsdb::BlockWriter;
 
     use super::*;
-    use crate::import::plan;
+    use crate::import::units::{self, UnitRules};
 
     const WINDOW_MS: i64 = 100_000;
 
@@ -178,28 +282,40 @@ mod tests {
         (0..60).map(|number| one(number, state)).collect()
     }
 
-    /// Reads all blocks of a shard as one: what a query sees of it.
-    async fn read_back(blocks: Vec<BlockReader>) -> BTreeMap<LabelSet, Vec<(i64, u64)>> {
+    /// Makes the blocks of three shards, with few series in each, and reads them back.
+    async fn imported(unit: &OpenUnit, settings: &ClusterSettings) -> BTreeMap<LabelSet, Vec<(i64, u64)>> {
         let all = Matcher::new(MatchOp::NotEqual, "__name__", "").expect("no pattern to compile");
-        let mut found: BTreeMap<LabelSet, Vec<(i64, u64)>> = BTreeMap::new();
-        for block in blocks {
+        let shards = ShardMap::even(vec![vec![NodeId(1)]; 3]);
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let parts =
+            unit.divide(&shards, SplitLimits { series: 10, ..SplitLimits::DEFAULT }).expect("undamaged");
+        assert!(parts.len() > 3, "shards are cut");
+        let mut found = BTreeMap::new();
+        for (id, part) in (1..).zip(&parts) {
+            let built =
+                unit.build(part, BlockId(id), settings, drop).expect("undamaged").expect("it has samples");
+            block::upload_merged(&*store, &built).await.expect("the name is free");
+            let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
+            let block = BlockReader::open(reader, built.meta).await.expect("just written");
             for series in
-                block.select(std::slice::from_ref(&all), TimeRange::ALL, 1000).await.expect("undamaged")
+                block.select(std::slice::from_ref(&all), TimeRange::ALL, 10).await.expect("undamaged")
             {
+                let labels = series.labels;
+                assert_eq!(shards.shard_of(&labels), Some(part.shard));
+                assert!(part.sort_range.contains(labels.metric_name(), || labels.stable_hash()));
                 let mut samples = Samples::default();
-                series.read(TimeRange::ALL, &mut samples).expect("undamaged");
+                chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
+                    .expect("undamaged");
                 let bits = samples.floats.iter().map(|float| float.to_bits());
-                found
-                    .entry(series.labels)
-                    .or_default()
-                    .extend(samples.timestamps.into_iter().map(|time| time.0).zip(bits));
+                let points = samples.timestamps.iter().map(|time| time.0).zip(bits).collect();
+                assert!(found.insert(labels, points).is_none(), "a series is in one block");
             }
         }
         found
     }
 
     #[tokio::test]
-    async fn every_sample_is_in_the_block_of_its_shard_and_window_and_nowhere_else() {
+    async fn every_sample_is_in_the_block_of_its_shard_and_nowhere_else() {
         for seed in 1..6 {
             let mut state = seed;
             let series = series(&mut state);
@@ -224,30 +340,15 @@ mod tests {
                 ("site".to_owned(), "x".to_owned()),
                 ("cluster".to_owned(), "eu".to_owned()),
             ]);
-            let added = AddedLabels::new(source.meta(), &given, &settings.external_labels);
-            let shards = ShardMap::even(vec![vec![NodeId(1)]; 3]);
-            let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
-            let mut found = BTreeMap::new();
-            let units = plan::units(source.meta(), WINDOW_MS);
-            assert_eq!(units.len(), 5);
-            for (shard, references) in divide(&source, &added, &shards).expect("undamaged") {
-                let mut blocks = Vec::new();
-                for (number, unit) in units.iter().enumerate() {
-                    let id = BlockId(u128::from(shard.0) << 32 | number as u128);
-                    let spec = spec(id, shard, unit.range, &settings);
-                    let Some(built) = build(&source, &references, &added, &spec).expect("undamaged") else {
-                        continue;
-                    };
-                    block::upload(&*store, &built).await.expect("the name is free");
-                    let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
-                    blocks.push(BlockReader::open(reader, built.meta).await.expect("just written"));
-                }
-                let read = read_back(blocks).await;
-                assert!(read.keys().all(|labels| shards.shard_of(labels) == Some(shard)), "of its shard");
-                read.into_iter().for_each(|(labels, samples)| {
-                    assert!(found.insert(labels, samples).is_none(), "a series is on one shard");
-                });
-            }
+            let rules = UnitRules {
+                given,
+                external: settings.external_labels.clone(),
+                replica_labels: Vec::new(),
+                wanted: BlockRange::new(TimestampMs::MIN, TimestampMs::MAX),
+                splits_ms: BTreeSet::new(),
+            };
+            let [planned] = <[_; 1]>::try_from(units::cut(&[source.meta()], &rules)).expect("one unit");
+            let found = imported(&OpenUnit { planned, inputs: vec![Arc::new(source)] }, &settings).await;
             let with_site = |labels: &LabelSet| {
                 let mut builder = labels.to_builder();
                 builder.set("site", "x");

@@ -1,4 +1,4 @@
-//! Decides which foreign blocks are imported, and in which parts: pure functions.
+//! Decides which foreign blocks are imported, and with which labels: pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,34 +9,41 @@ use tsdb::TsdbMeta;
 /// How many sets of external labels an error lists.
 const LABEL_SETS_SHOWN_MAX: usize = 10;
 
-/// Returns the parts of a block that are imported one by one: those that the cluster's windows cut it into, so that the results
-/// are merged with the cluster's own blocks window by window.
-pub(super) fn units(meta: &TsdbMeta, window_ms: i64) -> Vec<ImportUnit> {
-    let mut units = Vec::new();
-    let mut start_ms = meta.min_time;
-    while start_ms < meta.max_time {
-        let end_ms = BlockRange::window_of(start_ms, window_ms).end.min(meta.max_time);
-        units.push(ImportUnit { source: meta.ulid.clone(), range: BlockRange::new(start_ms, end_ms) });
-        start_ms = end_ms;
-    }
-    units
+/// Returns the units by which releases before 0.3.0 noted the import of a block: one for each window of the cluster.
+pub(super) fn units_before_0_3(meta: &TsdbMeta, window_ms: i64) -> impl Iterator<Item = ImportUnit> {
+    let from = move |start_ms| {
+        BlockRange::new(start_ms, BlockRange::window_of(start_ms, window_ms).end.min(meta.max_time))
+    };
+    let next = move |range: &BlockRange| (range.end < meta.max_time).then(|| from(range.end));
+    std::iter::successors(Some(from(meta.min_time)), next)
+        .map(|range| ImportUnit { source: meta.ulid.clone(), range })
 }
 
-/// Returns the blocks that another block fully contains: compacted blocks name their sources.
-pub(super) fn superseded(metas: &[TsdbMeta]) -> BTreeMap<String, String> {
-    let sources = |meta: &TsdbMeta| meta.compaction.sources.iter().cloned().collect::<BTreeSet<String>>();
-    let all: Vec<BTreeSet<String>> = metas.iter().map(sources).collect();
+/// Returns the blocks whose samples others hold, each with the reason. Blocks name their sources, the blocks that a head
+/// cut: a compacted one has more of them, and a downsampled one has the same.
+pub(super) fn superseded(metas: &[&TsdbMeta]) -> BTreeMap<String, String> {
+    let sources: Vec<BTreeSet<&String>> =
+        metas.iter().map(|meta| meta.compaction.sources.iter().collect()).collect();
+    let labels: Vec<_> = metas.iter().map(|meta| external_labels(meta)).collect();
+    let mut holders: BTreeMap<&String, Vec<usize>> = BTreeMap::new();
+    for (at, own) in sources.iter().enumerate() {
+        own.iter().for_each(|source| holders.entry(source).or_default().push(at));
+    }
     let mut found = BTreeMap::new();
-    for (meta, own) in metas.iter().zip(&all) {
-        let is_parent = |(other, theirs): &(&TsdbMeta, &BTreeSet<String>)| {
-            theirs.len() > own.len()
-                && !own.is_empty()
-                && own.is_subset(theirs)
-                && other.resolution_ms() == meta.resolution_ms()
-                && external_labels(other) == external_labels(meta)
+    for (at, meta) in metas.iter().enumerate() {
+        let Some(first) = sources[at].first() else { continue };
+        let alike =
+            |source: &String| holders[source].iter().copied().filter(|other| labels[*other] == labels[at]);
+        let is_parent = |other: &usize| {
+            metas[*other].resolution_ms() == meta.resolution_ms()
+                && sources[*other].len() > sources[at].len()
+                && sources[at].is_subset(&sources[*other])
         };
-        if let Some((parent, _)) = metas.iter().zip(&all).find(is_parent) {
-            found.insert(meta.ulid.clone(), parent.ulid.clone());
+        let is_finer = |other: usize| metas[other].resolution_ms() < meta.resolution_ms();
+        if let Some(parent) = alike(first).find(is_parent) {
+            found.insert(meta.ulid.clone(), format!("block {} holds its samples", metas[parent].ulid));
+        } else if sources[at].iter().all(|source| alike(source).any(is_finer)) {
+            found.insert(meta.ulid.clone(), "finer blocks hold its samples".to_owned());
         }
     }
     found
@@ -114,9 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_those_of_the_windows() {
+    fn parts_of_earlier_releases_are_those_of_the_windows() {
         let ranges = |start, end| -> Vec<(i64, i64)> {
-            let units = units(&meta("a", (start, end), &[]), 100);
+            let units: Vec<_> = units_before_0_3(&meta("a", (start, end), &[]), 100).collect();
             assert!(units.iter().all(|unit| unit.source == "a"));
             units.iter().map(|unit| (unit.range.start.0, unit.range.end.0)).collect()
         };
@@ -132,8 +139,18 @@ mod tests {
             Some(ThanosMeta { labels: BTreeMap::from([("r".into(), "b".into())]), ..ThanosMeta::default() });
         let metas =
             [meta("x", (0, 1), &["x"]), meta("y", (0, 1), &["y"]), meta("m", (0, 2), &["x", "z"]), other];
-        let found = superseded(&metas);
-        assert_eq!(found, BTreeMap::from([("x".to_owned(), "m".to_owned())]));
+        let found = superseded(&metas.each_ref());
+        assert_eq!(found, BTreeMap::from([("x".to_owned(), "block m holds its samples".to_owned())]));
+    }
+
+    #[test]
+    fn a_downsampled_block_is_left_out_only_if_finer_ones_have_all_its_sources() {
+        let mut hours = meta("h", (0, 2), &["x", "y"]);
+        hours.thanos = Some(ThanosMeta::default());
+        hours.thanos.iter_mut().for_each(|thanos| thanos.downsample.resolution = 3_600_000);
+        let [x, y, backfilled] = ["x", "y", "z"].map(|ulid| meta(ulid, (0, 2), &[ulid]));
+        assert!(superseded(&[&hours, &x, &backfilled]).is_empty());
+        assert_eq!(superseded(&[&hours, &x, &y]).into_keys().collect::<Vec<_>>(), ["h"]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Where foreign blocks are: a directory of them, one of them, or a bucket in Thanos's layout.
 //!
-//! Blocks of a bucket are fetched into a temporary directory, one at a time.
+//! Blocks of a bucket are fetched into a temporary directory, for as long as units need them.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use model::SharedSort as _;
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt as _};
+use storage::DownsampledSpan;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tsdb::{META_FILE, TOMBSTONES_FILE, TsdbMeta};
@@ -18,6 +20,8 @@ use crate::fault::FatalError;
 
 /// The file by which Thanos marks a block for deletion.
 const DELETION_MARK: &str = "deletion-mark.json";
+/// The length of a block's name.
+const ULID_LENGTH: usize = 26;
 /// How many blocks' metadata files are read at the same time.
 const METAS_IN_FLIGHT: usize = 16;
 
@@ -34,6 +38,25 @@ pub(super) struct ForeignBlock {
     pub(super) meta: TsdbMeta,
     /// `None` in a bucket.
     dir: Option<PathBuf>,
+}
+
+/// What a source holds.
+#[derive(Default)]
+pub(super) struct SourceListing {
+    /// Oldest first.
+    pub(super) found: Vec<ForeignBlock>,
+    /// One line for each block that Thanos would not read either.
+    pub(super) left_out: Vec<String>,
+    /// One line for each block that cannot be read.
+    pub(super) refused: Vec<String>,
+}
+
+/// What a directory or a prefix turned out to be.
+enum ListedBlock {
+    NoBlock,
+    LeftOut(String),
+    Refused(String),
+    Found(ForeignBlock),
 }
 
 /// A block's directory, for as long as it is needed.
@@ -63,38 +86,30 @@ impl BlockSource {
         Ok(Self::Dirs(dirs))
     }
 
-    /// Reads the metadata of all blocks, the oldest first, and returns an error for each block that cannot be read.
-    pub(super) async fn list(&self) -> Result<(Vec<ForeignBlock>, Vec<String>), FatalError> {
-        let mut refused = Vec::new();
-        let mut found = Vec::new();
-        match self {
-            Self::Dirs(dirs) => {
-                for dir in dirs {
-                    match TsdbMeta::read(dir) {
-                        Ok(meta) => found.push(ForeignBlock { meta, dir: Some(dir.clone()) }),
-                        Err(error) => refused.push(service::chain(&error)),
-                    }
-                }
-            }
+    /// Reads the metadata of all blocks, and checks that their files are there.
+    pub(super) async fn list(&self) -> Result<SourceListing, FatalError> {
+        let listed: Vec<ListedBlock> = match self {
+            Self::Dirs(dirs) => dirs.iter().map(|dir| look_in_dir(dir)).collect(),
             Self::Bucket(store) => {
                 let fault = |error: object_store::Error| FatalError::of("the source's bucket", &error);
-                let listed = store.list_with_delimiter(None).await.map_err(fault)?;
-                let read = listed.common_prefixes.into_iter().map(|prefix| read_meta(store.as_ref(), prefix));
-                let read: Vec<Option<Result<TsdbMeta, String>>> = futures::stream::iter(read)
-                    .buffered(METAS_IN_FLIGHT)
-                    .try_collect()
-                    .await
-                    .map_err(fault)?;
-                for meta in read.into_iter().flatten() {
-                    match meta {
-                        Ok(meta) => found.push(ForeignBlock { meta, dir: None }),
-                        Err(error) => refused.push(error),
-                    }
-                }
+                let prefixes = store.list_with_delimiter(None).await.map_err(fault)?.common_prefixes;
+                let read = prefixes.into_iter().map(|prefix| look_in_bucket(store.as_ref(), prefix));
+                futures::stream::iter(read).buffered(METAS_IN_FLIGHT).try_collect().await.map_err(fault)?
+            }
+        };
+        let mut listing = SourceListing::default();
+        for block in listed {
+            match block {
+                ListedBlock::NoBlock => {}
+                ListedBlock::LeftOut(line) => listing.left_out.push(line),
+                ListedBlock::Refused(line) => listing.refused.push(line),
+                ListedBlock::Found(block) => listing.found.push(block),
             }
         }
-        found.sort_shared_by(|a, b| (a.meta.min_time, &a.meta.ulid).cmp(&(b.meta.min_time, &b.meta.ulid)));
-        Ok((found, refused))
+        listing
+            .found
+            .sort_shared_by(|a, b| (a.meta.min_time, &a.meta.ulid).cmp(&(b.meta.min_time, &b.meta.ulid)));
+        Ok(listing)
     }
 
     /// Returns a block's directory, fetching it when it is in a bucket.
@@ -107,23 +122,63 @@ impl BlockSource {
     }
 }
 
-/// Reads the metadata under a prefix of a bucket; `None` if it is not a block, or is marked for deletion.
-async fn read_meta(
-    store: &dyn ObjectStore,
-    prefix: Key,
-) -> Result<Option<Result<TsdbMeta, String>>, object_store::Error> {
-    let key = prefix.clone().join(META_FILE);
-    let bytes = match store.get(&key).await {
-        Ok(object) => object.bytes().await?,
-        Err(object_store::Error::NotFound { .. }) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    match store.head(&prefix.join(DELETION_MARK)).await {
-        Ok(_) => return Ok(None),
-        Err(object_store::Error::NotFound { .. }) => {}
-        Err(error) => return Err(error),
+fn look_in_dir(dir: &Path) -> ListedBlock {
+    let size_of = |name: &str| fs::metadata(dir.join(name)).ok().map(|file| file.len());
+    match TsdbMeta::read(dir) {
+        Ok(meta) => checked(ForeignBlock { meta, dir: Some(dir.to_owned()) }, size_of),
+        Err(error) => ListedBlock::Refused(service::chain(&error)),
     }
-    Ok(Some(TsdbMeta::parse(Path::new(key.as_ref()), &bytes).map_err(|error| service::chain(&error))))
+}
+
+async fn look_in_bucket(store: &dyn ObjectStore, prefix: Key) -> Result<ListedBlock, object_store::Error> {
+    let name = prefix.as_ref();
+    // Such as `debug`, which may hold many objects.
+    if name.len() != ULID_LENGTH {
+        return Ok(ListedBlock::NoBlock);
+    }
+    let sized = |object: object_store::ObjectMeta| {
+        (object.location.as_ref()[name.len() + 1..].to_owned(), object.size)
+    };
+    let sizes: BTreeMap<String, u64> = store.list(Some(&prefix)).map_ok(sized).try_collect().await?;
+    if sizes.contains_key(DELETION_MARK) {
+        return Ok(ListedBlock::LeftOut(format!("block {name}: left out, it is marked for deletion")));
+    }
+    if !sizes.contains_key(META_FILE) {
+        return Ok(ListedBlock::LeftOut(format!(
+            "block {name}: left out, its upload has not finished: it has no {META_FILE}"
+        )));
+    }
+    let key = prefix.clone().join(META_FILE);
+    let bytes = store.get(&key).await?.bytes().await?;
+    Ok(match TsdbMeta::parse(Path::new(key.as_ref()), &bytes) {
+        Ok(meta) => checked(ForeignBlock { meta, dir: None }, |file| sizes.get(file).copied()),
+        Err(error) => ListedBlock::Refused(service::chain(&error)),
+    })
+}
+
+/// Refuses a block that lacks a file or has an unknown resolution.
+fn checked(block: ForeignBlock, size_of: impl Fn(&str) -> Option<u64>) -> ListedBlock {
+    let meta = &block.meta;
+    let listed = meta
+        .thanos
+        .iter()
+        .flat_map(|thanos| &thanos.files)
+        .map(|file| (file.rel_path.as_str(), file.size_bytes));
+    let first_segment = (meta.stats.num_chunks > 0).then_some(("chunks/000001", None));
+    let is_broken = |(name, size_bytes): &(&str, Option<u64>)| {
+        size_of(name).is_none_or(|found| *name != META_FILE && size_bytes.is_some_and(|size| size != found))
+    };
+    let resolution_ms = meta.resolution_ms();
+    if let Some((name, _)) = listed.chain([("index", None)]).chain(first_segment).find(is_broken) {
+        return ListedBlock::Refused(format!("block {}: {name} is missing or has the wrong size", meta.ulid));
+    }
+    if ![0, DownsampledSpan::FINE_MS, DownsampledSpan::COARSE_MS].contains(&resolution_ms) {
+        return ListedBlock::Refused(format!(
+            "block {}: its resolution is {resolution_ms} ms, not 5m or 1h",
+            meta.ulid
+        ));
+    }
+    ListedBlock::Found(block)
 }
 
 /// Copies a block of a bucket into a directory.
@@ -179,10 +234,15 @@ mod tests {
         fs::write(&path, meta.to_string()).expect("writable");
     }
 
-    async fn check(source: &BlockSource, expected: &[&str], refused: usize) {
-        let (found, bad) = source.list().await.unwrap_or_else(|fault| panic!("{fault}"));
+    async fn check(source: &BlockSource, expected: &[&str], left_out: usize, refused: usize) {
+        let SourceListing { found, left_out: left, refused: bad } =
+            source.list().await.unwrap_or_else(|fault| panic!("{fault}"));
         let ulids: Vec<&str> = found.iter().map(|found| found.meta.ulid.as_str()).collect();
-        assert_eq!((ulids.as_slice(), bad.len()), (expected, refused), "{bad:?}");
+        assert_eq!(
+            (ulids.as_slice(), left.len(), bad.len()),
+            (expected, left_out, refused),
+            "{left:?} {bad:?}"
+        );
         for found in &found {
             let opened = source.open_block(found).await.expect("it is there");
             let block = TsdbBlock::open(&opened.dir).expect("undamaged");
@@ -208,15 +268,19 @@ mod tests {
         );
         let broken = write(&bucket, 4, 8000);
         fs::write(bucket.join(&broken).join(META_FILE), "{").expect("writable");
+        let unfinished = write(&bucket, 5, 8000);
+        fs::remove_file(bucket.join(unfinished).join(META_FILE)).expect("written");
+        let cut_off = write(&bucket, 6, 8000);
+        edit(&bucket.join(cut_off), r#"{"files": [{"rel_path": "index", "size_bytes": 99999}]}"#);
         fs::create_dir_all(bucket.join("debug/metas")).expect("writable");
         let config = dir.path().join("bucket.yml");
         let text = format!("type: FILESYSTEM\nconfig:\n  directory: {}\n", bucket.display());
         fs::write(&config, text).expect("writable");
         let open = |place: &Path| BlockSource::open(place).unwrap_or_else(|fault| panic!("{fault}"));
-        check(&open(&config), &[&early, &late], 1).await;
+        check(&open(&config), &[&early, &late], 2, 2).await;
         // Deletion marks are ignored in a directory: they belong to Thanos.
-        check(&open(&bucket), &[&early, &marked, &late], 1).await;
-        check(&open(&bucket.join(&late)), &[&late], 0).await;
+        check(&open(&bucket), &[&early, &marked, &late], 0, 2).await;
+        check(&open(&bucket.join(&late)), &[&late], 0, 0).await;
         assert!(BlockSource::open(&dir.path().join("nothing")).is_err());
     }
 }

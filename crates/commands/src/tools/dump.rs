@@ -112,7 +112,8 @@ fn value(samples: &Samples, at: usize) -> Value {
     }
 }
 
-fn histogram_value(histogram: &FloatHistogram) -> Value {
+/// Returns a histogram as a JSON object.
+pub(crate) fn histogram_value(histogram: &FloatHistogram) -> Value {
     let text = |value: f64| Value::from(format_plain(value));
     let texts = |values: &[f64]| values.iter().map(|value| text(*value)).collect::<Vec<_>>();
     let spans = |spans: &[HistogramSpan]| {

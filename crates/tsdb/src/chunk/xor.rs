@@ -82,7 +82,7 @@ impl XorValue {
     }
 }
 
-pub(super) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
+pub(crate) fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkFault> {
     let malformed = |_| ChunkFault::Truncated;
     let (count, rest) = data.split_first_chunk::<COUNT_BYTES>().ok_or(ChunkFault::Truncated)?;
     let count = usize::from(u16::from_be_bytes(*count));
@@ -131,7 +131,7 @@ fn read_time(reader: &mut BitReader<'_>) -> Result<i64, ChunkFault> {
     Ok(signed_of(reader.read(width)?, width))
 }
 
-pub(super) fn encode(samples: &Samples, run: Range<usize>) -> Vec<u8> {
+pub(crate) fn encode(samples: &Samples, run: Range<usize>) -> Vec<u8> {
     let mut bytes = (run.len() as u16).to_be_bytes().to_vec();
     let times = &samples.timestamps[run.clone()];
     let values = &samples.floats[run];

@@ -1,0 +1,139 @@
+//! Builds a block of another database's series in the form that a merge or a downsampling gives it: any length, any
+//! resolution, and columns for windows. So old samples need not pass through the levels of compaction.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use model::varint::{ByteCursor, push_bytes};
+use model::{LabelSet, Samples, TimestampMs};
+
+use super::values::{SpooledValues, ValueStore as _};
+use super::{BlockSpec, RowOrder, check, facts_of, identity, invalid, kinds, not_spooled, rows_hash, seal};
+use crate::error::BlockError;
+use crate::merge::MergedBlock;
+use crate::order::LabelTableBuilder;
+use crate::series::SeriesRow;
+use crate::slots::{self, SlotColumns};
+use crate::{chunks, layout};
+
+/// What is known of a series without its raw samples. Totals are of any stretches that lie within one slot each, and are
+/// at a time of their stretch.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SeriesAggregates {
+    /// Samples of the series: the last one of each stretch, and enough others to show every increase of a counter.
+    pub points: Samples,
+    /// The number of samples in each stretch.
+    pub count: Samples,
+    /// At the times of `count`.
+    pub sum: Samples,
+    /// At the times of `count`; only of floats.
+    pub min: Samples,
+    /// Like `min`.
+    pub max: Samples,
+}
+
+/// The data of one series, within the block's range.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ImportedSeries {
+    /// For a raw block.
+    Raw(Samples),
+    /// For a downsampled block.
+    Aggregates(SeriesAggregates),
+}
+
+/// Builds a block from series in any order, in anonymous files of a directory. Series without samples are left out.
+///
+/// CPU-bound. Memory holds the labels, and one series decoded.
+///
+/// # Errors
+/// The first error among the series; otherwise as [`crate::build()`].
+///
+/// # Panics
+/// When a series is not of the kind that the block's resolution asks for.
+pub fn build_imported<E: From<BlockError>>(
+    spec: &BlockSpec,
+    series: impl Iterator<Item = Result<(LabelSet, ImportedSeries), E>>,
+    spool_dir: &Path,
+) -> Result<MergedBlock, E> {
+    let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
+    let windows = match spec.resolution_ms {
+        0 => layout::windows_of(spec.range, spec.level),
+        resolution_ms => layout::slot_windows_of(spec.range, resolution_ms),
+    };
+    let mut values = SpooledValues::new(file()?);
+    let mut table = LabelTableBuilder::default();
+    let mut facts = Vec::new();
+    for one in series {
+        let (labels, data) = one?;
+        let encoded = encode(spec, &windows, data).map_err(|reason| invalid(spec, &labels, reason))?;
+        let Some((row, columns)) = encoded else { continue };
+        table.push(&labels);
+        facts.push(row);
+        values.push(packed(&columns)).map_err(not_spooled)?;
+    }
+    values.finish().map_err(not_spooled)?;
+    let mut table = table.finish();
+    let sort_labels = table.sort_labels();
+    let (rows, twins) = table.rows(&sort_labels);
+    if let Some((twin, _)) = twins {
+        return Err(invalid(spec, &table.label_set(twin as usize), "is given twice".to_owned()).into());
+    }
+    let hash = rows_hash(rows.iter().map(|row| table.label_set(*row as usize)));
+    let identity = identity(spec, &windows, facts.iter(), hash);
+    let mut fault = None;
+    let taken = rows
+        .iter()
+        .map_while(|row| values.take(*row).map(unpacked).map_err(|error| fault = Some(error)).ok());
+    let columns = layout::chunk_columns(spec.resolution_ms, windows.len() - 1);
+    let written =
+        chunks::write(file()?, file()?, spec.level, &columns, taken.fuse(), || identity.key_values());
+    if let Some(error) = fault {
+        return Err(not_spooled(error).into());
+    }
+    let (chunks, written) = written?;
+    let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
+    let (meta, series_bytes) = seal(spec, &identity, &table, order, &facts, &written)?;
+    Ok(MergedBlock::new(meta, series_bytes, chunks))
+}
+
+/// Returns the facts of a series and its value in each column; `None` if it has no samples.
+fn encode(
+    spec: &BlockSpec,
+    windows: &[TimestampMs],
+    data: ImportedSeries,
+) -> Result<Option<(SeriesRow, Vec<Bytes>)>, String> {
+    assert_eq!(matches!(data, ImportedSeries::Raw(_)), spec.resolution_ms == 0, "series fit their block");
+    let SeriesAggregates { points, count, sum, min, max } = match data {
+        ImportedSeries::Aggregates(aggregates) => aggregates,
+        ImportedSeries::Raw(samples) => {
+            check(spec, &samples)?;
+            let value =
+                |bounds: &[TimestampMs]| slots::value(&samples, model::BlockRange::new(bounds[0], bounds[1]));
+            return Ok(
+                (!samples.is_empty()).then(|| (facts_of(&samples), windows.windows(2).map(value).collect()))
+            );
+        }
+    };
+    [&points, &count, &sum, &min, &max].into_iter().try_for_each(|column| check(spec, column))?;
+    let kinds = kinds(&points);
+    let finer = SlotColumns { last: points, count, sum, min, max, ..SlotColumns::default() };
+    let made = slots::of_slots(&finer, spec.resolution_ms);
+    let first_ms = made.columns().into_iter().filter_map(|column| column.timestamps.first().copied()).min();
+    let last_ms = made.columns().into_iter().filter_map(|column| column.timestamps.last().copied()).max();
+    let samples = made.last.len() as i32;
+    let row =
+        first_ms.zip(last_ms).map(|(first_ms, last_ms)| SeriesRow { kinds, first_ms, last_ms, samples });
+    Ok(row.map(|row| (row, made.values(windows))))
+}
+
+/// Joins the values of a row, so that the spool needs one entry and one read for it.
+fn packed(columns: &[Bytes]) -> Bytes {
+    let mut bytes = Vec::new();
+    columns.iter().for_each(|value| push_bytes(&mut bytes, value));
+    bytes.into()
+}
+
+fn unpacked(bytes: Bytes) -> Vec<Bytes> {
+    let mut cursor = ByteCursor::new(&bytes);
+    std::iter::from_fn(|| cursor.bytes().ok()).map(|value| bytes.slice_ref(value)).collect()
+}

@@ -1,0 +1,299 @@
+//! `norn export parquet`: the samples of a bucket as one table, without a running cluster.
+//!
+//! 1. The newest manifest says which blocks are active, and which deletes concern them.
+//! 2. Blocks are chosen as for a query that prefers raw samples, so each time is written once, at its finest resolution.
+//! 3. Blocks that overlap are read together, some metrics at a time; [`super::rows`] merges them series by series.
+//!
+//! The file gets its name when it is complete.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use block::{
+    BlockError, BlockReader, NoDeletions, ObjectStoreReader, SampleTable, SelectLimits, TableSeries,
+};
+use cluster::ControlState;
+use ingester::founding::{self, BucketState};
+use model::labels::METRIC_NAME;
+use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
+use object_store::ObjectStore;
+use selection::{ChosenBlock, DeleteSet, ExternalLabels, SeriesDelete, choose};
+use storage::{QueryMemory, ResolutionRange};
+
+use super::rows::{SeriesChunks, aggregates_of};
+use crate::cli::{ExportTableFlags, PlaceFlags};
+use crate::fault::FatalError;
+use crate::import::progress::SampleProgress;
+use crate::tools::table::time;
+use crate::tools::{self, EarlyStop, open_objects};
+
+/// Metrics are read together up to this many series, and this many names: small ones share pages.
+const BATCH_SERIES_MAX: usize = 10_000;
+const BATCH_METRICS_MAX: usize = 200;
+
+/// Writes the table.
+///
+/// # Errors
+/// One line: the bucket has no manifest, a block cannot be read, or the file cannot be written.
+pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
+    tools::print(async |out| {
+        let (objects, state) = open(flags).await?;
+        let cannot = |error: std::io::Error| {
+            FatalError::usage(format!("cannot write {}: {error}", flags.output.display()))
+        };
+        let dir = flags.output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o666);
+        let file = tempfile::Builder::new().permissions(permissions).tempfile_in(dir).map_err(cannot)?;
+        let mut export =
+            TableExport::new(flags, objects, &state, SampleTable::create(file.reopen().map_err(cannot)?)?)?;
+        for group in overlapping(choose(state.catalogue.active(), export.range, ResolutionRange::default())) {
+            export.write(group).await?;
+        }
+        let TableExport { table, mut progress, samples, slots, .. } = export;
+        table.finish()?;
+        file.as_file().sync_all().map_err(cannot)?;
+        file.persist(&flags.output).map_err(|error| cannot(error.error))?;
+        progress.clear();
+        let seconds = progress.elapsed().as_secs_f64();
+        writeln!(out, "{samples} samples and {slots} rows of downsampled data, in {seconds:.1} s")?;
+        let until_ms = state.shard_ids().map(|shard| state.catalogue.published_until_ms(shard)).min();
+        match until_ms.filter(|until_ms| *until_ms > TimestampMs::MIN) {
+            Some(until_ms) => writeln!(
+                out,
+                "what the cluster received for {} and later may not be in blocks yet",
+                time(until_ms)
+            )?,
+            None => writeln!(out, "some shards have not published a block of their own yet")?,
+        }
+        Ok(())
+    })
+}
+
+/// Opens the bucket and reads its newest manifest.
+async fn open(flags: &ExportTableFlags) -> Result<(Arc<dyn ObjectStore>, Box<ControlState>), EarlyStop> {
+    let place = PlaceFlags {
+        objstore_dir: flags.objstore_dir.clone(),
+        objstore_file: flags.objstore_file.clone(),
+        ..PlaceFlags::default()
+    };
+    let objects = open_objects(&place)?;
+    let objects = objects.ok_or_else(|| {
+        FatalError::usage("say where the blocks are: --objstore.dir or --objstore.config-file")
+    })?;
+    match founding::look(&*objects).await.map_err(|error| FatalError::of("object store", &error))? {
+        BucketState::Lost { state, .. } => Ok((objects, state)),
+        _ => Err(FatalError::usage(
+            "the object store holds no manifest of a cluster: give the one that Norn writes to",
+        )
+        .into()),
+    }
+}
+
+/// Groups the blocks that may have the same samples: those of one shard and resolution whose times overlap. Oldest first.
+fn overlapping(mut chosen: Vec<ChosenBlock<'_>>) -> Vec<Vec<ChosenBlock<'_>>> {
+    chosen.sort_by_key(|block| (block.range.start, block.meta.id));
+    let mut groups: Vec<Vec<ChosenBlock<'_>>> = Vec::new();
+    let mut open: BTreeMap<(ShardId, i64), (usize, TimestampMs)> = BTreeMap::new();
+    for block in chosen {
+        let kind = (block.meta.shard, block.meta.resolution_ms);
+        match open.get_mut(&kind).filter(|(_, end_ms)| block.range.start <= *end_ms) {
+            Some((at, end_ms)) => {
+                *end_ms = block.range.end.max(*end_ms);
+                groups[*at].push(block);
+            }
+            None => {
+                open.insert(kind, (groups.len(), block.range.end));
+                groups.push(vec![block]);
+            }
+        }
+    }
+    // Of equal timestamps the block with the lowest id counts, as in queries.
+    groups.iter_mut().for_each(|group| group.sort_by_key(|block| block.meta.id));
+    groups
+}
+
+/// A block that is being exported.
+struct SourceBlock<'a> {
+    chosen: ChosenBlock<'a>,
+    reader: BlockReader,
+    deletes: DeleteSet,
+}
+
+/// One export in progress.
+struct TableExport<'a> {
+    reader: Arc<ObjectStoreReader>,
+    state: &'a ControlState,
+    external: Arc<ExternalLabels>,
+    /// Of series with their external labels; one without matchers for all.
+    selectors: Vec<Vec<Matcher>>,
+    range: TimeRange,
+    table: SampleTable,
+    progress: SampleProgress,
+    samples: u64,
+    slots: u64,
+}
+
+impl<'a> TableExport<'a> {
+    fn new(
+        flags: &ExportTableFlags,
+        objects: Arc<dyn ObjectStore>,
+        state: &'a ControlState,
+        table: SampleTable,
+    ) -> Result<Self, FatalError> {
+        let parse = |text: &String| {
+            promql::parse_selector(text)
+                .map_err(|error| FatalError::usage(format!("--match {text:?}: {error}")))
+        };
+        let mut selectors: Vec<Vec<Matcher>> = flags.selectors.iter().map(parse).collect::<Result<_, _>>()?;
+        selectors.resize(selectors.len().max(1), Vec::new());
+        let range = TimeRange::new(
+            flags.start_ms.unwrap_or(TimestampMs::MIN),
+            flags.end_ms.unwrap_or(TimestampMs::MAX),
+        );
+        if range.is_empty() {
+            return Err(FatalError::usage("--start is after --end: there is nothing between them"));
+        }
+        let external = state.settings.as_ref().map(|settings| ExternalLabels::new(&settings.external_labels));
+        let external = Arc::new(external.unwrap_or_default());
+        let reader = Arc::new(ObjectStoreReader::new(objects));
+        Ok(Self {
+            reader,
+            state,
+            external,
+            selectors,
+            range,
+            table,
+            progress: SampleProgress::new(0),
+            samples: 0,
+            slots: 0,
+        })
+    }
+
+    async fn open(&self, chosen: ChosenBlock<'a>) -> Result<SourceBlock<'a>, EarlyStop> {
+        let meta = chosen.meta;
+        let mut deletes = Vec::new();
+        for order in self.state.catalogue.deletes_of(meta.id) {
+            let selectors = order
+                .compile()
+                .map_err(|reason| FatalError::failed(format!("delete {}: {reason}", order.id)))?;
+            deletes.push(
+                Arc::new(SeriesDelete { selectors, range: order.range() }).at_resolution(meta.resolution_ms),
+            );
+        }
+        let reader = BlockReader::open(self.reader.clone(), meta.clone()).await?;
+        Ok(SourceBlock { chosen, reader, deletes: DeleteSet::new(Arc::clone(&self.external), deletes) })
+    }
+
+    /// Writes a group of blocks of one resolution.
+    async fn write(&mut self, group: Vec<ChosenBlock<'a>>) -> Result<(), EarlyStop> {
+        let resolution_ms = group[0].meta.resolution_ms;
+        let what = format!("at {}", time(group[0].meta.range.start));
+        let mut blocks = Vec::new();
+        for chosen in group {
+            blocks.push(self.open(chosen).await?);
+        }
+        let local: Vec<Vec<Matcher>> =
+            self.selectors.iter().map(|matchers| self.external.localize(matchers)).collect();
+        for metrics in batches(&blocks, &local)? {
+            for (labels, chunks) in self.read(&blocks, &local, &metrics).await? {
+                let others: BTreeMap<&str, &str> =
+                    labels.iter().filter(|(name, _)| *name != METRIC_NAME).collect();
+                let others = serde_json::to_string(&others).expect("all keys are text");
+                let series = TableSeries::new(labels.metric_name(), &others, resolution_ms);
+                let rows = chunks
+                    .rows(self.range, resolution_ms)
+                    .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
+                *(if resolution_ms == 0 { &mut self.samples } else { &mut self.slots }) += rows.len() as u64;
+                self.progress.add(rows.len() as u64, &what);
+                rows.into_iter().try_for_each(|row| self.table.push(&series, row))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the selected series of some metrics, without deleted times and those that finer blocks have.
+    async fn read(
+        &self,
+        blocks: &[SourceBlock<'_>],
+        local: &[Vec<Matcher>],
+        metrics: &Matcher,
+    ) -> Result<BTreeMap<LabelSet, SeriesChunks>, EarlyStop> {
+        let mut found: BTreeMap<LabelSet, SeriesChunks> = BTreeMap::new();
+        let limits = SelectLimits { series: usize::MAX, bytes: u64::MAX };
+        let memory = QueryMemory::unlimited();
+        for SourceBlock { chosen, reader, deletes } in blocks {
+            for (number, matchers) in local.iter().enumerate() {
+                let matchers = [&matchers[..], std::slice::from_ref(metrics)].concat();
+                for aggregate in aggregates_of(chosen.meta.resolution_ms) {
+                    for series in reader
+                        .select_within(&matchers, chosen.range, *aggregate, limits, &memory)
+                        .await?
+                        .series
+                    {
+                        let labels = self.external.attach(&series.labels);
+                        // A series that several selectors match is taken for the first.
+                        if self.selectors.iter().position(|all| ExternalLabels::accepts(all, &labels))
+                            != Some(number)
+                        {
+                            continue;
+                        }
+                        let mut erased = deletes.of(&series.labels);
+                        chosen
+                            .others
+                            .times_of(&series.labels)
+                            .as_slice()
+                            .iter()
+                            .for_each(|range| erased.insert(*range));
+                        let left = chunk::without(series.chunks, &erased)
+                            .map_err(|error| FatalError::of(&labels.to_string(), &error))?;
+                        found.entry(labels).or_default().add(*aggregate, left);
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Returns matchers of metric names that together cover the selected series, each for a limited number of them.
+fn batches(blocks: &[SourceBlock<'_>], selectors: &[Vec<Matcher>]) -> Result<Vec<Matcher>, BlockError> {
+    // The empty name is that of series without one.
+    let mut names = BTreeSet::from([String::new()]);
+    for block in blocks {
+        names.extend(
+            block.reader.label_values(METRIC_NAME, selectors, &TimeRange::ALL)?.iter().map(str::to_owned),
+        );
+    }
+    let mut batches: Vec<(usize, Vec<String>)> = Vec::new();
+    for name in names {
+        let named = [vec![Matcher::equal(METRIC_NAME, name.as_str())]];
+        let count = |block: &SourceBlock<'_>| {
+            Ok(block.reader.series(&named, &TimeRange::ALL, Some(BATCH_SERIES_MAX), &NoDeletions)?.len())
+        };
+        let series = blocks.iter().map(count).sum::<Result<usize, BlockError>>()?;
+        let escaped = |letter: char| {
+            if letter.is_ascii_alphanumeric() || letter == '_' {
+                letter.to_string()
+            } else {
+                format!("\\x{{{:x}}}", u32::from(letter))
+            }
+        };
+        let pattern: String = name.chars().map(escaped).collect();
+        match batches
+            .last_mut()
+            .filter(|(held, all)| *held + series <= BATCH_SERIES_MAX && all.len() < BATCH_METRICS_MAX)
+        {
+            Some((held, all)) => {
+                *held += series;
+                all.push(pattern);
+            }
+            None => batches.push((series, vec![pattern])),
+        }
+    }
+    let matcher = |(_, all): (usize, Vec<String>)| {
+        Matcher::new(MatchOp::Regex, METRIC_NAME, all.join("|").as_str())
+            .expect("a few escaped names compile")
+    };
+    Ok(batches.into_iter().map(matcher).collect())
+}

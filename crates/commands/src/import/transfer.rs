@@ -1,0 +1,218 @@
+//! Imports the units of a plan one after the other: fetches their foreign blocks, and makes, uploads and commits their own.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use block::{BlockError, SplitLimits};
+use cluster::ImportUnit;
+use futures::{StreamExt as _, TryStreamExt as _};
+use model::BlockMeta;
+use object_store::ObjectStore;
+use parking_lot::Mutex;
+use tsdb::TsdbBlock;
+
+use super::control::{ClaimResult, ImportSession};
+use super::make::{MakeError, OpenUnit, OutputPart};
+use super::progress::{SampleProgress, short};
+use super::source::{BlockSource, OpenedBlock};
+use super::units::PlannedUnit;
+use super::work::ImportWork;
+use crate::fault::FatalError;
+use crate::tools::table::time;
+
+/// Why a unit, or everything, is not imported.
+enum ImportError {
+    Unit(String),
+    Stop(FatalError),
+}
+
+impl From<MakeError> for ImportError {
+    fn from(error: MakeError) -> Self {
+        Self::Unit(service::chain(&error))
+    }
+}
+
+impl From<FatalError> for ImportError {
+    fn from(fault: FatalError) -> Self {
+        Self::Stop(fault)
+    }
+}
+
+fn stop(what: &str, error: &dyn std::error::Error) -> FatalError {
+    FatalError::failed(format!(
+        "{what}: {}: run the same import again, it continues where it stopped",
+        service::chain(error)
+    ))
+}
+
+/// An import in progress.
+pub(super) struct UnitTransfer<'a> {
+    importer: &'a ImportSession,
+    objects: Arc<dyn ObjectStore>,
+    source: &'a BlockSource,
+    work: &'a ImportWork,
+    /// The foreign blocks that this unit or a later one reads, by their position.
+    opened: BTreeMap<usize, (Arc<TsdbBlock>, OpenedBlock)>,
+    progress: Arc<Mutex<SampleProgress>>,
+    tally: ImportTally,
+}
+
+impl<'a> UnitTransfer<'a> {
+    pub(super) fn new(
+        importer: &'a ImportSession,
+        objects: Arc<dyn ObjectStore>,
+        source: &'a BlockSource,
+        work: &'a ImportWork,
+    ) -> Self {
+        let total = work.open_units().map(|planned| planned.samples).sum();
+        let progress = Arc::new(Mutex::new(SampleProgress::new(total)));
+        Self {
+            importer,
+            objects,
+            source,
+            work,
+            opened: BTreeMap::new(),
+            progress,
+            tally: ImportTally::default(),
+        }
+    }
+
+    /// Has the cluster forget that the units were imported: all before the first is made, so that a plain import resumes.
+    pub(super) async fn forget(&self) -> Result<(), FatalError> {
+        let units: Vec<ImportUnit> = self.work.open_units().map(|planned| planned.unit.clone()).collect();
+        let forgotten = self.importer.forget(&units).await;
+        forgotten.map_err(|error| FatalError::of("forgetting earlier imports", &error))
+    }
+
+    /// Imports all open units; returns how many could not be.
+    pub(super) async fn all(&mut self) -> Result<usize, FatalError> {
+        let work = self.work;
+        let units = || work.open_units().enumerate();
+        let last_reader: BTreeMap<usize, usize> = units()
+            .flat_map(|(number, planned)| planned.blocks.iter().map(move |at| (*at, number)))
+            .collect();
+        let mut failed = 0;
+        for (number, planned) in units() {
+            let done = self.unit(planned).await;
+            self.opened.retain(|at, _| last_reader[at] > number);
+            self.progress.lock().clear();
+            match done {
+                Ok(()) => {}
+                Err(ImportError::Unit(reason)) => {
+                    eprintln!("{} is not imported: {reason}", work.describe(planned));
+                    failed += 1;
+                }
+                Err(ImportError::Stop(fault)) => return Err(fault),
+            }
+        }
+        Ok(failed)
+    }
+
+    /// Returns one line about all that was imported.
+    pub(super) fn summary(&self) -> String {
+        self.tally.summary(self.progress.lock().elapsed().as_secs_f64())
+    }
+
+    async fn open(&mut self, at: usize) -> Result<Arc<TsdbBlock>, ImportError> {
+        if let Some((block, _)) = self.opened.get(&at) {
+            return Ok(Arc::clone(block));
+        }
+        let fetched = self.source.open_block(&self.work.blocks[at]).await.map_err(ImportError::Unit)?;
+        let dir = fetched.dir.clone();
+        let block = blocking(move || Ok(Arc::new(TsdbBlock::open(&dir)?))).await?;
+        self.tally.sources += 1;
+        self.tally.bytes_before += block.size_bytes();
+        self.opened.insert(at, (Arc::clone(&block), fetched));
+        Ok(block)
+    }
+
+    async fn unit(&mut self, planned: &PlannedUnit) -> Result<(), ImportError> {
+        let mut inputs = Vec::new();
+        for at in &planned.blocks {
+            inputs.push(self.open(*at).await?);
+        }
+        let unit = Arc::new(OpenUnit { planned: planned.clone(), inputs });
+        let state = self.importer.state();
+        let divided = Arc::clone(&unit);
+        let shards = Arc::clone(&state.shard_map);
+        let parts = blocking(move || divided.divide(&shards, SplitLimits::DEFAULT)).await?;
+        let claimed = self.importer.claim(&planned.unit, parts.len().max(1) as u32).await;
+        let (epoch, ids) = match claimed.map_err(|error| stop("claiming a part", &error))? {
+            ClaimResult::Done => return Ok(()),
+            ClaimResult::Ours(epoch, ids) => (epoch, ids),
+        };
+        let settings = state.settings.as_ref().expect("only a founded cluster has a plan");
+        let samples_per_place =
+            planned.samples / parts.iter().map(OutputPart::places).sum::<usize>().max(1) as u64;
+        let objects = &self.objects;
+        let made = parts.into_iter().zip(ids).map(|(part, id)| {
+            let unit = Arc::clone(&unit);
+            let settings = settings.clone();
+            let progress = Arc::clone(&self.progress);
+            let what = format!("at {}", time(planned.unit.range.start));
+            let on_read = move |places: usize| progress.lock().add(places as u64 * samples_per_place, &what);
+            async move {
+                let Some(built) = blocking(move || unit.build(&part, id, &settings, on_read)).await? else {
+                    return Ok(None);
+                };
+                let uploaded = block::upload_merged(objects.as_ref(), &built).await;
+                uploaded.map_err(|error: BlockError| stop("uploading", &error))?;
+                Ok::<_, ImportError>(Some(built.meta))
+            }
+        });
+        let together = std::thread::available_parallelism().map_or(1, usize::from);
+        let made: Vec<Option<BlockMeta>> =
+            futures::stream::iter(made).buffered(together).try_collect().await?;
+        let blocks: Vec<BlockMeta> = made.into_iter().flatten().collect();
+        let tally = self.tally.with(&blocks);
+        let committed = self.importer.commit(&planned.unit, epoch, blocks).await;
+        committed.map_err(|error| stop("publishing", &error))?;
+        self.tally = tally;
+        Ok(())
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, MakeError> + Send + 'static,
+) -> Result<T, ImportError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ImportError::Unit(format!("reading it ended: {error}")))?.map_err(ImportError::from)
+}
+
+/// The totals of an import.
+#[derive(Clone, Copy, Debug, Default)]
+struct ImportTally {
+    sources: u64,
+    blocks: u64,
+    series: u64,
+    samples: u64,
+    bytes_before: u64,
+    bytes_after: u64,
+}
+
+impl ImportTally {
+    fn with(self, blocks: &[BlockMeta]) -> Self {
+        let sum = |of: fn(&BlockMeta) -> u64| blocks.iter().map(of).sum::<u64>();
+        Self {
+            blocks: self.blocks + blocks.len() as u64,
+            series: self.series + sum(|meta| meta.series),
+            samples: self.samples + sum(|meta| meta.samples),
+            bytes_after: self.bytes_after
+                + sum(|meta| meta.series_object.size_bytes + meta.chunks_object.size_bytes),
+            ..self
+        }
+    }
+
+    fn summary(&self, seconds: f64) -> String {
+        let mut text = format!(
+            "imported {} blocks as {}: {} series, {} samples, {} bytes before, {} after, in {seconds:.1} s",
+            self.sources, self.blocks, self.series, self.samples, self.bytes_before, self.bytes_after
+        );
+        let samples = self.samples as f64 / seconds.max(1e-3);
+        let bytes = self.bytes_before as f64 / seconds.max(1e-3);
+        // Writing to a `String` does not fail.
+        let _ = write!(text, " ({} samples/s, {:.1} MB/s)", short(samples), bytes / 1e6);
+        text
+    }
+}

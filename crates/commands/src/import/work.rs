@@ -1,0 +1,191 @@
+//! The work of an import: its units, what becomes of each, and the report that a dry run and a real one both print.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cluster::{Catalogue, ClusterLevel, ControlState, ImportState, ImportUnit};
+use model::{BlockRange, TimestampMs};
+use tsdb::TsdbMeta;
+
+use super::plan;
+use super::progress::short;
+use super::retention::{self, KeptFor, RetentionVerdict};
+use super::source::{ForeignBlock, SourceListing};
+use super::units::{self, PlannedUnit, UnitRules};
+use crate::cli::ImportFlags;
+use crate::fault::FatalError;
+use crate::tools::table::{resolution, time};
+
+/// External labels that usually tell replicas apart.
+const USUAL_REPLICA_LABELS: [&str; 5] =
+    ["prometheus_replica", "replica", "receive_replica", "rule_replica", "thanos_ruler_replica"];
+
+/// What becomes of a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum UnitFate {
+    Done,
+    Open(RetentionVerdict),
+}
+
+/// All work of an import.
+pub(super) struct ImportWork {
+    /// The blocks that units read.
+    pub(super) blocks: Vec<ForeignBlock>,
+    units: Vec<(PlannedUnit, UnitFate)>,
+    /// One line for each block that is not needed.
+    left_out: Vec<String>,
+    /// One line for each block that cannot be read.
+    pub(super) refused: Vec<String>,
+}
+
+impl ImportWork {
+    /// Plans the import of a source's blocks.
+    pub(super) fn plan(
+        state: &ControlState,
+        listing: SourceListing,
+        flags: &ImportFlags,
+        kept_for: KeptFor,
+    ) -> Result<Self, FatalError> {
+        let settings = state.settings.as_ref();
+        let settings = settings
+            .ok_or_else(|| FatalError::failed("the cluster is not founded yet: wait until it is ready"))?;
+        let SourceListing { found: mut blocks, mut left_out, refused } = listing;
+        let is_done =
+            |unit: &ImportUnit| !flags.again && state.catalogue.import(unit) == Some(&ImportState::Done);
+        let superseded = plan::superseded(&blocks.iter().map(|block| &block.meta).collect::<Vec<_>>());
+        blocks.retain(|ForeignBlock { meta, .. }| {
+            let was_imported =
+                || plan::units_before_0_3(meta, settings.block_duration_ms.max(1)).all(|unit| is_done(&unit));
+            let reason = superseded.get(&meta.ulid).map(String::as_str);
+            let reason = reason.or_else(|| was_imported().then_some("an earlier release imported it"));
+            left_out.extend(reason.map(|reason| format!("block {}: left out, {reason}", meta.ulid)));
+            reason.is_none()
+        });
+        let rules = UnitRules {
+            given: flags.labels.iter().cloned().collect(),
+            external: settings.external_labels.clone(),
+            replica_labels: flags.replica_labels.clone(),
+            wanted: BlockRange::new(
+                flags.start_ms.unwrap_or(TimestampMs::MIN),
+                flags.end_ms.unwrap_or(TimestampMs::MAX),
+            ),
+            splits_ms: state.shard_map.origins.values().filter_map(|origin| origin.from_ms).collect(),
+        };
+        let metas: Vec<&TsdbMeta> = blocks.iter().map(|block| &block.meta).collect();
+        let now_ms = TimestampMs::now();
+        let with_fate = |planned: PlannedUnit| {
+            let verdict = retention::judge(kept_for, planned.unit.range, planned.resolution_ms, now_ms);
+            let fate = if is_done(&planned.unit) { UnitFate::Done } else { UnitFate::Open(verdict) };
+            (planned, fate)
+        };
+        let units = units::cut(&metas, &rules).into_iter().map(with_fate).collect();
+        Ok(Self { blocks, units, left_out, refused })
+    }
+
+    /// Returns the units to import, oldest first.
+    pub(super) fn open_units(&self) -> impl Iterator<Item = &PlannedUnit> {
+        let is_open =
+            |fate: UnitFate| !matches!(fate, UnitFate::Done | UnitFate::Open(RetentionVerdict::Expired));
+        self.units.iter().filter(move |(_, fate)| is_open(*fate)).map(|(planned, _)| planned)
+    }
+
+    fn with_verdict(&self, verdict: RetentionVerdict) -> impl Iterator<Item = &PlannedUnit> {
+        self.units
+            .iter()
+            .filter(move |(_, fate)| *fate == UnitFate::Open(verdict))
+            .map(|(planned, _)| planned)
+    }
+
+    /// Prints each unit, what is left out, and the warnings.
+    pub(super) fn print(&self, catalogue: &Catalogue) {
+        self.left_out.iter().for_each(|line| println!("{line}"));
+        for (planned, fate) in &self.units {
+            let fate = match fate {
+                UnitFate::Done => "imported already",
+                UnitFate::Open(RetentionVerdict::Expired) => "older than the retention",
+                UnitFate::Open(_) => "to import",
+            };
+            println!("{}, about {} samples: {fate}", self.describe(planned), short(planned.samples as f64));
+        }
+        println!("{} of {} parts to import", self.open_units().count(), self.units.len());
+        self.refused.iter().for_each(|reason| eprintln!("not a block that can be read: {reason}"));
+        self.warnings(catalogue).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    }
+
+    /// Names a unit by its labels, times, resolution and blocks.
+    pub(super) fn describe(&self, planned: &PlannedUnit) -> String {
+        let ulids: Vec<&str> = planned.blocks.iter().map(|at| self.blocks[*at].meta.ulid.as_str()).collect();
+        let BlockRange { start, end } = planned.unit.range;
+        let labels = planned.labels.added();
+        let resolution = resolution(planned.resolution_ms);
+        format!("{labels} {} to {}, {resolution}, from {}", time(start), time(end), ulids.join(" "))
+    }
+
+    fn warnings(&self, catalogue: &Catalogue) -> Vec<String> {
+        let has_finer = |planned: &&PlannedUnit| {
+            planned.blocks.iter().any(|at| self.blocks[*at].meta.resolution_ms() < planned.resolution_ms)
+        };
+        let differs = |planned: &&PlannedUnit| {
+            let there = catalogue.active_in(planned.unit.range.closed());
+            there
+                .map(|meta| meta.resolution_ms)
+                .min()
+                .is_some_and(|finest_ms| finest_ms != planned.resolution_ms)
+        };
+        let spans = [
+            (
+                span(self.with_verdict(RetentionVerdict::Reduced)),
+                "the retention keeps these samples only downsampled",
+            ),
+            (
+                span(self.open_units().filter(has_finer)),
+                "some blocks are imported downsampled, because other blocks of that time have nothing finer",
+            ),
+            (
+                span(self.open_units().filter(differs)),
+                "the cluster has data of another resolution; until retention deletes the finer data, queries show the \
+                 coarser data only with long steps or max_source_resolution",
+            ),
+        ];
+        let mut warnings: Vec<String> =
+            spans.into_iter().filter_map(|(span, text)| Some(format!("{}, {text}", span?))).collect();
+        let mut values: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for added in self.open_units().map(|planned| planned.labels.added()) {
+            for name in USUAL_REPLICA_LABELS.into_iter().filter(|name| !added.get(name).is_empty()) {
+                values.entry(name).or_default().insert(added.get(name).to_owned());
+            }
+        }
+        let twice = values.into_iter().filter(|(_, values)| values.len() > 1);
+        warnings.extend(twice.map(|(name, _)| {
+            format!("each {name} is imported as series of its own: --replica-label={name} merges them")
+        }));
+        warnings
+    }
+
+    /// Checks that the cluster can take and keep what is to be imported.
+    ///
+    /// # Errors
+    /// One line with the remedy.
+    pub(super) fn check(&self, level: ClusterLevel, flags: &ImportFlags) -> Result<(), FatalError> {
+        if let Some(span) = span(self.with_verdict(RetentionVerdict::Expired)).filter(|_| !flags.skip_expired)
+        {
+            return Err(FatalError::usage(format!(
+                "{span}, retention would delete the samples at once: raise it first, or add --skip-expired"
+            )));
+        }
+        let needed = ClusterLevel::IMPORTED_SLOTS;
+        if level < needed && (flags.again || self.open_units().any(|planned| planned.resolution_ms > 0)) {
+            return Err(FatalError::failed(format!(
+                "downsampled blocks and --again need cluster level {needed}, and the cluster is at {level}: finish its upgrade first"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Says how many units there are, and in which time; `None` for none.
+fn span<'a>(units: impl Iterator<Item = &'a PlannedUnit>) -> Option<String> {
+    let ranges: Vec<BlockRange> = units.map(|planned| planned.unit.range).collect();
+    let start = ranges.iter().map(|range| range.start).min()?;
+    let end = ranges.iter().map(|range| range.end).max()?;
+    Some(format!("in {} parts from {} to {}", ranges.len(), time(start), time(end)))
+}
