@@ -58,7 +58,7 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     target.check_bucket(&state).await?;
     let mut failed_units = 0;
     if work.open_units().next().is_none() {
-        if work.refused.is_empty() {
+        if work.is_done() {
             println!("everything is imported already; --again imports it once more");
         }
     } else if !flags.dry_run {

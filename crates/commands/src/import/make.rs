@@ -27,8 +27,6 @@ pub(super) enum MakeError {
     Block(#[from] block::BlockError),
     #[error("the cluster has no shards yet")]
     NoShards,
-    #[error("two series of block {ulid} become {labels}: one has an added label already")]
-    SameLabels { ulid: String, labels: LabelSet },
 }
 
 /// A series in one foreign block.
@@ -139,11 +137,7 @@ impl OpenUnit {
             let labels = self.planned.labels.of(&entry.labels);
             let external = meta.thanos.as_ref().map(|thanos| &thanos.labels);
             let replica = (external, self.planned.labels.replica_of(&entry.labels));
-            let known = copies.entry(labels.clone()).or_default();
-            if known.iter().any(|(other, of, _)| *other == input && *of == replica) {
-                return Err(MakeError::SameLabels { ulid: meta.ulid.clone(), labels });
-            }
-            known.push((input, replica, entry));
+            copies.entry(labels).or_default().push((input, replica, entry));
         }
         let merge = |(labels, copies)| Ok((labels, self.merge(cursors, copies)?));
         copies.into_iter().map(merge).collect()

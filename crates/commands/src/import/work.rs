@@ -88,6 +88,13 @@ impl ImportWork {
         self.units.iter().filter(move |(_, fate)| is_open(*fate)).map(|(planned, _)| planned)
     }
 
+    /// Returns whether all that was asked for is in the cluster.
+    pub(super) fn is_done(&self) -> bool {
+        let is_done = |(_, fate): &(PlannedUnit, UnitFate)| *fate == UnitFate::Done;
+        let has_work = !self.units.is_empty() || self.blocks.is_empty();
+        self.refused.is_empty() && has_work && self.units.iter().all(is_done)
+    }
+
     fn with_verdict(&self, verdict: RetentionVerdict) -> impl Iterator<Item = &PlannedUnit> {
         self.units
             .iter()
