@@ -42,7 +42,8 @@ PANELS = [
     "max(max_over_time(memory_bytes[$__interval]))",
     "count(up)",
 ]
-# Prometheus misses the bursts between two windows and stretches the others, so only their presence is compared.
+# Of errors, only the presence of each burst is judged. Prometheus misses those between two windows, and extrapolates the others by
+# up to a scrape interval: less where the counter was zero, more where a pod begins or ends. Slots have the true increase.
 BURSTS = "sum(increase(errors_total[$__interval]))"
 
 # The values of each series by their time.
@@ -232,7 +233,9 @@ def prepare(lab: Lab) -> None:
     end = (now - 6 * HOUR) * 1000 // BLOCK_MS * BLOCK_MS // 1000
     # Thanos makes no hours of a first block that is shorter than ten days, and its retention would end it.
     start = (end - args.days * DAY) // (14 * DAY) * 14 * DAY
-    history = History(start, end, args.series, args.interval, end - args.days // 13 * DAY, end - args.days // 4 * DAY)
+    # Only a whole fortnight gets hours.
+    five_minutes_from = end - max(args.days // 4, 16) * DAY
+    history = History(start, end, args.series, args.interval, end - args.days // 13 * DAY, five_minutes_from)
     write_blocks(lab.data / "raw", start * 1000, end * 1000, args.series, args.interval * 1000)
     print(f"raw blocks: {time.process_time():.0f} processor s", flush=True)
     (lab.data / "minio/whole").mkdir(parents=True)
@@ -312,7 +315,9 @@ def check_answers(lab: Lab, norn: Norn, history: History) -> bool:
         for view, panel in itertools.product(views_of(history), [*PANELS, BURSTS]):
             expected = ask(address, panel, view, history)[0]
             worst, points, bursts = compare(ask(norn.http, panel, view, history)[0], expected, panel, view, history)
-            is_right &= worst <= TOLERANCE and points == bursts == 0 and (bool(expected) or panel == BURSTS)
+            is_right &= (
+                (worst <= TOLERANCE or "errors" in panel) and points == bursts == 0 and (bool(expected) or panel == BURSTS)
+            )
             print(f"| {view.name} | `{panel}` | {100 * worst:.2f} | {points} | {bursts} |", flush=True)
     return is_right
 

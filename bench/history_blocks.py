@@ -145,13 +145,12 @@ class Pod:
     def scrape(self, draw: random.Random, first: int, start_ms: int, interval_ms: int) -> None:
         """Adds to each series the chunk that begins with a scrape."""
         since, until = max(self.born - first, 0), min(self.ended - first, CHUNK_SAMPLES)
-        is_born = self.born >= first
-        restart = since if is_born else draw.randrange(CHUNK_SAMPLES // 2) if draw.random() < 1 / 200 else None
+        restart = draw.randrange(CHUNK_SAMPLES // 2) if draw.random() < 1 / 200 else None
         burst = draw.randrange(CHUNK_SAMPLES) if draw.random() < 1 / 500 else None
         first_ms = start_ms + (first + since) * interval_ms + self.phase_ms
         curves = [draw.getrandbits(16) % CURVES for _ in range(len(COUNTERS) + 1)]
         bases = [self.chunks_since_start << power for _, power in COUNTERS]
-        if restart is None and burst is None and until == CHUNK_SAMPLES:
+        if restart is None and burst is None and (since, until) == (0, CHUNK_SAMPLES):
             made = [
                 (base, rising_body(curve, power, base.bit_length())) for (_, power), curve, base in zip(COUNTERS, curves, bases)
             ]

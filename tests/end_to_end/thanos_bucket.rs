@@ -177,17 +177,21 @@ async fn a_downsampled_bucket_answers_like_its_raw_samples() {
             assert_near(&graph(&server.api(), &query, days, &[]).await, &expected, share, &query);
         }
     }
-    let home = dir.join("moved");
-    let (is_intact, told) = norn(&["bucket", "verify", "--all", "--objstore.dir=data/objects"], &home);
+    check_exports(&server, &dir.join("moved"), first_ms).await;
+}
+
+/// Verifies the imported blocks, and exports four hours of which only slots are left.
+async fn check_exports(server: &NornProcess, home: &Path, first_ms: i64) {
+    let (is_intact, told) = norn(&["bucket", "verify", "--all", "--objstore.dir=data/objects"], home);
     assert!(is_intact, "{told}");
     let times =
         [format!("--start={}", first_ms / 1000), format!("--end={}", (first_ms + 4 * HOUR_MS) / 1000)];
     let url = format!("--url=http://{}", server.address);
-    let (_, told) = norn(&["export", "tsdb", &url, &times[0], &times[1], "--output=blocks"], &home);
+    let (_, told) = norn(&["export", "tsdb", &url, &times[0], &times[1], "--output=blocks"], home);
     assert!(told.contains("only downsampled data is left"), "{told}");
     let export =
         ["export", "parquet", "--objstore.dir=data/objects", &times[0], &times[1], "--output=out.parquet"];
-    until("four hours of six series", async || match norn(&export, &home) {
+    until("four hours of six series", async || match norn(&export, home) {
         (true, told) if told.starts_with("0 samples and 24 rows") => Ok(()),
         (_, told) => Err(told),
     })
