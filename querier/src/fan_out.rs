@@ -73,8 +73,7 @@ type SourceCall<'a, T> = dyn Fn(&'a dyn Source) -> BoxFuture<'a, Result<T, Stora
 /// Returns a span that covers the slots of both.
 pub(crate) fn coarsest(a: Option<DownsampledSpan>, b: Option<DownsampledSpan>) -> Option<DownsampledSpan> {
     let (Some(one), Some(other)) = (a, b) else { return a.or(b) };
-    let resolution_ms = one.resolution_ms.max(other.resolution_ms);
-    Some(DownsampledSpan { resolution_ms, until_ms: one.until_ms.max(other.until_ms) })
+    Some(one.hull(other))
 }
 
 /// Fails if a query names an unknown cluster.

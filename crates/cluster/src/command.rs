@@ -230,6 +230,11 @@ pub enum ControlCommand {
         #[serde(default)]
         at_ms: TimestampMs,
     },
+    /// Drops the notes that parts are imported, so that they can be imported again. Their blocks stay. Level 4.
+    ForgetImports {
+        /// Parts to forget; those that are not done are ignored.
+        units: Vec<ImportUnit>,
+    },
     /// Acquires a lease that no live member holds, or confirms the member's own.
     AcquireLease {
         /// Name of the lease.
@@ -437,6 +442,10 @@ impl ControlCommand {
             Self::Restore { state, .. } => (state.level, ""),
             Self::HearSamples { .. } => (ClusterLevel::HA_PAIR_SPANS, ""),
             Self::PublishLateBlock { .. } => (ClusterLevel::LATE_SAMPLES, ""),
+            Self::ForgetImports { .. } => (ClusterLevel::IMPORTED_SLOTS, ""),
+            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
+                (ClusterLevel::IMPORTED_SLOTS, "")
+            }
             Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
             Self::WantSettings { .. } => (ClusterLevel::CHANGEABLE_SETTINGS, ""),
             Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),

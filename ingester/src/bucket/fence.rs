@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, ClusterLevel, ControlState};
+use cluster::{ClusterLevel, ControlState};
 use consensus::{ConsensusError, RaftGroup};
 use model::TimestampMs;
 use object_store::path::Path;

@@ -53,6 +53,7 @@ pub(crate) fn check_command(
         | ControlCommand::AbortJob { .. }
         | ControlCommand::ClaimImport { .. }
         | ControlCommand::CommitImport { .. }
+        | ControlCommand::ForgetImports { .. }
         | ControlCommand::TombstoneBlocks { .. }
         | ControlCommand::RetireBlocks { .. }
         | ControlCommand::ReviveBlocks { .. }
