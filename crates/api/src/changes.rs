@@ -1,225 +1,344 @@
 //! `/api/v1/query_changes`: from a spike in a graph to the series that made it.
 //!
-//! A query is split into parts that yield individual series (`promql::SeriesPart`). Each part is evaluated at two
-//! times, pushed down to the data like any query; then its series are ranked by how much they changed. A series that is
-//! absent counts as 0. Labels that most of the change has in common, and few of the series, are named first: they are
-//! the likely cause.
+//! 1. The query is evaluated around the click, and [`spike`] finds the two times to compare: the last one at the usual
+//!    level, and the top. With `range` the caller chooses them.
+//! 2. The query is split into parts that yield individual series (`promql::SeriesPart`). Each is evaluated at both times and
+//!    some earlier ones, and [`suspects`] finds the labels of the series that changed unlike the others.
+//! 3. The whole query is evaluated again without a suspect's series. It is named only if most of the change is gone then.
+//!    This holds for any query: sums, ratios, quantiles, maxima.
+//!
+//! Without a spike, or without a suspect that passes, no cause is named. `tests/routes/incidents.rs` measures the method.
 
-use std::cmp::Ordering;
-use std::collections::HashMap;
+mod answer;
+mod spike;
+mod suspects;
+mod tracks;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
-use model::{LabelSet, SharedSort as _, TimestampMs};
+use model::{LabelSet, MatchOp, Matcher, TimestampMs};
+use promql::ast::{BinaryOp, NodeKind};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
+use storage::MemoryReservation;
 
+use self::answer::{Cause, Findings, Movement};
+use self::spike::GraphLine;
+use self::tracks::{Measure, Tracks};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;
 use crate::query::{options, reach};
 use crate::query_api::QueryApi;
-use crate::sources::{Asked, Steps};
+use crate::sources::{Asked, Reach, Steps};
 
 /// Maximum number of parts analysed per query.
 const PARTS_MAX: usize = 4;
-/// Default distance to the earlier time.
+/// Distance to the earlier time when there is no spike.
 const RANGE_MS: i64 = 60_000;
+/// The distance of a graph's points, unless the caller says.
+const STEP_MS: i64 = 15_000;
+/// Longer steps and ranges are refused, so that no time overflows.
+const DURATION_MS_MAX: i64 = 100 * 365 * 86_400_000;
+/// The graph is searched this many points before and after the click. A graph on the web page has 250.
+const POINTS_BEFORE: i64 = 300;
+const POINTS_AFTER: i64 = 60;
+/// Maximum number of lines searched for a spike.
+const LINES_MAX: usize = 10_000;
+/// Maximum number of earlier times at which each series is read, to learn its usual variation.
+const HISTORY_POINTS: i64 = 15;
+/// Maximum number of suspects that are checked; each takes a query per label.
+const CHECKS_MAX: usize = 6;
+/// A suspect's series are left out of this many selectors; each copies the query.
+const SELECTORS_MAX: usize = 32;
+/// A suspect is a cause when at least this share of the change is gone without it.
+const SHARE_MIN: f64 = 0.5;
+/// Further causes are named when they have this share of the first one's score: the data cannot tell them apart.
+const TIE_SHARE: f64 = 0.95;
 const LIMIT_DEFAULT: usize = 20;
-const LIMIT_MAX: usize = 1000;
-/// Each series of a part repeats the query; fewer are listed where these copies would take more than this.
-const REPEATED_BYTES_MAX: usize = 4 << 20;
-/// Labels are compared over this many of the series that changed the most.
-const COMPARED_MAX: usize = 10_000;
-const LABELS_MAX: usize = 5;
-/// A label is named when its share of the change is larger than its share of the series by at least this.
-const LEAD_MIN: f64 = 0.1;
-/// About how many JSON elements a series has.
-const ELEMENTS_PER_SERIES: usize = 12;
 
-/// One series at both times.
-struct Moved {
-    labels: LabelSet,
-    before: Option<f64>,
-    after: Option<f64>,
+/// The two times to compare.
+#[derive(Clone, Copy)]
+struct Comparison {
+    /// From here to `before_ms`, the series behaved as usual.
+    baseline_ms: TimestampMs,
+    before_ms: TimestampMs,
+    after_ms: TimestampMs,
 }
 
-impl Moved {
-    fn read(series: MatrixSeries, before_ms: TimestampMs) -> Self {
-        let of_histograms = series.histograms.iter().map(|(time_ms, histogram)| (*time_ms, histogram.count));
-        let points: Vec<(TimestampMs, f64)> = series.points.iter().copied().chain(of_histograms).collect();
-        let at = |is_before: bool| {
-            points.iter().find(|(time_ms, _)| (*time_ms == before_ms) == is_before).map(|(_, value)| *value)
-        };
-        Self { before: at(true), after: at(false), labels: series.labels }
-    }
-
-    fn change(&self) -> f64 {
-        self.after.unwrap_or_default() - self.before.unwrap_or_default()
-    }
+/// The series of one part of the query. The last two times of its tracks are those compared.
+struct PartTracks {
+    part: SeriesPart,
+    by_measure: BTreeMap<Measure, Tracks>,
 }
 
-/// A label that several of the changed series share.
-struct SharedLabel {
-    labels: LabelSet,
-    query: String,
-    series: usize,
-    /// Its share of the total change, from 0 to 1.
-    share: f64,
+/// One request, with what its queries have left behind.
+struct Investigation {
+    served: Arc<QueryApi>,
+    expr: Arc<Expr>,
+    options: QueryOptions,
+    reach: Reach,
+    step_ms: i64,
+    warnings: BTreeSet<String>,
+    /// Results stay reserved until the answer is made of them.
+    held: Vec<Arc<MemoryReservation>>,
 }
 
-/// One part of the query, ranked.
-struct Ranked {
-    query: String,
-    /// How many series it has at either time.
-    series: usize,
-    labels: Vec<SharedLabel>,
-    /// The series that changed the most, each with a query for it alone.
-    moved: Vec<(Moved, String)>,
-}
-
-/// `query`, and optional `time`, `range` (how far back the other time is), `limit`, and the options of `query`.
+/// `query`; optional `time`, `step` (of the graph), `series` (labels of the line under the pointer, as JSON), `range` (compares
+/// `time` with so long before, instead of looking for a spike), `limit`, and the options of `query`.
 pub(crate) async fn changes(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let after_ms = params.time_or("time", served.queries.now_ms())?;
-    let range_ms = params.duration_ns("range")?.map_or(RANGE_MS, |ns| ns / 1_000_000);
-    if range_ms <= 0 {
-        return Err(ApiError::parameter("range", "it must be positive"));
-    }
-    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(limit_max(params.get("query")));
-    let engine = served.queries.engine();
-    let options = options(&params, engine)?;
-    let expr = served.parsed_query(&params).await?;
-    let expr = Arc::new(expr.map_err(QueryError::Parse)?);
-    let parts = expr.series_parts();
+    let time_ms = params.time_or("time", served.queries.now_ms())?;
+    let range_ms = positive_ms(&params, "range")?;
+    let pointed = pointed_line(&params)?;
+    let limit = params.limit()?.unwrap_or(LIMIT_DEFAULT).min(answer::limit_max(params.get("query")));
+    let mut case = Investigation {
+        expr: Arc::new(served.parsed_query(&params).await?.map_err(QueryError::Parse)?),
+        options: options(&params, served.queries.engine())?,
+        reach: reach(&params),
+        step_ms: positive_ms(&params, "step")?.unwrap_or(STEP_MS),
+        served,
+        warnings: BTreeSet::new(),
+        held: Vec::new(),
+    };
+    let parts = case.expr.series_parts();
     if parts.is_empty() {
         return Err(ApiError::parameter("query", "it selects no series that could be compared"));
     }
-    let before_ms = after_ms - range_ms;
-    let mut ranked = Vec::new();
-    let mut warnings = Vec::new();
-    for part in parts.into_iter().take(PARTS_MAX) {
-        let steps = Steps { start_ms: before_ms, end_ms: after_ms, step_ms: range_ms };
-        let result = evaluate(&served, &params, &expr.text_of(part.node), steps, &options).await?;
-        warnings.extend(result.warnings.iter().cloned());
-        let expr = Arc::clone(&expr);
-        let rank = move || {
-            // The memory stays reserved until the series are ranked.
-            let _held = result.memory;
-            let QueryValue::Matrix(series) = result.value else {
-                return rank(&expr, part, Vec::new(), limit);
+    let before_ms = time_ms - range_ms.unwrap_or(RANGE_MS);
+    let given = Comparison {
+        baseline_ms: before_ms - 4 * HISTORY_POINTS * case.step_ms,
+        before_ms,
+        after_ms: time_ms,
+    };
+    let (compared, movement) = match range_ms {
+        Some(_) => (given, case.largest_movement(given, pointed).await?),
+        None => case.spike(time_ms, pointed).await?.map_or((given, None), |(times, of)| (times, Some(of))),
+    };
+    let parts = case.read_parts(parts, compared).await?;
+    let causes = match &movement {
+        Some(movement) => case.causes(&parts, compared, movement).await?,
+        None => Vec::new(),
+    };
+    let expr = Arc::clone(&case.expr);
+    let findings =
+        off_thread(move || Findings::new(&expr, compared, movement, &parts, causes, limit)).await?;
+    let answer = ApiAnswer::new(findings.weight(), move |json| findings.write(json));
+    Ok(answer.with_notices(case.warnings.into_iter().collect(), Vec::new()))
+}
+
+fn positive_ms(params: &Params, name: &'static str) -> Result<Option<i64>, ApiError> {
+    match params.duration_ns(name)?.map(|ns| ns / 1_000_000) {
+        Some(..=0) => Err(ApiError::parameter(name, "it must be positive")),
+        Some(ms) if ms > DURATION_MS_MAX => Err(ApiError::parameter(name, "it must be at most 100y")),
+        ms => Ok(ms),
+    }
+}
+
+fn pointed_line(params: &Params) -> Result<Option<LabelSet>, ApiError> {
+    if params.get("series").is_empty() {
+        return Ok(None);
+    }
+    let labels: BTreeMap<String, String> = serde_json::from_str(params.get("series")).map_err(|error| {
+        ApiError::parameter("series", format!("{error}: write labels as JSON, such as {{\"job\":\"api\"}}"))
+    })?;
+    Ok(Some(LabelSet::from_pairs(labels)))
+}
+
+async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ApiError::Internal(format!("the series were not compared: {error}")))
+}
+
+fn times_of(steps: Steps) -> Vec<TimestampMs> {
+    (0..=(steps.end_ms - steps.start_ms) / steps.step_ms)
+        .map(|at| steps.start_ms + at * steps.step_ms)
+        .collect()
+}
+
+impl Investigation {
+    /// Looks for the spike of the graph at a time.
+    async fn spike(
+        &mut self,
+        time_ms: TimestampMs,
+        pointed: Option<LabelSet>,
+    ) -> Result<Option<(Comparison, Movement)>, ApiError> {
+        let step_ms = self.step_ms;
+        let after = ((self.served.queries.now_ms() - time_ms) / step_ms).clamp(0, POINTS_AFTER);
+        let steps =
+            Steps { start_ms: time_ms - POINTS_BEFORE * step_ms, end_ms: time_ms + after * step_ms, step_ms };
+        let mut lines = self.evaluate(&self.expr.to_string(), steps).await?;
+        if lines.len() > LINES_MAX {
+            lines.truncate(LINES_MAX);
+            self.warnings
+                .insert(format!("only the first {LINES_MAX} series of the graph were searched for a spike"));
+        }
+        off_thread(move || {
+            let times = times_of(steps);
+            let graph = tracks::read(lines, &times);
+            let (line, found) = spike::in_graph(&graph, pointed.as_ref(), POINTS_BEFORE as usize)?;
+            let track = &graph[&line.measure][&line.labels];
+            let values = [track[found.before], track[found.top]];
+            let compared = Comparison {
+                baseline_ms: times[found.baseline],
+                before_ms: times[found.before],
+                after_ms: times[found.top],
             };
-            let moved = series.into_iter().map(|series| Moved::read(series, before_ms)).collect();
-            rank(&expr, part, moved, limit)
+            Some((compared, Movement { line, values, last_ms: Some(times[found.last]) }))
+        })
+        .await
+    }
+
+    /// Returns how the line under the pointer moved between two times; if it did not, the line that moved the most.
+    async fn largest_movement(
+        &mut self,
+        compared: Comparison,
+        pointed: Option<LabelSet>,
+    ) -> Result<Option<Movement>, ApiError> {
+        let graph = self.at_both(&self.expr.to_string(), compared).await?;
+        let movements = graph.into_iter().map(|(measure, tracks)| {
+            let all = tracks.into_iter().map(move |(labels, track)| Movement {
+                line: GraphLine { measure, labels },
+                values: [track[0], track[1]],
+                last_ms: None,
+            });
+            let rank =
+                |of: &Movement| (Some(&of.line.labels) == pointed.as_ref(), of.change().abs().to_bits());
+            all.filter(|of| of.change() != 0.0).max_by_key(rank)
+        });
+        Ok(movements.flatten().next())
+    }
+
+    async fn read_parts(
+        &mut self,
+        parts: Vec<SeriesPart>,
+        compared: Comparison,
+    ) -> Result<Arc<[PartTracks]>, ApiError> {
+        let Comparison { baseline_ms, before_ms, after_ms } = compared;
+        let step_ms = ((before_ms - baseline_ms) / self.step_ms / HISTORY_POINTS).max(1) * self.step_ms;
+        let points = ((before_ms - baseline_ms) / step_ms).min(HISTORY_POINTS);
+        let history = Steps { start_ms: before_ms - points * step_ms, end_ms: before_ms, step_ms };
+        let top = Steps { start_ms: after_ms, end_ms: after_ms, step_ms };
+        let mut read = Vec::new();
+        for part in parts.into_iter().take(PARTS_MAX) {
+            let query = self.expr.text_of(part.node);
+            let mut series = self.evaluate(&query, history).await?;
+            series.extend(self.evaluate(&query, top).await?);
+            let times = [times_of(history), vec![after_ms]].concat();
+            read.push(PartTracks {
+                part,
+                by_measure: off_thread(move || tracks::read(series, &times)).await?,
+            });
+        }
+        let is_division =
+            |kind: &NodeKind| matches!(kind, NodeKind::Binary(binary) if binary.op == BinaryOp::Div);
+        let divides = self.expr.nodes().any(|(_, node)| is_division(&node.kind));
+        off_thread(move || {
+            if let [first, second, ..] = read.as_mut_slice()
+                && let Some(above) = first.by_measure.get(&Measure::Value).filter(|_| divides)
+                && let Some(below) = second.by_measure.get(&Measure::Value)
+            {
+                let ratios = tracks::ratios(above, below);
+                first.by_measure.insert(Measure::Ratio, ratios);
+            }
+            read.into()
+        })
+        .await
+    }
+
+    /// Checks the suspects of all parts, the best first, and returns those without which the movement is gone.
+    async fn causes(
+        &mut self,
+        parts: &Arc<[PartTracks]>,
+        compared: Comparison,
+        movement: &Movement,
+    ) -> Result<Vec<Cause>, ApiError> {
+        let parts = Arc::clone(parts);
+        let mut shares: BTreeMap<(String, String), f64> = BTreeMap::new();
+        let mut causes: Vec<Cause> = Vec::new();
+        for mut cause in off_thread(move || ranked_suspects(&parts)).await? {
+            if causes.first().is_some_and(|first| cause.suspect.score < TIE_SHARE * first.suspect.score) {
+                break;
+            }
+            // A selector cannot leave out a pair of labels. But what is gone without each of them has both.
+            for (name, value) in cause.suspect.labels.iter() {
+                let label = (name.to_owned(), value.to_owned());
+                let share = match shares.get(&label) {
+                    Some(share) => *share,
+                    None => self.share_of(name, value, compared, movement).await?,
+                };
+                shares.insert(label, share);
+                cause.share = cause.share.min(share);
+            }
+            if cause.share >= SHARE_MIN {
+                causes.push(cause);
+            }
+        }
+        Ok(causes)
+    }
+
+    /// Returns how much of a movement is gone when the series with a label are left out, from 0 to 1.
+    async fn share_of(
+        &mut self,
+        name: &str,
+        value: &str,
+        compared: Comparison,
+        movement: &Movement,
+    ) -> Result<f64, ApiError> {
+        let excluded = Matcher::new(MatchOp::NotEqual, name, value).expect("only a pattern can be invalid");
+        let selectors = self.expr.nodes().filter_map(|(id, node)| match &node.kind {
+            NodeKind::Selector(selector) => Some((id, &selector.matchers)),
+            _ => None,
+        });
+        let without = selectors.take(SELECTORS_MAX).fold(Expr::clone(&self.expr), |expr, (id, matchers)| {
+            expr.with_matchers(id, matchers.iter().cloned().chain([excluded.clone()]).collect())
+        });
+        let graph = self.at_both(&without.to_string(), compared).await?;
+        let track = graph.get(&movement.line.measure).and_then(|tracks| tracks.get(&movement.line.labels));
+        let values = track.map_or([None; 2], |track| [track[0], track[1]]);
+        let left = Movement { values, ..movement.clone() }.change();
+        Ok((1.0 - left / movement.change()).clamp(0.0, 1.0))
+    }
+
+    async fn at_both(
+        &mut self,
+        query: &str,
+        compared: Comparison,
+    ) -> Result<BTreeMap<Measure, Tracks>, ApiError> {
+        let Comparison { before_ms, after_ms, .. } = compared;
+        let steps = Steps { start_ms: before_ms, end_ms: after_ms, step_ms: after_ms - before_ms };
+        let series = self.evaluate(query, steps).await?;
+        off_thread(move || tracks::read(series, &[before_ms, after_ms])).await
+    }
+
+    async fn evaluate(&mut self, query: &str, steps: Steps) -> Result<Vec<MatrixSeries>, ApiError> {
+        let Steps { start_ms, end_ms, step_ms } = steps;
+        let queries = &self.served.queries;
+        let run = async |data, options: QueryOptions| {
+            Ok(queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
         };
-        let done = tokio::task::spawn_blocking(rank).await;
-        ranked
-            .push(done.map_err(|error| ApiError::Internal(format!("the series were not ranked: {error}")))?);
+        let asked = Asked { text: query, steps: Some(steps) };
+        let (result, _) = queries.run(asked, self.reach.clone(), self.options.clone(), run).await?;
+        self.warnings.extend(result.warnings);
+        self.held.push(result.memory);
+        Ok(match result.value {
+            QueryValue::Matrix(series) => series,
+            _ => Vec::new(),
+        })
     }
-    let weight = ranked.iter().map(|part| part.moved.len() * ELEMENTS_PER_SERIES).sum();
-    let write = move |json: &mut JsonWriter| {
-        json.object(|json| {
-            json.member("before").timestamp(before_ms);
-            json.member("after").timestamp(after_ms);
-            json.member("parts").array(&ranked, write_part);
-        });
-    };
-    Ok(ApiAnswer::new(weight, write).with_notices(warnings, Vec::new()))
 }
 
-/// Returns how many series of each part may be listed for a query.
-fn limit_max(query: &str) -> usize {
-    (REPEATED_BYTES_MAX / query.len().max(1)).clamp(1, LIMIT_MAX)
-}
-
-async fn evaluate(
-    served: &QueryApi,
-    params: &Params,
-    query: &str,
-    steps: Steps,
-    options: &QueryOptions,
-) -> Result<promql::QueryResult, ApiError> {
-    let Steps { start_ms, end_ms, step_ms } = steps;
-    let run = async |data, options: QueryOptions| {
-        Ok(served.queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
-    };
-    let asked = Asked { text: query, steps: Some(steps) };
-    Ok(served.queries.run(asked, reach(params), options.clone(), run).await?.0)
-}
-
-fn rank(expr: &Expr, part: SeriesPart, mut moved: Vec<Moved>, limit: usize) -> Ranked {
-    let series = moved.len();
-    moved.retain(|one| one.change() != 0.0 && one.change().is_finite());
-    moved.sort_shared_by(|a, b| {
-        let by_size = b.change().abs().partial_cmp(&a.change().abs()).unwrap_or(Ordering::Equal);
-        by_size.then_with(|| a.labels.cmp(&b.labels))
-    });
-    let labels = shared_labels(expr, part, &moved, series);
-    moved.truncate(limit);
-    let narrowed = |one: Moved| {
-        let query = part.narrowed(expr, &one.labels);
-        (one, query)
-    };
-    let moved = moved.into_iter().map(narrowed).collect();
-    Ranked { query: expr.text_of(part.node), series, labels, moved }
-}
-
-/// Returns the labels that stand out, the clearest first.
-fn shared_labels(expr: &Expr, part: SeriesPart, moved: &[Moved], series: usize) -> Vec<SharedLabel> {
-    let total: f64 = moved.iter().map(|one| one.change().abs()).sum();
-    let mut found: HashMap<(&str, &str), (f64, usize)> = HashMap::new();
-    for one in moved.iter().take(COMPARED_MAX) {
-        for label in one.labels.iter() {
-            let (change, count) = found.entry(label).or_default();
-            *change += one.change().abs();
-            *count += 1;
+/// Returns the best suspects of all parts and measures, each set of labels once, not checked yet.
+fn ranked_suspects(parts: &[PartTracks]) -> Vec<Cause> {
+    let mut found = Vec::new();
+    for (part, of_part) in parts.iter().enumerate() {
+        for (measure, tracks) in &of_part.by_measure {
+            let suspects = suspects::find(*measure, tracks).into_iter();
+            found.extend(suspects.map(|suspect| Cause { suspect, part, measure: *measure, share: 1.0 }));
         }
     }
-    let lead = |(change, count): (f64, usize)| change / total - count as f64 / series as f64;
-    let mut found: Vec<_> = found.into_iter().filter(|(_, sums)| lead(*sums) >= LEAD_MIN).collect();
-    found.sort_shared_by(|(a, of_a), (b, of_b)| {
-        lead(*of_b).partial_cmp(&lead(*of_a)).unwrap_or(Ordering::Equal).then_with(|| a.cmp(b))
-    });
-    let shared = |((name, value), (change, series)): ((&str, &str), (f64, usize))| {
-        let labels = LabelSet::from_pairs([(name, value)]);
-        SharedLabel { query: part.narrowed(expr, &labels), labels, series, share: change / total }
-    };
-    found.into_iter().take(LABELS_MAX).map(shared).collect()
-}
-
-fn write_part(json: &mut JsonWriter, part: &Ranked) {
-    json.object(|json| {
-        json.text("query", &part.query);
-        json.count("series", part.series);
-        json.member("labels").array(&part.labels, |json, shared| {
-            json.object(|json| {
-                json.member("labels").labels(&shared.labels);
-                json.text("query", &shared.query);
-                json.count("series", shared.series);
-                json.member("share").number(shared.share);
-            });
-        });
-        json.member("changed").array(&part.moved, |json, (moved, query)| {
-            json.object(|json| {
-                json.member("metric").labels(&moved.labels);
-                json.text("query", query);
-                for (name, value) in [("before", moved.before), ("after", moved.after)] {
-                    if let Some(value) = value {
-                        json.member(name).number(value);
-                    }
-                }
-                json.member("change").number(moved.change());
-            });
-        });
-    });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_long_query_lists_fewer_series() {
-        for (bytes, expected) in [(0, LIMIT_MAX), (4096, LIMIT_MAX), (64 << 10, 64), (2 << 20, 2)] {
-            assert_eq!(limit_max(&"a".repeat(bytes)), expected, "{bytes}");
-        }
-    }
+    found.sort_by(|a, b| b.suspect.score.total_cmp(&a.suspect.score));
+    let mut seen = BTreeSet::new();
+    found.retain(|cause| seen.insert(cause.suspect.labels.clone()));
+    found.truncate(CHECKS_MAX);
+    found
 }

@@ -1,8 +1,8 @@
 //! `/api/v1/query_hints`: why a query has no result, and which one would.
 //!
 //! The causes are checked in the order in which they hide one another: a selector without series (gone, misspelled, or
-//! with a misspelled label value), a range too short for two samples, a condition that nothing meets. The first cause
-//! found is reported.
+//! with a misspelled label value), a range too short for two samples, a join without matches, a condition that nothing
+//! meets. The first cause found is reported.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use storage::{LabelRequest, Queryable};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
+use crate::joins;
 use crate::params::Params;
 use crate::query::{options, reach};
 use crate::query_api::QueryApi;
@@ -42,7 +43,7 @@ const MEASURED_MS: i64 = 600_000;
 /// Ranges that people write, ms.
 const RANGES_MS: [i64; 8] = [15_000, 30_000, 60_000, 120_000, 300_000, 600_000, 1_800_000, 3_600_000];
 
-/// One line for a person.
+/// A sentence or two for a person.
 struct Hint {
     text: String,
     /// A query that would have a result.
@@ -76,6 +77,9 @@ pub(crate) async fn hints(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
         hints = riddle.short_ranges().await?;
     }
     if hints.is_empty() {
+        hints.extend(riddle.unmatched_join(&params).await?);
+    }
+    if hints.is_empty() {
         hints.extend(riddle.unmet_condition());
     }
     hints.truncate(HINTS_MAX);
@@ -105,7 +109,7 @@ impl EmptyQuery<'_> {
                 continue;
             }
             if let Some(time_ms) = self.last_seen(&text).await? {
-                let text = format!("{text} has no samples now, but had some earlier");
+                let text = format!("{text} has no samples now, but had some earlier.");
                 return Ok(vec![Hint { text, query: self.expr.to_string(), time_ms: Some(time_ms) }]);
             }
             let is_name = |matcher: &&Matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal;
@@ -140,14 +144,14 @@ impl EmptyQuery<'_> {
             if let (Some(function), Some(counter)) = (meant, counter)
                 && function.args == [ValueType::Matrix]
             {
-                let text = format!("{} is not a metric, but {} is a function", name.value, function.name);
+                let text = format!("{} is not a metric, but {} is a function.", name.value, function.name);
                 hints.push(Hint { text, query: format!("{}({counter}[5m])", function.name), time_ms: None });
             }
         }
         for found in alike(&name.value, &names) {
             let others = matchers.iter().filter(|matcher| *matcher != name).cloned();
             let other = [Matcher::equal(METRIC_NAME, found)].into_iter().chain(others).collect();
-            let text = format!("there is no metric {}, but {found}", name.value);
+            let text = format!("Unknown metric {}. Did you mean {found}?", name.value);
             hints.push(Hint {
                 text,
                 query: self.expr.with_matchers(selector, other).to_string(),
@@ -174,9 +178,9 @@ impl EmptyQuery<'_> {
                 let other = value.map(|value| Matcher::equal(Arc::clone(&wrong.name), value));
                 let text = match value {
                     Some(value) => {
-                        format!("no series has {shown}, but there is {}={}", wrong.name, quote(value))
+                        format!("No series has {shown}. Did you mean {}={}?", wrong.name, quote(value))
                     }
-                    None => format!("no series has {shown}, nor a label {}", wrong.name),
+                    None => format!("No series has the label {}.", wrong.name),
                 };
                 let matchers = others.iter().cloned().chain(other).collect();
                 let query = self.expr.with_matchers(selector, matchers).to_string();
@@ -190,27 +194,41 @@ impl EmptyQuery<'_> {
 
     /// Looks for a range that holds less than two samples of every series, though there are series.
     async fn short_ranges(&self) -> Result<Vec<Hint>, ApiError> {
-        let ranges = self.expr.nodes().filter(|(_, node)| matches!(node.kind, NodeKind::Range(..)));
-        for (id, _) in ranges.take(SELECTORS_MAX) {
+        let ranges = self.expr.nodes().filter_map(|(id, node)| match node.kind {
+            NodeKind::Range(selector, _) => Some((id, selector)),
+            _ => None,
+        });
+        for (id, selector) in ranges.take(SELECTORS_MAX) {
             let text = self.expr.text_of(id);
             if self.number(&format!("count(count_over_time({text}) > 1)")).await?.is_some() {
                 continue;
             }
-            let measured = self.expr.with_range(id, MEASURED_MS).text_of(id);
-            let count = self.number(&format!("max(count_over_time({measured}))")).await?;
-            let Some(count) = count.filter(|count| *count >= 2.0) else { continue };
-            let distance_ms = MEASURED_MS as f64 / count;
-            let Some(range_ms) = RANGES_MS.into_iter().find(|ms| *ms as f64 >= 3.5 * distance_ms) else {
-                continue;
-            };
-            let seconds = (distance_ms / 1000.0).round().max(1.0) as u64;
-            let about = format_duration_ms(seconds * 1000);
-            let text =
-                format!("{text} holds less than two samples of a series: one comes about every {about}");
+            let times = self.sample_times(id, selector).await?;
+            if times.len() == 1 {
+                let query = self.expr.text_of(selector);
+                let text = format!("{query} has only one recent sample. Wait for the next scrape.");
+                return Ok(vec![Hint { text, query, time_ms: None }]);
+            }
+            // The median is right for a series that is young, or has gaps.
+            let mut gaps_ms: Vec<i64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+            gaps_ms.sort_unstable();
+            let Some(&gap_ms) = gaps_ms.get(gaps_ms.len().saturating_sub(1) / 2) else { continue };
+            let Some(range_ms) = RANGES_MS.into_iter().find(|ms| 2 * ms >= 7 * gap_ms) else { continue };
+            let about = format_duration_ms((gap_ms.unsigned_abs() + 500).max(1000) / 1000 * 1000);
+            let text = format!("{text} has fewer than two samples per series: they are about {about} apart.");
             let query = self.expr.with_range(id, range_ms).to_string();
             return Ok(vec![Hint { text, query, time_ms: None }]);
         }
         Ok(Vec::new())
+    }
+
+    /// Names the labels that keep the two sides of an operator apart.
+    async fn unmatched_join(&self, params: &Params) -> Result<Option<Hint>, ApiError> {
+        let found = joins::examine(self.served, params, &self.expr).await?;
+        Ok(found.into_iter().find(joins::Join::matches_nothing).and_then(|join| {
+            let query = join.suggestion.unwrap_or_else(|| self.expr.text_of(join.left));
+            Some(Hint { text: join.problem?, query, time_ms: None })
+        }))
     }
 
     /// Names the outermost condition, if the query is one.
@@ -218,19 +236,9 @@ impl EmptyQuery<'_> {
         let NodeKind::Binary(binary) = &self.expr.node(self.expr.unwrap_parens(self.expr.root())).kind else {
             return None;
         };
-        let lhs = self.expr.type_of(binary.lhs);
-        let rhs = self.expr.type_of(binary.rhs);
-        let query = self.expr.text_of(binary.lhs);
-        let text = match (lhs, rhs) {
-            (ValueType::Vector, ValueType::Scalar) if binary.op.is_comparison() => {
-                format!("no series is {} {} now", binary.op, self.expr.text_of(binary.rhs))
-            }
-            (ValueType::Vector, ValueType::Vector) => {
-                format!("no series of both sides of {} match: on (…) names the labels they share", binary.op)
-            }
-            _ => return None,
-        };
-        Some(Hint { text, query, time_ms: None })
+        let is_filter = binary.op.is_comparison() && self.expr.type_of(binary.lhs) == ValueType::Vector;
+        let text = format!("No series is {} {} now.", binary.op, self.expr.text_of(binary.rhs));
+        is_filter.then(|| Hint { text, query: self.expr.text_of(binary.lhs), time_ms: None })
     }
 
     /// Returns when a selector last had samples, in steps; `None` when that is too long ago.
@@ -248,17 +256,45 @@ impl EmptyQuery<'_> {
         Ok(series.first().and_then(|series| series.points.last()).map(|(time_ms, _)| *time_ms))
     }
 
+    /// Returns the times of the recent samples of the series in a range selector that has the most.
+    async fn sample_times(&self, range: NodeId, selector: NodeId) -> Result<Vec<TimestampMs>, ApiError> {
+        let measured = self.expr.with_range(range, MEASURED_MS);
+        let fullest = self.instant(&format!("topk(1, count_over_time({}))", measured.text_of(range))).await?;
+        let (QueryValue::Vector(samples), NodeKind::Selector(known)) =
+            (&fullest, &measured.node(selector).kind)
+        else {
+            return Ok(Vec::new());
+        };
+        let Some(sample) = samples.first() else { return Ok(Vec::new()) };
+        let labels = sample.labels.iter().filter(|(name, _)| *name != METRIC_NAME);
+        let matchers =
+            known.matchers.iter().cloned().chain(labels.map(|(name, value)| Matcher::equal(name, value)));
+        let one = measured.with_matchers(selector, matchers.collect()).text_of(range);
+        let QueryValue::Matrix(series) = self.instant(&one).await? else { return Ok(Vec::new()) };
+        let times = series.iter().take(1).flat_map(|series| {
+            let of_histograms = series.histograms.iter().map(|(time_ms, _)| *time_ms);
+            series.points.iter().map(|(time_ms, _)| *time_ms).chain(of_histograms)
+        });
+        let mut times: Vec<TimestampMs> = times.collect();
+        times.sort_unstable();
+        Ok(times)
+    }
+
     /// Evaluates a query that has one number or none.
     async fn number(&self, query: &str) -> Result<Option<f64>, ApiError> {
+        Ok(match self.instant(query).await? {
+            QueryValue::Vector(samples) => samples.first().map(|sample| sample.value),
+            _ => None,
+        })
+    }
+
+    async fn instant(&self, query: &str) -> Result<QueryValue, ApiError> {
         let run = async |data, options: QueryOptions| {
             Ok(self.served.queries.engine().instant(data, query, self.time_ms, &options).await?)
         };
         let (result, _) =
             self.served.queries.run(query, self.reach.clone(), self.options.clone(), run).await?;
-        Ok(match &result.value {
-            QueryValue::Vector(samples) => samples.first().map(|sample| sample.value),
-            _ => None,
-        })
+        Ok(result.value)
     }
 
     /// Returns whether there were series with these labels recently.

@@ -27,6 +27,7 @@ mod federate;
 mod form;
 mod hints;
 mod intake;
+mod joins;
 mod labels;
 mod notifications;
 mod openapi;

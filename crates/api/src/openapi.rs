@@ -144,9 +144,22 @@ const ENDPOINTS: &[Endpoint] = &[
     ),
     reads(
         "/query_changes",
-        "Tell which of the series that an expression is made of changed the most before a time",
-        &[("query", Text, true), ("time", Time, false), ("range", Text, false), ("limit", Count, false)],
+        "Find the spike of an expression at a time, and the labels of the series that caused it",
+        &[
+            ("query", Text, true),
+            ("time", Time, false),
+            ("step", Text, false),
+            ("series", Text, false),
+            ("range", Text, false),
+            ("limit", Count, false),
+        ],
         Data::Object,
+    ),
+    reads(
+        "/query_joins",
+        "Tell which labels keep the two sides of each operator from matching",
+        &[("query", Text, true), ("time", Time, false)],
+        Data::List,
     ),
     reads(
         "/query_hints",

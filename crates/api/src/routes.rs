@@ -10,8 +10,8 @@ use crate::external::cross_origin;
 use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
-    active, admin, changes, cluster, exemplars, explain, features, federate, hints, labels, notifications,
-    openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
+    active, admin, changes, cluster, exemplars, explain, features, federate, hints, joins, labels,
+    notifications, openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
 };
 
 /// Returns the routes of Prometheus's query API, `/api/v1/...`, each for GET and POST; those that change something for POST,
@@ -27,6 +27,7 @@ pub fn query_routes(api: QueryApi) -> Router {
         .route("/api/v1/query_explain", route(&served, explain::explain))
         .route("/api/v1/query_changes", route(&served, changes::changes))
         .route("/api/v1/query_hints", route(&served, hints::hints))
+        .route("/api/v1/query_joins", route(&served, joins::joins))
         .route("/api/v1/query_exemplars", route(&served, exemplars::exemplars))
         .route("/api/v1/format_query", route(&served, syntax::format_query))
         .route("/api/v1/parse_query", route(&served, syntax::parse_query))

@@ -111,7 +111,7 @@ async fn hints(flags: &EvaluateFlags, server: &ServerAddress, end: &str) -> Vec<
     let line = |hint: &serde_json::Value| {
         let time_ms = hint["time"].as_f64().map(|seconds| (seconds * 1000.0) as i64);
         let at = time_ms.map(|time_ms| format!(" --time={}", time(TimestampMs(time_ms)))).unwrap_or_default();
-        Some(format!("{}: {}{at}", hint["text"].as_str()?, hint["query"].as_str()?))
+        Some(format!("{}\n  Try: {}{at}", hint["text"].as_str()?, hint["query"].as_str()?))
     };
     told["data"].as_array().into_iter().flatten().filter_map(line).collect()
 }

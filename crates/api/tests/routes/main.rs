@@ -3,6 +3,8 @@
 mod admin;
 mod cluster;
 mod explain;
+mod fleet;
+mod incidents;
 mod insight;
 mod requests;
 mod searches;

@@ -77,12 +77,15 @@ impl Memory {
             labels: LabelSet::from_pairs(pairs.iter().copied()),
             samples: Arc::new(Points((0..=100).map(|i| (i * 10_000, i as f64 * scale)).collect())),
         };
-        let mut series = vec![
+        Self::of(vec![
             make(&[("__name__", "up"), ("job", "a"), ("instance", "1")], 1.0),
             make(&[("__name__", "up"), ("job", "a"), ("instance", "2")], 0.5),
             make(&[("__name__", "up"), ("job", "b"), ("http.status", "200")], 1e-9),
             make(&[("__name__", "http_requests_total"), ("job", "b")], 1.0),
-        ];
+        ])
+    }
+
+    pub(crate) fn of(mut series: Vec<QuerySeries>) -> Self {
         series.sort_by(|a, b| a.labels.cmp(&b.labels));
         Self { series, ..Self::default() }
     }
