@@ -17,7 +17,7 @@ use crate::pushdown::alike;
 
 /// Three clusters and a querier over them.
 pub(crate) struct ThreeClusters {
-    clusters: Vec<NornProcess>,
+    pub(crate) clusters: Vec<NornProcess>,
     pub(crate) relays: Vec<NetworkRelay>,
     pub(crate) global: NornProcess,
     _dir: tempfile::TempDir,
@@ -474,11 +474,13 @@ async fn three_clusters_start_with_one_command() {
         format!("--data.dir={}", dir.path().join("data").display()),
     ];
     let norn = NornProcess::start(dir.path(), "launcher", &address, &arguments);
-    until("the metrics of all clusters", async || {
-        let found = norn.api().instant("count by (cluster) (up == 1)", None).await?;
-        if found.len() == 3 { Ok(()) } else { Err(format!("{found:?} {}", norn.log_text())) }
+    until("the clusters' readiness", async || {
+        let text = norn.log_text();
+        if text.contains("ready in") { Ok(()) } else { Err(text) }
     })
     .await;
+    let found = norn.api().instant("count by (cluster) (up == 1)", None).await.expect("it answers");
+    assert_eq!(found.len(), 3, "{found:?} {}", norn.log_text());
     let targets = norn.api().data("/api/v1/targets", &[]).await.expect("it answers");
     let targets = targets["activeTargets"].as_array().expect("a list").clone();
     let mut clusters: Vec<_> = targets.iter().map(|target| target["labels"]["cluster"].clone()).collect();

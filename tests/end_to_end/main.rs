@@ -62,5 +62,6 @@ mod splits;
 mod standalone;
 mod stored;
 mod surface;
+mod terminal;
 mod thanos;
 mod upgrades;

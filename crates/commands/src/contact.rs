@@ -1,13 +1,17 @@
 //! The client by which commands that run no role read and change a cluster's control state.
 
+use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use cluster::{ControlCommand, ControlResponse, ControlState};
+use config::NornConfig;
 use proto::connect::{CallCredentials, Connector, MESSAGE_BYTES_MAX};
 use proto::control::WatchRequest;
 use proto::control::control_client::ControlClient as GeneratedControlClient;
 use proto::control::watch_event::Event;
 use session::ControlClient;
+use tonic::{Code, Status};
 
 use crate::cli::ClusterPlace;
 use crate::fault::FatalError;
@@ -16,8 +20,13 @@ use crate::{access, settings};
 /// How long an ingester may take to hand over the control state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default address of an ingester.
-const ADDRESS: &str = "127.0.0.1:9095";
+/// Where commands look when nothing names a cluster: at an ingester's default address, then at those of `norn cluster`.
+const USUAL_ADDRESSES: [&[&str]; 2] =
+    [&["127.0.0.1:9095"], &["127.0.0.1:19100", "127.0.0.1:19102", "127.0.0.1:19104"]];
+/// The configuration of an ingester of `norn cluster`, relative to the directory that it was started in.
+const LOCAL_CONFIG: &str = "data/cluster/ingester-0/norn.yml";
+/// How long a port of this machine may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A cluster, known by the gRPC addresses of some of its ingesters.
 pub(crate) struct ClusterContact {
@@ -39,14 +48,21 @@ impl ClusterContact {
     /// One line when a file that they name cannot be read.
     pub(crate) fn of(place: &ClusterPlace) -> Result<Self, FatalError> {
         let file = place.config_file.clone().or_else(access::config_of_environment);
-        let norn = file.map(|file| settings::read(&file)).transpose()?.unwrap_or_default().norn;
+        let norn = match file {
+            Some(file) => settings::read(&file)?.norn,
+            None => local_cluster(&place.addresses).unwrap_or_default(),
+        };
         let credentials = access::of_command(place.key_file.as_deref(), &norn)?;
         let mut addresses = place.addresses.clone();
         if addresses.is_empty() {
             addresses = norn.cluster.ingesters.into_iter().map(|ingester| ingester.address).collect();
         }
         if addresses.is_empty() {
-            addresses.push(ADDRESS.to_owned());
+            // Never both: they may be two clusters.
+            let found =
+                USUAL_ADDRESSES.into_iter().find(|usual| usual.iter().any(|address| listens(address)));
+            let usual = found.map_or_else(|| USUAL_ADDRESSES.concat(), <[&str]>::to_vec);
+            addresses = usual.into_iter().map(str::to_owned).collect();
         }
         Ok(Self::new(addresses, credentials))
     }
@@ -57,12 +73,23 @@ impl ClusterContact {
     /// One line that says what each of them answered.
     pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
         let mut reasons = Vec::new();
+        let mut refusal = None;
         for address in &self.addresses {
             match tokio::time::timeout(ANSWER_TIMEOUT, self.ask(address)).await {
                 Ok(Ok(state)) => return Ok(state),
-                Ok(Err(reason)) => reasons.push(format!("{address}: {reason}")),
+                Ok(Err(status)) => {
+                    if status.code() == Code::Unauthenticated {
+                        refusal = Some(format!("{address} refused the command ({})", status.message()));
+                    }
+                    reasons.push(format!("{address}: {}", status.message()));
+                }
                 Err(_) => reasons.push(format!("{address}: no answer within {ANSWER_TIMEOUT:?}")),
             }
+        }
+        if let Some(refusal) = refusal {
+            return Err(FatalError::failed(format!(
+                "{refusal}: norn cluster keeps its key in data/cluster/key, below the directory it was started in"
+            )));
         }
         let reasons = reasons.join("; ");
         Err(FatalError::failed(format!(
@@ -70,18 +97,18 @@ impl ClusterContact {
         )))
     }
 
-    async fn ask(&self, address: &str) -> Result<ControlState, String> {
-        let client = GeneratedControlClient::new(self.connector.channel(address)?);
+    async fn ask(&self, address: &str) -> Result<ControlState, Status> {
+        let client =
+            GeneratedControlClient::new(self.connector.channel(address).map_err(Status::invalid_argument)?);
         let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let message = |status: tonic::Status| status.message().to_owned();
-        let stream = client.watch(WatchRequest { from_version: 0 }).await.map_err(message)?;
-        let first = stream.into_inner().message().await.map_err(message)?;
+        let stream = client.watch(WatchRequest { from_version: 0 }).await?;
+        let first = stream.into_inner().message().await?;
         let state = match first.and_then(|event| event.event) {
-            Some(Event::Snapshot(bytes)) => ControlState::decode(&bytes)?,
+            Some(Event::Snapshot(bytes)) => ControlState::decode(&bytes).map_err(Status::data_loss)?,
             _ => ControlState::default(),
         };
         if state.settings.is_none() || state.shard_map.shards.is_empty() {
-            return Err("the cluster is not founded, or its shards are not placed yet".to_owned());
+            return Err(Status::unavailable("the cluster is not founded, or its shards are not placed yet"));
         }
         Ok(state)
     }
@@ -105,4 +132,15 @@ impl ClusterContact {
     ) -> Result<ControlResponse, FatalError> {
         self.client.propose(state, command).await.map_err(|error| FatalError::failed(service::chain(&error)))
     }
+}
+
+/// Returns the configuration of the `norn cluster` of this directory, if it runs and no other cluster is asked for.
+fn local_cluster(asked: &[String]) -> Option<NornConfig> {
+    let norn = settings::read(Path::new(LOCAL_CONFIG)).ok()?.norn;
+    let is_meant = |address: &String| (asked.is_empty() || asked.contains(address)) && listens(address);
+    norn.cluster.ingesters.iter().any(|ingester| is_meant(&ingester.address)).then_some(norn)
+}
+
+fn listens(address: &str) -> bool {
+    address.parse().is_ok_and(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
 }

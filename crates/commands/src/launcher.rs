@@ -1,9 +1,9 @@
 //! `norn cluster`: a local cluster of separate processes of this executable, for trying out what happens when one dies.
 //!
 //! 1. [`plan`] decides names, ports, directories and configuration files: a pure function of the flags.
-//! 2. Every port is checked, and the plan is written as `<data dir>/cluster/<name>/norn.yml`, with a cluster key beside.
+//! 2. Every port is checked, and the plan is written as `<data dir>/cluster/<name>/norn.yml`, with a cluster key beside unless one is given.
 //! 3. Each process is started with its log in a file; [`table`] prints the processes with their addresses.
-//! 4. The launcher polls `/-/ready` of all; if a process exits before that, the start fails.
+//! 4. The launcher polls `/-/ready` of all, and with `--clusters` waits for a sample of each; if a process exits before that, the start fails.
 //! 5. Afterwards it only watches: one line for each process that ends, nothing is restarted. SIGHUP is forwarded to all of them.
 //! 6. SIGINT or SIGTERM stops all, readers and writers before ingesters; a process that does not stop in time is killed. A
 //!    process that the user restarted with the printed command ([`restarted`]) gets the same signals.
@@ -24,9 +24,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use config::NornConfig;
 use http_client::HttpClientSettings;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tokio::signal::unix::{Signal as UnixSignal, SignalKind, signal};
+use tracing::warn;
 
 use crate::cli::ClusterFlags;
 use crate::data_dir::DataDir;
@@ -54,9 +56,19 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
     FeatureFlags::new(&flags.process.features).report();
     let mut flags = flags.clone();
     if let Some(file) = &flags.config_file {
-        let config = settings::read(file)?;
+        let mut norn = settings::read(file)?.norn;
         let alertmanager = &mut flags.process.alerts.alertmanager_file;
-        *alertmanager = alertmanager.take().or(config.norn.alertmanager_file);
+        *alertmanager = alertmanager.take().or(norn.alertmanager_file.take());
+        let tls = norn.cluster.tls.take();
+        access::open(&norn)?;
+        flags.key_file = norn.cluster.key_file.take().as_deref().map(plan::absolute).transpose()?;
+        let rest = NornConfig { limits: None, rules: Default::default(), ..norn };
+        if tls.is_some() || rest != NornConfig::default() {
+            warn!(
+                "norn cluster ignores keys of the section norn in {}: it reads only limits, rules, cluster.key_file and the Alertmanager's file",
+                file.display()
+            );
+        }
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime
@@ -97,8 +109,10 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
     }
     keep_ports(flags.base_port, &data_dir)?;
     write(&plan)?;
-    let key = data_dir.join(plan::DIRECTORY).join(plan::KEY);
-    access::make(&key).map_err(|error| cannot_write(&key, &error))?;
+    if flags.key_file.is_none() {
+        let key = data_dir.join(plan::DIRECTORY).join(plan::KEY);
+        access::make(&key).map_err(|error| cannot_write(&key, &error))?;
+    }
     let client = match &doors {
         Some(doors) => {
             doors.write_token().map_err(|error| cannot_write(&data_dir, &error))?;
@@ -166,7 +180,9 @@ async fn start(
         let mut told = Instant::now();
         loop {
             let waiting = ready::not_ready(plan, client).await;
-            let Some((name, reason)) = waiting.first() else { return };
+            let Some((name, reason)) = waiting.first() else {
+                return ready::first_samples(plan, client).await;
+            };
             if told.elapsed() >= PATIENCE {
                 println!("waiting for {} of {}: {name}: {reason}", waiting.len(), plan.nodes.len());
                 told = Instant::now();

@@ -62,6 +62,20 @@ pub(crate) fn reachable(bound: SocketAddr) -> String {
     if bound.ip().is_unspecified() { format!("127.0.0.1:{}", bound.port()) } else { bound.to_string() }
 }
 
+/// Says who can reach an HTTP port, unless only this machine can.
+pub(crate) fn exposure(bound: std::net::SocketAddr, web_config: Option<&std::path::Path>) -> Option<String> {
+    let port = bound.port();
+    (!bound.ip().is_loopback()).then(|| match web_config {
+        Some(file) => {
+            format!("listening on {bound}: other machines have access as {} allows", file.display())
+        }
+        None => format!(
+            "listening on {bound}: other machines can read and write without a login. Restrict that with \
+             --web.listen-address=127.0.0.1:{port} or --web.config.file"
+        ),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,5 +114,13 @@ mod tests {
         };
         let (checked, ()) = tokio::join!(wait_until_free(&address, "--flag"), free);
         checked.expect("it became free");
+    }
+
+    #[test]
+    fn a_port_that_other_machines_reach_is_announced() {
+        let note = |address: &str| exposure(address.parse().expect("an address"), None);
+        assert_eq!([note("127.0.0.1:9090"), note("[::1]:9090")], [None, None]);
+        let open = note("0.0.0.0:9090").expect("a note");
+        assert!(open.starts_with("listening on 0.0.0.0:9090: other machines can read and write"), "{open}");
     }
 }

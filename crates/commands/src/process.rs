@@ -75,7 +75,8 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         Some(grpc) => Some(listen::bind(&grpc.address, grpc.setting).await?),
         None => None,
     };
-    let http_address = settings.node.advertised(address_of(&http)?);
+    let bound = address_of(&http)?;
+    let http_address = settings.node.advertised(bound);
     let grpc_address =
         grpc.as_ref().map(address_of).transpose()?.map(|bound| settings.node.advertised(bound));
     let _held = hold_data_dir(&settings)?;
@@ -117,7 +118,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     built.start();
     gate.open();
     tokio::select! {
-        () = until_stopped(&context, &settings, (scheme, &http_address), began) => {}
+        () = until_stopped(&context, &settings, (scheme, &http_address, bound), began) => {}
         signal = signals.next() => info!(signal, "stopping"),
         fault = given_up(built.ingester.as_deref()) => return Err(fault),
     }
@@ -227,18 +228,21 @@ async fn log_failed(ingester: Option<&ingester::IngesterRole>) -> String {
 async fn until_stopped(
     context: &ServiceContext,
     settings: &ProcessSettings,
-    (scheme, http_address): (&str, &str),
+    (scheme, http_address, bound): (&str, &str, std::net::SocketAddr),
     began: Instant,
 ) {
     while context.ready().is_err() {
         tokio::time::sleep(READY_PAUSE).await;
     }
     let seconds = began.elapsed().as_secs_f64();
-    info!(role = settings.mode.as_str(), http_address, seconds, "Server is ready to receive web requests.");
+    info!(role = settings.mode.as_str(), http_address, listen_address = %bound, seconds, "Server is ready to receive web requests.");
     if settings.mode == ProcessMode::Standalone {
         let path = settings.web.route_prefix();
         let data_dir = settings.data_dir.display();
         println!("ready in {seconds:.1} s: {scheme}://{http_address}{path} (data in {data_dir})");
+        if let Some(note) = listen::exposure(bound, settings.access.web_config_file()) {
+            println!("  {note}");
+        }
     }
     std::future::pending::<()>().await;
 }

@@ -118,6 +118,18 @@ pub(super) fn level(status: &ClusterStatus) -> AdminTable {
     }
 }
 
+fn state(shard: &ShardStatus) -> &'static str {
+    if leader(&shard.replicas).is_none() {
+        "unavailable"
+    } else if !shard.settled {
+        "changing"
+    } else if shard.replicas.iter().all(|replica| replica.live && replica.raft.is_some()) {
+        "settled"
+    } else {
+        "degraded"
+    }
+}
+
 pub(super) fn shards(status: &ClusterStatus) -> AdminTable {
     let row = |shard: &ShardStatus| {
         let leader = leader(&shard.replicas);
@@ -127,7 +139,7 @@ pub(super) fn shards(status: &ClusterStatus) -> AdminTable {
             shard.slots.to_string(),
             leader.map_or_else(|| "none".to_owned(), |leader| leader.name.clone()),
             names(&shard.replicas),
-            if shard.settled { "settled" } else { "changing" }.to_owned(),
+            state(shard).to_owned(),
             raft.map(|raft| raft.series.to_string()).unwrap_or_default(),
             raft.map(|raft| raft.samples.to_string()).unwrap_or_default(),
             shard.blocks.to_string(),
@@ -263,6 +275,16 @@ mod tests {
         let members = members(&status()).objects();
         assert_eq!(members[0]["shards"], 1);
         assert_eq!((&members[2]["state"], &members[1]["leads"]), (&"dead".into(), &1.into()));
+    }
+
+    #[test]
+    fn a_shard_is_settled_only_when_all_replicas_answer() {
+        let mut shard = ShardStatus { settled: true, ..status().shards.remove(0) };
+        assert_eq!(state(&shard), "degraded");
+        shard.replicas[2] = replica(3, "follower", 4, 9);
+        assert_eq!(state(&shard), "settled");
+        shard.replicas[0].raft = None;
+        assert_eq!(state(&shard), "unavailable");
     }
 
     #[test]

@@ -82,8 +82,8 @@ fn marked(mut shown: tables::AdminTable) -> tables::AdminTable {
         for row in &mut shown.rows {
             let mark = match row[column].as_str() {
                 "live" | "settled" => '●',
-                "draining" | "changing" => '▲',
-                "dead" | "no answer" | "none" => '◆',
+                "draining" | "changing" | "degraded" => '▲',
+                "dead" | "no answer" | "none" | "unavailable" => '◆',
                 _ => continue,
             };
             row[column] = format!("{mark} {}", row[column]);

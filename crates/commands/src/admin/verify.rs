@@ -34,7 +34,7 @@ pub(super) async fn run(
     }
     let mut rows = Vec::new();
     let mut different = Vec::new();
-    let mut silent = 0;
+    let mut silent = BTreeSet::new();
     for shard in known {
         let placement = &state.shard_map.shards[&shard];
         let (index, answers) = digests(&state, &admin.contact.connector, shard, placement).await?;
@@ -44,7 +44,7 @@ pub(super) async fn run(
             different.push(shard.to_string());
         }
         for (node, told) in &answers {
-            silent += usize::from(told.is_err());
+            silent.extend(told.is_err().then(|| name(&state, *node)));
             rows.push(row(&state, shard, index, *node, told));
         }
     }
@@ -53,10 +53,12 @@ pub(super) async fn run(
     if !different.is_empty() {
         return Err(FatalError::failed(format!("replicas differ: shard {}", different.join(", "))).into());
     }
-    if silent > 0 {
-        return Err(
-            FatalError::failed(format!("{silent} replicas did not answer; the others are equal")).into()
+    if !silent.is_empty() {
+        let names = Vec::from_iter(silent).join(", ");
+        let text = format!(
+            "{names} did not answer; the other replicas are equal: verify again when all ingesters run"
         );
+        return Err(FatalError::failed(text).into());
     }
     Ok(())
 }
@@ -121,9 +123,12 @@ async fn get(
     answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
+fn name(state: &ControlState, node: NodeId) -> String {
+    state.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
+}
+
 fn row(state: &ControlState, shard: ShardId, index: u64, node: NodeId, told: &DigestAnswer) -> Vec<String> {
-    let name = state.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone());
-    let mut row = vec![shard.to_string(), index.to_string(), name];
+    let mut row = vec![shard.to_string(), index.to_string(), name(state, node)];
     match told {
         Ok(digest) => {
             let hash: String = digest.hash.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -12,7 +12,7 @@ use super::tools::OutputFormat;
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ClusterPlace {
     /// gRPC address of an ingester of the cluster; several may be given [default: norn.cluster.ingesters, then
-    /// 127.0.0.1:9095]
+    /// those of norn cluster in ./data, then 127.0.0.1:9095 or 127.0.0.1:19100]
     #[arg(long = "cluster.address", value_name = "ADDRESS", value_delimiter = ',', global = true)]
     pub(crate) addresses: Vec<String>,
     /// File with the cluster key [default: norn.cluster.key_file, then that of norn cluster in ./data]

@@ -320,6 +320,9 @@ pub(crate) struct ClusterFlags {
     /// Start so many small clusters of one process each instead, and a querier over all of them
     #[arg(long = "clusters", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) clusters: Option<u16>,
+    /// `norn.cluster.key_file` of the configuration file, as an absolute path.
+    #[arg(skip)]
+    pub(crate) key_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
     #[command(flatten)]

@@ -18,7 +18,7 @@ pub(crate) enum RouteRule {
 use RouteRule::{Admin, Probe, Read, Write};
 
 /// All routes, with the paths that their routers use.
-pub(crate) const ROUTES: [(&str, RouteRule); 89] = [
+pub(crate) const ROUTES: [(&str, RouteRule); 91] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),
     ("/-/reload", Admin),

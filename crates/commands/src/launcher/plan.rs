@@ -249,7 +249,7 @@ fn node(
 fn section(flags: &ClusterFlags, node: &PlannedProcess, nodes: &[PlannedProcess], objstore: &str) -> String {
     let mut text =
         format!("# Written by norn cluster at every start.\nnorn:\n  cluster:\n    name: {CLUSTER_NAME}\n");
-    let key = node.directory.with_file_name(KEY);
+    let key = flags.key_file.clone().unwrap_or_else(|| node.directory.with_file_name(KEY));
     let _ = writeln!(text, "    key_file: {}", quoted(&key.display().to_string()));
     let _ = writeln!(text, "    shards: {SHARDS}\n    ingesters:");
     for ingester in nodes.iter().filter(|node| node.role == Some(MemberRole::Ingester)) {
@@ -326,7 +326,7 @@ fn scheme(doors: Option<&WebAccess>) -> &'static str {
 }
 
 /// Quotes a word for a shell, when it needs to be.
-fn shell_word(word: &str) -> String {
+pub(super) fn shell_word(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:,".contains(c);
     if word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }

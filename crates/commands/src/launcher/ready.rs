@@ -15,6 +15,8 @@ use crate::server::ServerAddress;
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// How long one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the first scrapes of small clusters may take.
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a log's end is read.
 const TEXT_BYTES_MAX: u64 = 4096;
 
@@ -31,6 +33,28 @@ pub(crate) async fn not_ready<'a>(
         }
     }
     waiting
+}
+
+/// Waits until the querier over several small clusters has samples of each, so that a first query is not empty.
+pub(crate) async fn first_samples(plan: &ClusterPlan, client: &Arc<HttpClientSettings>) {
+    let clusters = plan.nodes.iter().filter(|node| node.role.is_none()).count();
+    if clusters == 0 {
+        return;
+    }
+    let count = async || {
+        let server = ServerAddress::with_client(&plan.url, Arc::clone(client)).ok()?;
+        let body = server.get("/api/v1/query", &[("query", "count by (cluster) (up)")]).await.ok()?;
+        let answer: serde_json::Value = serde_json::from_slice(&body).ok()?;
+        Some(answer["data"]["result"].as_array()?.len())
+    };
+    let scraped = async {
+        while count().await != Some(clusters) {
+            tokio::time::sleep(5 * PAUSE).await;
+        }
+    };
+    if tokio::time::timeout(SAMPLES_TIMEOUT, scraped).await.is_err() {
+        println!("not every cluster has samples after {SAMPLES_TIMEOUT:?}: see {}/targets", plan.url);
+    }
 }
 
 async fn ask(

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cluster::MemberRole;
+
 use crate::launcher::children::ChildProcesses;
-use crate::launcher::plan::{ClusterPlan, PlannedProcess};
+use crate::launcher::plan::{ClusterPlan, PlannedProcess, shell_word};
 use crate::settings::STANDALONE;
 use crate::settings::launcher_jobs::JOB;
 
@@ -31,9 +33,17 @@ pub(crate) fn print(plan: &ClusterPlan, children: &ChildProcesses) {
 /// Prints how to use the cluster.
 pub(crate) fn print_ready(plan: &ClusterPlan, took: Duration) {
     let url = &plan.url;
+    let ingester = plan.nodes.iter().find(|node| node.role == Some(MemberRole::Ingester));
     println!("ready in {:.1} s: {url}", took.as_secs_f64());
-    println!("  its own processes are scraped as job \"{JOB}\"");
+    println!(
+        "  its own processes are scraped as job \"{JOB}\"{}",
+        if ingester.is_some() { ", each within 15 s" } else { "" }
+    );
     println!("  curl '{url}/api/v1/query?query=up'");
+    if let Some(ingester) = ingester {
+        let file = ingester.directory.join("norn.yml");
+        println!("  norn top --config.file={}", shell_word(&file.display().to_string()));
+    }
     println!("Ctrl-C stops all. Until then: kill -9 one of the pids above, and ask again.");
 }
 

@@ -110,7 +110,7 @@ fn section(name: &str, address: &str, http_address: &str) -> String {
     let address = quoted(address);
     let http_address = quoted(http_address);
     format!(
-        "# Written by norn cluster at every start.\nglobal:\n  scrape_interval: 15s\n  external_labels: {{cluster: {name}}}\n\
+        "# Written by norn cluster at every start.\nglobal:\n  scrape_interval: 5s\n  external_labels: {{cluster: {name}}}\n\
          scrape_configs:\n  - job_name: norn\n    static_configs:\n      - targets: [{http_address}]\n\
          norn:\n  cluster: {{name: {name}}}\n  global: {{listen_address: {address}}}\n"
     )
