@@ -61,6 +61,35 @@ async fn a_browser_silences_an_alert() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(2);
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/tests/storm");
+    for name in ["norn.yml", "rules.yml", "alertmanager.yml"] {
+        let text = fs::read_to_string(fixtures.join(name)).expect("a file");
+        fs::write(dir.path().join(name), text.replace("CLOSED_PORT", &(port + 1).to_string()))
+            .expect("a file");
+    }
+    let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml"];
+    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    run("tests/storm.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_draws_an_incident_and_finds_its_cause() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), "scrape_configs: []\n").expect("a file");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
+    run("tests/graphs.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_browser_shows_which_cluster_is_missing() {
     if !has_browser() {
         return;
@@ -68,7 +97,11 @@ async fn a_browser_shows_which_cluster_is_missing() {
     let world = ThreeClusters::start().await;
     world.write(now_ms()).await;
     let url = ("NORN_URL", format!("http://{}", world.global.address));
-    run("tests/clusters.mjs", &[url.clone(), ("PLAYED", "all answer".to_owned())]);
+    let members: Vec<String> = world.clusters.iter().map(|norn| format!("http://{}", norn.address)).collect();
+    run(
+        "tests/clusters.mjs",
+        &[url.clone(), ("PLAYED", "all answer".to_owned()), ("CLUSTER_URLS", members.join(","))],
+    );
     world.relays[1].set(LinkQuality::Cut);
     world.relays[2].set(LinkQuality::Open(Duration::from_millis(300)));
     until("one cluster that is away, and one that is slow", async || {

@@ -28,10 +28,18 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     title: 'Explore',
     places: [
       { path: '/query', title: 'Query', page: lazy(() => import('./pages/query')) },
-      { path: '/queries', title: 'Queries', page: lazy(() => import('./pages/queries')) },
+      { path: '/queries', title: 'Query log', page: lazy(() => import('./pages/queries')) },
       { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')) },
       { path: '/limits', title: 'Series limits', page: lazy(() => import('./pages/limits')), isOfOwn: true },
       { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true },
+    ],
+  },
+  {
+    title: 'Alerting',
+    places: [
+      { path: '/alerts', title: 'Alerts', page: lazy(() => import('./pages/alerts')) },
+      { path: '/silences', title: 'Silences', page: lazy(() => import('./pages/silences')) },
+      { path: '/rules', title: 'Rules', page: lazy(() => import('./pages/rules')) },
     ],
   },
   {
@@ -39,9 +47,7 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/targets', title: 'Targets', page: lazy(() => import('./pages/targets')) },
       { path: '/service-discovery', title: 'Service discovery', page: lazy(() => import('./pages/discovery')) },
-      { path: '/rules', title: 'Rules', page: lazy(() => import('./pages/rules')) },
-      { path: '/alerts', title: 'Alerts', page: lazy(() => import('./pages/alerts')) },
-      { path: '/silences', title: 'Silences', page: lazy(() => import('./pages/silences')) },
+      { path: '/ha-pairs', title: 'HA pairs', page: lazy(() => import('./pages/pairs')), isOfOwn: true },
     ],
   },
   {
@@ -49,7 +55,6 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/cluster', title: 'Members and shards', page: lazy(() => import('./pages/cluster')), isOfOwn: true },
       { path: '/blocks', title: 'Blocks', page: lazy(() => import('./pages/blocks')), isOfOwn: true },
-      { path: '/tsdb-status', title: 'TSDB status', page: lazy(() => import('./pages/tsdb')) },
     ],
   },
   {
@@ -69,7 +74,7 @@ if (location.pathname.endsWith('/query')) void import('./pages/query');
 
 export function App() {
   const [isOpen, menu] = useDisclosure(false);
-  const { pathname, hash } = useLocation();
+  const { pathname, search, hash } = useLocation();
   const navigate = useNavigate();
   // Here, so that every time on the page is written again.
   const zone = useZone();
@@ -148,6 +153,7 @@ export function App() {
                 <Route key={path} path={path} element={isOfOwn && isOnlyReading ? <NoOwnCluster title={title} /> : <Shown />} />
               ))}
               <Route path="/" element={<Navigate to="/query" replace />} />
+              <Route path="/tsdb-status" element={<Navigate to={{ pathname: '/cardinality', search }} replace />} />
               <Route path="*" element={<p>There is no page here.</p>} />
             </Routes>
           </Suspense>

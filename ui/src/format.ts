@@ -93,13 +93,13 @@ const TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?\s*(Z|UT
 export function parseTime(text: string): number | null {
   const match = TIME.exec(text.trim());
   if (!match) return null;
-  const [, date, clock = '00:00', isUtc, sign, hours = '0', minutes = '0'] = match;
+  const [, date, ofDay = '00:00', isUtc, sign, hours = '0', minutes = '0'] = match;
   if (!isUtc && !sign && zone() === 'local') {
-    const ms = Date.parse(`${date}T${clock}`);
+    const ms = Date.parse(`${date}T${ofDay}`);
     return Number.isNaN(ms) ? null : ms;
   }
   const offsetMs = (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000;
-  const ms = Date.parse(`${date}T${clock}Z`) - offsetMs;
+  const ms = Date.parse(`${date}T${ofDay}Z`) - offsetMs;
   return Number.isNaN(ms) ? null : ms;
 }
 
@@ -134,4 +134,9 @@ export function selector(metric: Labels): string {
 
 export function plural(number: number, one: string, many = `${one}s`): string {
   return `${count(number)} ${number === 1 ? one : many}`;
+}
+
+/** The name of a panel's query: A, B, C. */
+export function letterOf(query: number): string {
+  return String.fromCodePoint(65 + query);
 }

@@ -67,7 +67,7 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
   return (
     <div className="empty">
       <strong>{isIncomplete ? `${title}, as far as is known` : title}</strong>
-      {isIncomplete ? 'Not everybody answered: see the warning above.' : children}
+      {isIncomplete ? 'Some clusters or members did not respond: see the warning above.' : children}
     </div>
   );
 }
@@ -172,11 +172,15 @@ export function More({ title, children }: { title: string; children: () => React
   );
 }
 
-/** A text of the configuration. */
+/** Longer configurations are shown without colours. */
+const HIGHLIGHTED_CHARS_MAX = 200_000;
+
+/** A text of the configuration, with its keys in colour. */
 export function Yaml({ of, label }: { of: string; label: string }) {
+  const parts = of.length > HIGHLIGHTED_CHARS_MAX ? [of] : of.split(/(?<=^ *(?:- )*)([\w./][\w./-]*)(?=:(?: |$))/m);
   return (
     <pre className="yaml mono" role="region" tabIndex={0} aria-label={label}>
-      {of}
+      {parts.map((part, at) => (at % 2 === 0 ? part : <b key={at}>{part}</b>))}
     </pre>
   );
 }

@@ -4,10 +4,12 @@
 import { Button } from '@mantine/core';
 import { type ReactNode, useState } from 'react';
 
+import { count } from './format';
+
 export interface Column<T> {
   title: string;
   cell: (row: T) => ReactNode;
-  /** By what rows are sorted when the column's title is pressed. */
+  /** By what rows are sorted when the column's title is clicked. */
   sort?: (row: T) => number | string;
   isNumber?: boolean;
 }
@@ -23,11 +25,12 @@ export interface TableProps<T> {
   columns: Column<T>[];
   id: (row: T, at: number) => string;
   chosen?: string | undefined;
+  rowsAtFirst?: number;
 }
 
-export function DataTable<T>({ label, rows, columns, id, chosen }: TableProps<T>) {
+export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = ROWS }: TableProps<T>) {
   const [order, setOrder] = useState<{ at: number; isDown: boolean } | null>(null);
-  const [rowsMax, setRowsMax] = useState(ROWS);
+  const [rowsMax, setRowsMax] = useState(rowsAtFirst);
   const by = order ? columns[order.at]?.sort : undefined;
   const sorted = by
     ? [...rows].sort((a, b) => {
@@ -79,7 +82,7 @@ export function DataTable<T>({ label, rows, columns, id, chosen }: TableProps<T>
       </table>
       {rows.length > rowsMax && (
         <div style={{ padding: '0.6rem', display: 'flex', gap: '1rem', alignItems: 'center' }}>
-          {rowsMax} of {rows.length} rows.
+          {count(rowsMax)} of {count(rows.length)} rows.
           <Button size="compact-sm" variant="default" onClick={() => setRowsMax(rowsMax * 5)}>
             Show more
           </Button>

@@ -1,5 +1,6 @@
 // The browser of the tests: Debian's Chromium, or the one that CHROMIUM names, without what talks to others.
 
+import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 
@@ -28,4 +29,35 @@ export async function seriousFaults(page) {
   const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
   const isSerious = ({ impact }) => impact === 'serious' || impact === 'critical';
   return violations.filter(isSerious).map(({ impact, id, nodes }) => `${impact} ${id}: ${nodes[0].target.join(' ')}`);
+}
+
+/** Checks the page as it is shown, on a phone and on a desk: it must fit its window. Leaves pictures if a directory is given. */
+export async function lookAt(page, name, pictures) {
+  for (const width of [400, 1440]) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.waitForFunction(() => {
+      const plot = document.querySelector('.uplot');
+      const hasSettled = document.getAnimations().length === 0 && (!plot || Math.abs(plot.offsetWidth - plot.parentElement.clientWidth) <= 1);
+      return hasSettled && document.documentElement.scrollWidth <= innerWidth;
+    });
+    if (pictures) await page.screenshot({ path: `${pictures}/${name}-${width}.png`, fullPage: width === 400 });
+  }
+  assert.deepEqual(await seriousFaults(page), [], name);
+}
+
+/** Plays each step on a page of its own. Arguments of the script: a directory for pictures, and a part of the steps' names. */
+export async function play(steps) {
+  const [pictures, only = ''] = process.argv.slice(2);
+  const browser = await launch();
+  const context = await browser.newContext({ viewport: { width: 1440, height: 900 } });
+  context.setDefaultTimeout(120_000);
+  for (const [name, step] of Object.entries(steps).filter(([what]) => what.includes(only))) {
+    const began = performance.now();
+    const page = await context.newPage();
+    page.on('pageerror', (error) => assert.fail(error));
+    await step(page, (view) => lookAt(page, view, pictures));
+    console.log(`${name}: ${((performance.now() - began) / 1000).toFixed(1)} s`);
+    await page.close();
+  }
+  await browser.close();
 }

@@ -4,10 +4,12 @@
 //   NORN_URL=http://127.0.0.1:9090 PLAYED='all answer' npm run clusters [-- /tmp/pictures]
 //
 // PLAYED says how they fare: 'all answer', or 'one is away, one is slow': us does not answer then, and asia is far away.
+// CLUSTER_URLS lists the three clusters' own addresses; an incident is pushed to them.
 
 import assert from 'node:assert/strict';
 
 import { launch, norn, seriousFaults } from './browser.mjs';
+import { clickAt, graphPath, pushShop, timesNow } from './incident.mjs';
 
 const pictures = process.argv[2];
 /** More presses of Tab than any page has places to stop at. */
@@ -17,8 +19,17 @@ const rows = (page, table) => page.getByRole('group', { name: table }).locator('
 const row = (page, table, name) => rows(page, table).filter({ has: page.getByText(name, { exact: true }) });
 const open = (page, path) => page.goto(new URL(path, norn).href);
 
+const times = timesNow();
+for (const [at, url] of (process.env.CLUSTER_URLS?.split(',') ?? []).entries()) await pushShop(url, times, at === 1 ? 'n2' : null, at + 1);
+
 const PLAYS = {
   'all answer': {
+    async 'find the cause of a spike in one cluster, though all have such a node'(page) {
+      await open(page, graphPath(times, 'sum(rate(shop_requests_total[1m]))'));
+      await clickAt(page, times, times.lastBad);
+      await page.getByRole('listitem').filter({ hasText: /cluster="us"\s*node="n2"\s+6 of 72 series/ }).waitFor();
+    },
+
     async 'see which clusters there are'(page) {
       await open(page, 'clusters');
       for (const name of ['eu', 'us', 'asia']) await row(page, 'Clusters', name).filter({ hasText: 'answers' }).filter({ hasText: `cluster="${name}"` }).waitFor();

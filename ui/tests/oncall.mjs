@@ -110,6 +110,7 @@ const TASKS = {
       await page.keyboard.press('End');
       await page.keyboard.press('Enter');
     }
+    await person.press(page.locator('summary', { hasText: 'Series that changed the most' }));
     const changed = page.getByRole('group', { name: 'Series that changed the most' });
     await person.press(changed.getByRole('button', { name: /handler=/ }).first());
     await page.waitForURL((url) => url.searchParams.get('g0.expr').includes('handler='));
@@ -118,7 +119,7 @@ const TASKS = {
   async 'why there is nothing, and what would have a result'(person, page) {
     await person.open('query', { 'g0.expr': `sum(rate(${REQUESTS}[10ms]))` });
     const hint = page.getByRole('button', { name: /^sum\(rate/ });
-    await page.getByText('less than two samples').waitFor();
+    await page.getByText('fewer than two samples').waitFor();
     await person.press(hint);
     await page.locator('tbody tr').first().waitFor();
   },

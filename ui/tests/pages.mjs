@@ -29,13 +29,12 @@ const PAGES = {
   clusters: 'clusters',
   cluster: 'cluster',
   blocks: 'blocks',
-  tsdb: 'tsdb-status',
   status: 'status',
   flags: 'flags',
   config: 'config',
 };
 // The browser itself reports what the server refuses on purpose, and that there is no Alertmanager.
-const EXPECTED = { refused: /status of 400/, alerts: /status of 404/, silences: /status of 404/ };
+const EXPECTED = { refused: /status of 400/, alerts: /status of 404/, rules: /status of 404/, silences: /status of 404/ };
 
 const browser = await launch();
 let faults = 0;

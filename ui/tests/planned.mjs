@@ -64,7 +64,7 @@ assert.equal(await field('Duration').inputValue(), '3h');
 assert.deepEqual(await seriousFaults(page), []);
 await field('Start').fill('2099-02-01');
 await page.getByText('must be after the start').waitFor();
-assert.ok(await page.getByRole('button', { name: 'Change', exact: true }).isDisabled());
+assert.ok(await page.getByRole('button', { name: 'Save', exact: true }).isDisabled());
 for (const width of [400, 1440]) {
   await page.setViewportSize({ width, height: 860 });
   await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth && document.getAnimations().length === 0);
@@ -84,7 +84,8 @@ for (const [text, expected] of [
   ['severity=~"("', []],
 ]) {
   await field('Filter').fill(text);
-  assert.deepEqual((await page.getByText(/^Is-/).allInnerTexts()).sort(), expected, text);
+  const isShown = (names) => String([...document.querySelectorAll('.alert-group .name')].map((name) => name.textContent).toSorted()) === String(names);
+  await page.waitForFunction(isShown, expected);
 }
 await page.getByText('Invalid regular expression').waitFor();
 await browser.close();

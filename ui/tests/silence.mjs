@@ -1,4 +1,4 @@
-// Silences a firing alert of a Norn that runs an Alertmanager, by mouse and keyboard, and ends the silence.
+// Silences a firing alert of a Norn that runs an Alertmanager, by mouse and keyboard, and expires the silence.
 //
 //   NORN_URL=http://127.0.0.1:9090 npm run silence
 
@@ -26,7 +26,7 @@ for (const text of [null, '30m', null, 'Ada', COMMENT]) {
   await page.keyboard.type(text);
 }
 await page.keyboard.press('Enter');
-const end = page.getByRole('button', { name: `End ${COMMENT}` });
+const end = page.getByRole('button', { name: `Expire ${COMMENT}` });
 await end.waitFor();
 
 await page.getByRole('link', { name: 'Alerts', exact: true }).click();

@@ -23,13 +23,14 @@ use http::{HeaderMap, StatusCode};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths that the page itself understands.
-pub const PAGES: [&str; 16] = [
+pub const PAGES: [&str; 17] = [
     "/query",
     "/alerts",
     "/silences",
     "/rules",
     "/targets",
     "/service-discovery",
+    "/ha-pairs",
     "/tsdb-status",
     "/limits",
     "/config",

@@ -56,7 +56,7 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
     else type({});
   };
   return (
-    <Card title={edited ? 'Change the silence' : 'New silence'}>
+    <Card title={edited ? 'Edit silence' : 'New silence'}>
       <form onSubmit={submit} style={{ display: 'grid', gap: '0.7rem' }}>
         <TextInput
           label="Matchers"
@@ -76,7 +76,7 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
         {save.error && <Fault error={save.error} title="The silence was not saved" />}
         <div style={{ display: 'flex', gap: '0.6rem', alignItems: 'center' }}>
           <Button type="submit" disabled={!draft} loading={save.isPending}>
-            {edited ? 'Change' : 'Silence'}
+            {edited ? 'Save' : 'Create'}
           </Button>
           <Button variant="default" onClick={onDone}>
             Cancel

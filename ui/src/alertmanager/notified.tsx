@@ -5,49 +5,20 @@ import { Link } from 'react-router';
 import type { Labels } from '../api';
 import { duration } from '../format';
 import { Pill } from '../parts';
-import type { Fate, KnownAlert, Plan, PlannedGroup, Silence } from './api';
-
-/** What the built-in Alertmanager knows, ready to be looked up. */
-export interface Knowledge {
-  alerts: KnownAlert[];
-  plan: Plan;
-  silences: Silence[];
-}
-
-/** Finds an alert of a rule: in Alertmanager it may have more labels, those of the cluster. */
-export function findKnown(knowledge: Knowledge, labels: Labels): KnownAlert | undefined {
-  return knowledge.alerts.find((alert) => Object.entries(labels).every(([name, value]) => alert.labels[name] === value));
-}
+import type { Fate, PlannedGroup } from './api';
+import type { Knowledge } from './knowledge';
 
 export function Notified({ labels, knowledge }: { labels: Labels; knowledge: Knowledge }) {
-  const known = findKnown(knowledge, labels);
+  const known = knowledge.find(labels);
   if (!known) return <Pill>not received yet</Pill>;
-  const fates = knowledge.plan.groups.flatMap((group) => {
-    const fate = group.alerts.find((alert) => alert.fingerprint === known.fingerprint);
-    return fate ? [{ group, fate: withSilences(fate, known.status.silencedBy) }] : [];
-  });
-  return (
-    <>
-      {fates.map(({ group, fate }) => (
-        <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>
-          {group.receiver} {isFailing(fate, group) ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{NAMES[fate.state]}</Pill>}
-          <div style={{ fontSize: '0.8rem' }}>
-            {isFailing(fate, group) ? <Failures group={group} /> : <Reason fate={fate} mutedBy={group.mutedBy} nextMs={Date.parse(group.nextLookAt)} knowledge={knowledge} />}
-          </div>
-        </div>
-      ))}
-    </>
-  );
-}
-
-/** The plan is that of the group's last check, and a silence holds at once. */
-function withSilences(fate: Fate, by: string[]): Fate {
-  if (by.length > 0) return { ...fate, state: 'silenced', by };
-  return fate.state === 'silenced' ? { ...fate, state: 'waiting' } : fate;
-}
-
-function isFailing(fate: Fate, group: PlannedGroup): boolean {
-  return fate.state === 'waiting' && (group.failures ?? []).length > 0;
+  return knowledge.deliveries(known).map(({ group, fate, hasFailed }) => (
+    <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>
+      {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{NAMES[fate.state]}</Pill>}
+      <div className="reason">
+        {hasFailed ? <Failures group={group} /> : <Reason fate={fate} mutedBy={group.mutedBy} nextMs={Date.parse(group.nextLookAt)} knowledge={knowledge} />}
+      </div>
+    </div>
+  ));
 }
 
 /** Why the receiver does not know yet, and when it is tried again. */
@@ -87,13 +58,13 @@ function Reason({ fate, mutedBy, nextMs, knowledge }: { fate: Fate; mutedBy: str
         <>
           {(fate.by ?? []).map((id) => (
             <Link key={id} to="/silences" style={{ marginRight: 6 }}>
-              {knowledge.silences.find((silence) => silence.id === id)?.comment || id}
+              {knowledge.silence(id)?.comment || id}
             </Link>
           ))}
         </>
       );
     case 'inhibited': {
-      const by = knowledge.alerts.find((alert) => fate.by?.includes(alert.fingerprint));
+      const by = knowledge.alert(fate.by?.[0] ?? '');
       return <>while {by?.labels.alertname ?? 'another alert'} is firing</>;
     }
     case 'muted':

@@ -1,5 +1,5 @@
 // Where the series come from, and what grows: metrics, labels and pairs by their share, the labels of one metric, the
-// values of one label.
+// values of one label. It has all of Prometheus's page TSDB status, whose address leads here.
 
 import { NativeSelect, TextInput } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
@@ -8,7 +8,7 @@ import { Link, useSearchParams } from 'react-router';
 
 import { ask, type Count, type TsdbStatus, useApi, type VectorSample } from '../api';
 import { useOneCluster } from '../clusters/known';
-import { count, labelName, quoted } from '../format';
+import { bytes, count, labelName, quoted, time } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Page, Stats } from '../parts';
 
 const LIMITS = ['20', '100', '1000'];
@@ -50,10 +50,10 @@ export default function CardinalityPage() {
           const isMeant = (one: Count) => one.name.toLowerCase().includes(text.toLowerCase());
           return (
             <>
-              <Stats of={[['Series in heads', count(total)], ['Label pairs', count(told.headStats.numLabelPairs)], ['Chunks', count(told.headStats.chunkCount)]]} />
+              <Heads of={told.headStats} />
               <div className="toolbar">
                 <TextInput className="grow" label="Filter" placeholder="part of a name" value={text} onChange={(e) => setText(e.currentTarget.value)} />
-                <NativeSelect label="Rows of each list" value={limit} onChange={(e) => setLimit(e.currentTarget.value)} data={LIMITS} />
+                <NativeSelect label="Rows per list" value={limit} onChange={(e) => setLimit(e.currentTarget.value)} data={LIMITS} />
                 <NativeSelect label="Growth since" value={since} onChange={(e) => setChosen(e.currentTarget.value)} data={SINCE} />
               </div>
               {metric && label && <Values metric={metric} label={label} compared={compared} onClose={() => setParams({ metric })} />}
@@ -61,11 +61,28 @@ export default function CardinalityPage() {
               <Metrics of={told.seriesCountByMetricName.filter(isMeant)} total={total} compared={compared} onChoose={(name) => setParams({ metric: name })} />
               <Share title="Label pairs" of={told.seriesCountByLabelValuePair.filter(isMeant)} total={total} unit="Series" />
               <Share title="Labels by number of values" of={told.labelValueCountByLabelName.filter(isMeant)} total={null} unit="Values" />
+              <Share title="Labels by memory of their values" of={told.memoryInBytesByLabelName.filter(isMeant)} total={null} unit="Memory" show={bytes} />
             </>
           );
         }}
       </Answered>
     </Page>
+  );
+}
+
+function Heads({ of }: { of: TsdbStatus['headStats'] }) {
+  // Heads without samples have the ends of time.
+  const at = (ms: number) => <small>{Math.abs(ms) > 1e15 ? 'none' : time(ms)}</small>;
+  return (
+    <Stats
+      of={[
+        ['Head series', count(of.numSeries)],
+        ['Label pairs', count(of.numLabelPairs)],
+        ['Chunks', count(of.chunkCount)],
+        ['Oldest sample', at(of.minTime)],
+        ['Newest sample', at(of.maxTime)],
+      ]}
+    />
   );
 }
 
@@ -98,15 +115,15 @@ function growth<T extends { before?: number | undefined; now?: number | undefine
     cell: (one) => {
       const more = change(one);
       if (more === undefined) return '–';
-      const share = one.before && more ? ` (${more > 0 ? '+' : '−'}${((100 * Math.abs(more)) / one.before).toFixed(1)} %)` : '';
-      return more === 0 ? '0' : `${more > 0 ? '+' : '−'}${count(Math.abs(more))}${share}`;
+      const percent = one.before && more ? ` (${more > 0 ? '+' : '−'}${((100 * Math.abs(more)) / one.before).toFixed(1)} %)` : '';
+      return more === 0 ? '0' : `${more > 0 ? '+' : '−'}${count(Math.abs(more))}${percent}`;
     },
   };
 }
 
 function share(total: number | null, max: number): Column<Count> {
   return {
-    title: total === null ? 'Of the most' : 'Share of all series',
+    title: total === null ? 'Relative to the largest' : 'Share of all series',
     cell: (one) => (
       <div style={{ display: 'flex', gap: 8, alignItems: 'center', minWidth: 160 }}>
         <div style={{ flex: 1 }}>
@@ -141,7 +158,7 @@ function Metrics(props: { of: Count[]; total: number; compared: Compared; onChoo
   // A head lists what it holds, the ended ones included; growth compares what lives.
   const rows = of.map((one) => ({ ...one, now: grown.data?.get(one.name)?.value, before: grown.data?.get(one.name)?.before }));
   return (
-    <Card title="Metrics" aside={grown.error ? `Growth is not known: ${(grown.error as Error).message}` : 'Press a name to see its labels'}>
+    <Card title="Metrics" aside={grown.error ? `Growth is not known: ${(grown.error as Error).message}` : 'Click a name to see its labels'}>
       <DataTable
         label="Metrics"
         rows={rows}
@@ -157,7 +174,7 @@ function Metrics(props: { of: Count[]; total: number; compared: Compared; onChoo
   );
 }
 
-function Share({ title, of, total, unit }: { title: string; of: Count[]; total: number | null; unit: string }) {
+function Share({ title, of, total, unit, show = count }: { title: string; of: Count[]; total: number | null; unit: string; show?: (value: number) => string }) {
   return (
     <Card title={title}>
       <DataTable
@@ -166,7 +183,7 @@ function Share({ title, of, total, unit }: { title: string; of: Count[]; total: 
         id={(one) => one.name}
         columns={[
           { title: 'Name', cell: (one) => <span className="mono">{one.name}</span>, sort: (one) => one.name },
-          { title: unit, isNumber: true, cell: (one) => count(one.value), sort: (one) => one.value },
+          { title: unit, isNumber: true, cell: (one) => show(one.value), sort: (one) => one.value },
           share(total, Math.max(...of.map((one) => one.value), 0)),
         ]}
       />

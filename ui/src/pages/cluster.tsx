@@ -80,7 +80,7 @@ function NoMajority({ told }: { told: Cluster }) {
   if (!since.current) return null;
   return (
     <Notice tone="bad" title={`The control group has no leader, seen since ${time(since.current).slice(11)}`} isUrgent>
-      Who is a member is told as it was before that. What is said of replicas comes from the ingesters that answer now. Start the others again: a majority is needed.
+      Members are shown as they were before that. The state of replicas comes from the ingesters that answer now. Start the others again: a majority is needed.
     </Notice>
   );
 }

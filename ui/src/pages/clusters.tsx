@@ -43,7 +43,7 @@ const COLUMNS: Column<KnownCluster>[] = [
     cell: ({ roundTripSeconds }) => (roundTripSeconds === undefined ? '' : seconds(roundTripSeconds)),
     sort: ({ roundTripSeconds }) => roundTripSeconds ?? 0,
   },
-  { title: 'Last sign of life', isNumber: true, cell: seen, sort: ({ silentMs }) => silentMs ?? 0 },
+  { title: 'Last seen', isNumber: true, cell: seen, sort: ({ silentMs }) => silentMs ?? 0 },
   {
     title: 'Oldest sample',
     cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'not known yet'),
@@ -52,7 +52,7 @@ const COLUMNS: Column<KnownCluster>[] = [
   { title: 'Release', cell: ({ release }) => release ?? '', sort: ({ release }) => release ?? '' },
 ];
 
-const BY: Column<KnownCluster> = { title: 'By way of', cell: ({ by }) => by && `querier ${by}`, sort: ({ by }) => by ?? '' };
+const BY: Column<KnownCluster> = { title: 'Via', cell: ({ by }) => by && `querier ${by}`, sort: ({ by }) => by ?? '' };
 
 export default function ClustersPage() {
   const { known, stores } = useClusters();
@@ -71,7 +71,7 @@ export default function ClustersPage() {
                   they ask with partial_response=true.
                 </Notice>
               )}
-              <Card title="All of them" aside={`${all.length - away.length} of ${all.length} answer`}>
+              <Card title="All clusters" aside={`${all.length - away.length} of ${all.length} answer`}>
                 <DataTable label="Clusters" rows={all} columns={columns} id={({ name, by }) => `${by ?? ''} ${name}`} />
               </Card>
             </>

@@ -16,14 +16,14 @@ interface Found {
 }
 
 const COLUMNS: Column<Found>[] = [
-  { title: 'Discovered labels', cell: (found) => <LabelList labels={found.discovered} />, sort: (found) => found.discovered.__address__ ?? '' },
+  { title: 'Discovered labels', cell: (found) => <div className="half"><LabelList labels={found.discovered} /></div>, sort: (found) => found.discovered.__address__ ?? '' },
   {
     title: 'After relabeling',
     cell: (found) => (
-      <>
+      <div className="half">
         {found.labels ? <LabelList labels={found.labels} /> : <Pill tone="warn">dropped</Pill>}
         <More title="Step by step">{() => <Steps of={found} />}</More>
-      </>
+      </div>
     ),
     sort: (found) => (found.labels ? 0 : 1),
   },

@@ -21,11 +21,11 @@ export default function QueriesPage() {
   const columns: Column<ActiveQuery>[] = [
     { title: 'Query', cell: (query) => <span className="mono"><Long text={query.query} /></span> },
     { title: 'State', cell: (query) => <Pill tone={query.state === 'running' ? 'good' : 'warn'}>{query.state}</Pill>, sort: (query) => query.state },
-    { title: 'For', isNumber: true, cell: (query) => seconds(query.durationSeconds), sort: (query) => query.durationSeconds },
+    { title: 'Duration', isNumber: true, cell: (query) => seconds(query.durationSeconds), sort: (query) => query.durationSeconds },
     { title: 'Samples read', isNumber: true, cell: (query) => count(query.samplesRead), sort: (query) => query.samplesRead },
     { title: 'Memory', isNumber: true, cell: (query) => bytes(query.memoryBytes), sort: (query) => query.memoryBytes },
     {
-      title: 'Stop',
+      title: 'Actions',
       cell: (query) => (
         <Button size="compact-sm" variant="default" onClick={() => cancel.mutate(query.id)} aria-label={`Cancel query ${query.id}`}>
           Cancel
@@ -34,7 +34,7 @@ export default function QueriesPage() {
     },
   ];
   return (
-    <Page title="Queries">
+    <Page title="Query log">
       {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
       <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
       <Answered of={active}>
@@ -44,10 +44,10 @@ export default function QueriesPage() {
               of={[
                 ['Running', count(queries.filter((query) => query.state === 'running').length)],
                 ['Waiting', count(queries.filter((query) => query.state === 'waiting').length)],
-                ['Memory of all', bytes(queries.reduce((sum, query) => sum + query.memoryBytes, 0))],
+                ['Total memory', bytes(queries.reduce((sum, query) => sum + query.memoryBytes, 0))],
               ]}
             />
-            <Card title="Now" aside="Asked each second">
+            <Card title="Active queries" aside="Refreshed every second">
               {queries.length === 0 ? (
                 <Empty title="No query is running">
                   Those of this querier show up here while they run. <Link to="/query">Run one</Link>.
@@ -70,7 +70,7 @@ function Costs() {
   const explain = (query: string) => `/query?${new URLSearchParams({ 'g0.expr': query, 'g0.tab': 'explain' })}`;
   const columns: Column<QueryCost>[] = [
     { title: 'Query', cell: (cost) => <Link className="mono" to={explain(cost.query)}>{cost.query}</Link> },
-    { title: 'Asked', isNumber: true, cell: (cost) => count(cost.count), sort: (cost) => cost.count },
+    { title: 'Count', isNumber: true, cell: (cost) => count(cost.count), sort: (cost) => cost.count },
     { title: 'Failed', isNumber: true, cell: (cost) => count(cost.failed), sort: (cost) => cost.failed },
     { title: 'Total', isNumber: true, cell: (cost) => seconds(cost.evaluationSeconds), sort: (cost) => cost.evaluationSeconds },
     { title: 'Slowest', isNumber: true, cell: (cost) => seconds(cost.slowestSeconds), sort: (cost) => cost.slowestSeconds },
@@ -82,7 +82,7 @@ function Costs() {
   return (
     <Answered of={costs}>
       {(all) => (
-        <Card title="By cost" aside="The last 10,000 of this querier; press one to see where its time goes">
+        <Card title="By cost" aside="The last 10,000 of this querier; click one to see where its time goes">
           {all.length === 0 ? (
             <Empty title="No query has ended yet" />
           ) : (

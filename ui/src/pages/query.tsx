@@ -9,22 +9,23 @@ import { copy, save } from '../query/export';
 import { fixed, fromMarkdown, toMarkdown } from '../query/notebook';
 import { Panel } from '../query/panel';
 import { Prose } from '../query/prose';
-import { type Cell, FRESH, isText, type PanelState, readCells, writeCells } from '../query/state';
+import { type Cell, FRESH, isText, readCells, writeCells } from '../query/state';
 
 export default function QueryPage() {
   const [params, setParams] = useSearchParams();
   const cells = useMemo(() => readCells(params), [params]);
+  const [shownMs] = useState(() => new Map<number, number | null>());
   const set = (next: Cell[]) => setParams(writeCells(next));
-  const replace = (at: number, cell: Cell) => set(cells.map((old, index) => (index === at ? cell : old)));
+  const change = (at: number, part: Partial<Cell>) => set(current().map((old, index) => (index === at ? { ...old, ...part } : old)));
   const actions = (at: number) => (
     <>
       {at > 0 && (
-        <Button size="compact-sm" variant="default" onClick={() => set(raised(cells, at))}>
+        <Button size="compact-sm" variant="default" onClick={() => set(raised(current(), at))}>
           Move up
         </Button>
       )}
       {cells.length > 1 && (
-        <Button size="compact-sm" variant="default" onClick={() => set(cells.filter((_, index) => index !== at))}>
+        <Button size="compact-sm" variant="default" onClick={() => set(current().filter((_, index) => index !== at))}>
           Remove
         </Button>
       )}
@@ -34,18 +35,23 @@ export default function QueryPage() {
     <Page title="Query">
       {cells.map((cell, at) =>
         isText(cell) ? (
-          <Prose key={`${at} ${cell.text}`} text={cell.text} onChange={(text) => replace(at, { text })}>
+          <Prose key={at} text={cell.text} onChange={(text) => change(at, { text })}>
             {actions(at)}
           </Prose>
         ) : (
-          <Panel key={at} panel={cell} hasFocus={cells.length === 1 || cell.expr === ''} onChange={(part: Partial<PanelState>) => replace(at, { ...cell, ...part })}>
+          <Panel key={at} panel={cell} hasFocus={cells.length === 1 || cell.expr === ''} onChange={(part) => change(at, part)} onShown={(ms) => void shownMs.set(at, ms)}>
             {actions(at)}
           </Panel>
         ),
       )}
-      <Notebook cells={cells} onChange={set} />
+      <Notebook shownMs={shownMs} onChange={set} />
     </Page>
   );
+}
+
+/** The cells as the address has them now. Leaving a text changes it, and the click that did so comes before React has drawn that. */
+function current(): Cell[] {
+  return readCells(new URLSearchParams(location.search));
 }
 
 function raised(cells: Cell[], at: number): Cell[] {
@@ -54,12 +60,12 @@ function raised(cells: Cell[], at: number): Cell[] {
 }
 
 /** Adds to the page, and hands it on: as a link or as a file, both with times that stay. */
-function Notebook({ cells, onChange }: { cells: Cell[]; onChange: (cells: Cell[]) => void }) {
+function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number | null>; onChange: (cells: Cell[]) => void }) {
   const [said, setSaid] = useState('');
   const file = useRef<HTMLInputElement>(null);
   const share = () => {
     const address = new URL(location.href);
-    const params = writeCells(fixed(cells));
+    const params = writeCells(fixed(current(), shownMs));
     for (const name of ['tz', 'clusters']) {
       const value = address.searchParams.get(name);
       if (value) params.set(name, value);
@@ -75,17 +81,17 @@ function Notebook({ cells, onChange }: { cells: Cell[]; onChange: (cells: Cell[]
   };
   return (
     <div className="actions">
-      <Button variant="default" onClick={() => onChange([...cells, FRESH])}>
-        Add a query
+      <Button variant="default" onClick={() => onChange([...current(), FRESH])}>
+        Add panel
       </Button>
-      <Button variant="default" onClick={() => onChange([...cells, { text: '' }])}>
+      <Button variant="default" onClick={() => onChange([...current(), { text: '' }])}>
         Add text
       </Button>
       <span className="grow" />
       <Button variant="default" onClick={share}>
         Copy link
       </Button>
-      <Button variant="default" onClick={() => save('notebook.md', 'text/markdown', toMarkdown(fixed(cells)))}>
+      <Button variant="default" onClick={() => save('notebook.md', 'text/markdown', toMarkdown(fixed(current(), shownMs)))}>
         Save notebook
       </Button>
       <Button variant="default" onClick={() => file.current?.click()}>

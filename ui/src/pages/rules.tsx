@@ -1,16 +1,31 @@
 // Rule groups and how their last evaluation went.
 
-import { TextInput } from '@mantine/core';
-import { useState } from 'react';
+import { NativeSelect, TextInput } from '@mantine/core';
 import { Link } from 'react-router';
 
+import { useAddressField } from '../address';
+import { FailedNotifications } from '../alertmanager/trouble';
 import { type Rule, type RuleGroup, useApi } from '../api';
-import { ago, duration, seconds } from '../format';
-import { Answered, Card, type Column, DataTable, Empty, LabelList, Page, Pill } from '../parts';
+import { ago, count, duration, plural, seconds } from '../format';
+import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
 
 const EVERY_MS = 10_000;
 
 const STATES: Record<string, 'good' | 'warn' | 'bad'> = { inactive: 'good', pending: 'warn', firing: 'bad' };
+const HEALTHS = [
+  { value: '', label: 'all' },
+  { value: 'err', label: 'failing' },
+  { value: 'unknown', label: 'not evaluated' },
+  { value: 'ok', label: 'ok' },
+];
+
+const isFailing = (rule: Rule) => rule.health === 'err';
+
+/** A rule that was not evaluated is not known to be inactive. */
+function State({ of }: { of: Rule }) {
+  if (!of.state) return null;
+  return of.health !== 'ok' && of.state === 'inactive' ? <Pill>unknown</Pill> : <Pill tone={STATES[of.state] ?? ''}>{of.state}</Pill>;
+}
 
 const COLUMNS: Column<Rule>[] = [
   {
@@ -29,27 +44,36 @@ const COLUMNS: Column<Rule>[] = [
     ),
     sort: (rule) => rule.name,
   },
-  { title: 'Health', cell: (rule) => <Pill tone={rule.health === 'ok' ? 'good' : rule.health === 'err' ? 'bad' : 'warn'}>{rule.health}</Pill>, sort: (rule) => rule.health },
-  { title: 'State', cell: (rule) => rule.state && <Pill tone={STATES[rule.state] ?? ''}>{rule.state}</Pill> },
-  { title: 'Evaluated', isNumber: true, cell: (rule) => ago(rule.lastEvaluation) },
-  { title: 'Took', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
+  { title: 'Health', cell: (rule) => <Pill tone={rule.health === 'ok' ? 'good' : rule.health === 'err' ? 'bad' : 'warn'}>{HEALTHS.find(({ value }) => value === rule.health)?.label ?? rule.health}</Pill>, sort: (rule) => rule.health },
+  { title: 'State', cell: (rule) => <State of={rule} /> },
+  { title: 'Last evaluation', isNumber: true, cell: (rule) => ago(rule.lastEvaluation) },
+  { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
 ];
 
 export default function RulesPage() {
-  const [text, setText] = useState('');
+  const [text, setText] = useAddressField('filter');
+  const [health, setHealth] = useAddressField('health');
   const rules = useApi<{ groups: RuleGroup[] }>('rules', { exclude_alerts: 'true' }, EVERY_MS);
   return (
     <Page title="Rules">
+      <FailedNotifications />
       <Answered of={rules}>
         {({ groups }) => {
           if (groups.length === 0) {
             return <Empty title="There are no rules">Rulers evaluate the rules of the files that rule_files names.</Empty>;
           }
-          const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase());
+          const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || rule.health === health);
+          const all = groups.flatMap((group) => group.rules);
+          const failing = all.filter(isFailing).length;
           const found = groups.map((group) => ({ ...group, rules: group.rules.filter(isMeant) })).filter((group) => group.rules.length > 0);
+          found.sort((a, b) => Number(b.rules.some(isFailing)) - Number(a.rules.some(isFailing)));
           return (
             <>
-              <TextInput label="Filter" placeholder="part of a name or expression" value={text} onChange={(e) => setText(e.currentTarget.value)} maw={420} />
+              {failing > 0 && <Notice tone="bad">{`${count(failing)} of ${plural(all.length, 'rule')} ${failing === 1 ? 'is' : 'are'} failing.`}</Notice>}
+              <div className="toolbar">
+                <TextInput label="Filter" placeholder="part of a name or expression" value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
+                <NativeSelect label="Health" data={HEALTHS} value={health} onChange={(e) => setHealth(e.currentTarget.value)} />
+              </div>
               {found.length === 0 && <Empty title="No rule matches" />}
               {found.map((group) => (
                 <Card
@@ -61,7 +85,7 @@ export default function RulesPage() {
                     </span>
                   }
                 >
-                  <DataTable label={`Rules of ${group.name}`} rows={group.rules} columns={COLUMNS} id={(rule, at) => `${rule.name} ${at}`} />
+                  <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={COLUMNS} id={(rule, at) => `${rule.name} ${at}`} />
                 </Card>
               ))}
             </>

@@ -1,4 +1,4 @@
-// Silences: active, pending and expired ones; made, changed and ended here.
+// Silences: active, pending and expired ones; created, edited and expired here.
 
 import { Button } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
@@ -6,6 +6,7 @@ import { useSearchParams } from 'react-router';
 
 import { askV2, isMissing, matcherText, type Silence, useV2 } from '../alertmanager/api';
 import { SilenceForm } from '../alertmanager/form';
+import { FailedNotifications } from '../alertmanager/trouble';
 import { duration, plural, time } from '../format';
 import { Card, type Column, DataTable, Empty, Fault, Loading, More, Page, Pill } from '../parts';
 
@@ -21,7 +22,7 @@ export default function SilencesPage() {
   if (isMissing(error)) {
     return (
       <Page title="Silences">
-        <Empty title="This server runs no Alertmanager">Make silences in the Alertmanagers that it sends alerts to.</Empty>
+        <Empty title="This server runs no Alertmanager">Create silences in the Alertmanagers that it sends alerts to.</Empty>
       </Page>
     );
   }
@@ -42,9 +43,10 @@ export default function SilencesPage() {
         ) : null
       }
     >
+      <FailedNotifications />
       {(filter !== null || edited) && <SilenceForm key={edited?.id ?? filter} filter={filter ?? ''} edited={edited} onDone={close} />}
       {error ? <Fault error={error} /> : null}
-      {end.error ? <Fault error={end.error} title="The silence was not ended" /> : null}
+      {end.error ? <Fault error={end.error} title="The silence was not expired" /> : null}
       {!data && !error && <Loading />}
       {data && current.length === 0 && <Empty title="No silence">No silence is active or planned.</Empty>}
       {current.length > 0 && (
@@ -103,11 +105,11 @@ function actions(onEdit: (id: string) => void, onEnd: (id: string) => void): Col
     title: 'Actions',
     cell: ({ id, comment }) => (
       <span style={{ display: 'flex', gap: 6 }}>
-        <Button size="compact-sm" variant="default" onClick={() => onEdit(id)} aria-label={`Change ${comment}`}>
-          Change
+        <Button size="compact-sm" variant="default" onClick={() => onEdit(id)} aria-label={`Edit ${comment}`}>
+          Edit
         </Button>
-        <Button size="compact-sm" variant="default" onClick={() => onEnd(id)} aria-label={`End ${comment}`}>
-          End
+        <Button size="compact-sm" variant="default" onClick={() => onEnd(id)} aria-label={`Expire ${comment}`}>
+          Expire
         </Button>
       </span>
     ),

@@ -7,10 +7,10 @@ import { Answered, Card, DataTable, Page } from '../parts';
 const NAMES: Record<string, string> = {
   startTime: 'Started',
   CWD: 'Working directory',
-  serverTime: 'Time at the server',
-  lastConfigTime: 'Configuration read',
-  reloadConfigSuccess: 'Configuration is sound',
-  storageRetention: 'Samples are kept for',
+  serverTime: 'Server time',
+  lastConfigTime: 'Last reload',
+  reloadConfigSuccess: 'Last reload succeeded',
+  storageRetention: 'Storage retention',
   version: 'Prometheus API',
   nornVersion: 'Norn',
   rustVersion: 'Rust',
@@ -28,7 +28,7 @@ export default function StatusPage() {
       <Card title="Build">
         <Answered of={build}>{(facts) => <Facts label="Build" facts={facts} />}</Answered>
         <p>
-          This page is built of other people's work: <a href="./LICENSES.txt">their licences</a>.
+          <a href="./LICENSES.txt">Licences of the libraries in this page</a>
         </p>
       </Card>
     </Page>
@@ -43,7 +43,7 @@ function Facts({ label, facts }: { label: string; facts: Record<string, string |
       rows={rows}
       id={([name]) => name}
       columns={[
-        { title: 'What', cell: ([name]) => NAMES[name] ?? name },
+        { title: 'Name', cell: ([name]) => NAMES[name] ?? name },
         { title: 'Value', cell: ([name, value]) => <span className="mono">{value === true ? 'yes' : value === false ? 'no' : `${value}${name === 'startTime' ? ` (${ago(value)})` : ''}`}</span> },
       ]}
     />

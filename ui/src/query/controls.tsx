@@ -1,15 +1,24 @@
 // What time a query covers, and how its graph is drawn.
 
-import { Button, Switch, TextInput } from '@mantine/core';
+import { Button, NativeSelect, Switch, TextInput } from '@mantine/core';
 import { useEffect, useState } from 'react';
 
 import { duration, parseDuration, parseTime, time } from '../format';
-import { type PanelState, stepOf } from './state';
+import { type Display, type PanelState, stepOf } from './state';
+import { isUnit, UNITS } from './units';
 
 /** The ranges that the buttons step through, ms. */
 const RANGES = ['1m', '5m', '15m', '30m', '1h', '2h', '6h', '12h', '1d', '2d', '1w', '2w', '4w', '8w', '1y'].map(
   (text) => parseDuration(text)!,
 );
+
+const REFRESHES = ['5s', '15s', '30s', '1m', '5m'];
+const DISPLAYS: { value: Display; label: string }[] = [
+  { value: 'lines', label: 'Lines' },
+  { value: 'stacked', label: 'Stacked' },
+  { value: 'heatmap', label: 'Heatmap' },
+];
+const UNIT_CHOICES = [{ value: '', label: 'Unit: auto' }, ...Object.entries(UNITS).map(([value, name]) => ({ value, label: `Unit: ${name}` }))];
 
 interface ControlsProps {
   panel: PanelState;
@@ -39,7 +48,7 @@ export function Controls({ panel, onChange }: ControlsProps) {
         <Button variant="default" aria-label="Earlier" onClick={() => shift(-1)}>
           ‹
         </Button>
-        <Field label={isRange ? 'End' : 'Time'} value={panel.endMs === null ? '' : time(panel.endMs)} placeholder="now" width={232} onCommit={commitEnd} />
+        <Field label={isRange ? 'End' : 'Time'} value={panel.endMs === null ? '' : time(panel.endMs)} placeholder="now" width={panel.endMs === null ? 190 : 262} onCommit={commitEnd} />
         <Button variant="default" aria-label="Later" onClick={() => shift(1)} disabled={panel.endMs === null}>
           ›
         </Button>
@@ -52,9 +61,11 @@ export function Controls({ panel, onChange }: ControlsProps) {
       {isRange && (
         <Field label="Resolution" value={panel.stepMs === null ? '' : duration(panel.stepMs)} placeholder={`auto: ${duration(stepOf(panel))}`} width={110} onCommit={commitStep} />
       )}
+      {panel.tab !== 'explain' && panel.endMs === null && <Refresh panel={panel} onChange={onChange} />}
       {panel.tab === 'graph' && (
         <>
-          <Switch label="Stacked" checked={panel.isStacked} onChange={(e) => onChange({ isStacked: e.currentTarget.checked })} style={{ alignSelf: 'center' }} />
+          <NativeSelect aria-label="Display" data={DISPLAYS} value={panel.display} onChange={(e) => onChange({ display: e.currentTarget.value as Display })} />
+          <NativeSelect aria-label="Unit" w={panel.unit === null ? 124 : undefined} data={UNIT_CHOICES} value={panel.unit ?? ''} onChange={({ currentTarget: { value } }) => onChange({ unit: isUnit(value) ? value : null })} />
           <Switch label="Exemplars" checked={panel.hasExemplars} onChange={(e) => onChange({ hasExemplars: e.currentTarget.checked })} style={{ alignSelf: 'center' }} />
         </>
       )}
@@ -62,11 +73,17 @@ export function Controls({ panel, onChange }: ControlsProps) {
   );
 }
 
+function Refresh({ panel, onChange }: ControlsProps) {
+  const chosen = panel.refreshMs === null ? '' : duration(panel.refreshMs);
+  const choices = [...new Set(['', ...REFRESHES, chosen])].map((value) => ({ value, label: `Refresh: ${value || 'off'}` }));
+  return <NativeSelect aria-label="Auto-refresh" data={choices} value={chosen} onChange={(e) => onChange({ refreshMs: parseDuration(e.currentTarget.value) })} />;
+}
+
 function Range({ panel, onChange }: ControlsProps) {
-  const step = (rangeMs: number | undefined) => rangeMs && onChange({ rangeMs, stepMs: null });
+  const step = (rangeMs: number | undefined) => rangeMs && onChange({ rangeMs });
   const commit = (text: string) => {
     const rangeMs = parseDuration(text);
-    if (rangeMs) onChange({ rangeMs, stepMs: null });
+    if (rangeMs) onChange({ rangeMs });
     return rangeMs !== null;
   };
   return (
@@ -94,7 +111,7 @@ function Field(props: { label: string; value: string; placeholder?: string; widt
       value={text}
       placeholder={props.placeholder ?? ''}
       error={isBad}
-      style={{ flex: `0 1 ${props.width}px`, minWidth: 60 }}
+      style={{ width: props.width, flexShrink: 1, minWidth: 60 }}
       onChange={(e) => (setText(e.currentTarget.value), setBad(false))}
       onBlur={commit}
       onKeyDown={(e) => e.key === 'Enter' && commit()}

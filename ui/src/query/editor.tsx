@@ -2,12 +2,12 @@
 
 import { closeBrackets, closeBracketsKeymap, closeCompletion, completionStatus } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap } from '@codemirror/commands';
-import { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
+import { bracketMatching, forceParsing, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
 import { lintKeymap } from '@codemirror/lint';
 import { Annotation, EditorState, Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
-import { PromQLExtension } from '@prometheus-io/codemirror-promql';
+import { type LintStrategy, PromQLExtension } from '@prometheus-io/codemirror-promql';
 import { type RefObject, useLayoutEffect, useRef } from 'react';
 
 import { base } from '../api';
@@ -18,6 +18,8 @@ import type { Direction } from './history';
 
 /** How long names that were completed are kept, ms. */
 const NAMES_MS = 60_000;
+/** How long the linter waits for the parser, ms. */
+const PARSE_MS = 2000;
 /** Marks a change that no person typed. */
 const isGiven = Annotation.define<boolean>();
 
@@ -47,6 +49,15 @@ function fetchOfChosen(input: RequestInfo, init?: RequestInit) {
   return fetch(`${input}${input.includes('?') ? '&' : '?'}${new URLSearchParams({ clusters })}`, init);
 }
 
+/**
+ * CodeMirror gives its parser 20 ms, and goes on when the browser is idle. On a busy machine the linter would get half a syntax tree,
+ * and mark a valid query.
+ */
+function ofWholeQuery(linter: LintStrategy): LintStrategy {
+  const lint = linter.promQL();
+  return { promQL: () => (view) => (forceParsing(view, view.state.doc.length, PARSE_MS) ? lint(view) : []) };
+}
+
 export default function Editor(props: DraftProps & { handover: RefObject<Handover> }) {
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView | null>(null);
@@ -57,6 +68,7 @@ export default function Editor(props: DraftProps & { handover: RefObject<Handove
   useLayoutEffect(() => {
     const remote = { url: base.replace(/\/$/, ''), httpMethod: 'GET' as const, cache: { maxAge: NAMES_MS }, fetchFn: fetchOfChosen };
     const promql = new PromQLExtension().setComplete({ completeStrategy: completeStrategy({ remote }) });
+    promql.setLinter(ofWholeQuery(promql.getLinter()));
     const run = (view: EditorView) => {
       closeCompletion(view);
       latest.current.onRun();

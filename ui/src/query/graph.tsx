@@ -1,18 +1,22 @@
-// A range of values as lines or stacked areas. Dragging over it zooms, a press chooses a moment, and the arrow keys do what the
-// mouse does. The list below names the lines and chooses among them.
-
-import 'uplot/dist/uPlot.min.css';
+// The results of a panel's queries as lines, stacked areas or a heatmap. Dragging over it zooms, and a click on a spike asks for
+// its cause. The list below names the lines and chooses among them.
 
 import { useComputedColorScheme } from '@mantine/core';
-import { type KeyboardEvent, useEffect, useMemo, useRef, useState } from 'react';
+import { type ReactNode, useMemo, useState } from 'react';
 
 import type { Labels, MatrixSeries, SeriesExemplars } from '../api';
-import { plural, selector, time } from '../format';
-import { type Column, DataTable, Empty, LabelList, More } from '../parts';
-import { zone } from '../zone';
+import { letterOf, plural, selector, time } from '../format';
+import { type Column, DataTable, LabelList, More } from '../parts';
+import { Canvas, type CanvasEvents } from './canvas';
+import { Changes, useChanges } from './changes';
+import { histogramsIn } from './heat';
+import { Heatmap } from './heatmap';
 import { type Choice, drawnOf, Legend, LINES, Swatch } from './legend';
-import { full, linesOf, type Span, timesOf } from './lines';
-import { HEIGHT, type Mark, Plot, type Pointed } from './plot';
+import { type Line, linesOf } from './lines';
+import type { Drawing, Mark, Pointed } from './plot';
+import { hasOnlyHistograms, type Ran } from './run';
+import { type PanelState, withExpr } from './state';
+import { guessUnit, precise } from './units';
 
 interface Exemplar extends Mark {
   series: Labels;
@@ -27,117 +31,101 @@ const EXEMPLARS: Column<Exemplar>[] = [
 ];
 
 interface GraphProps {
-  series: MatrixSeries[];
-  exemplars: SeriesExemplars[];
-  span: Span;
-  isStacked: boolean;
-  momentMs: number | null;
-  onZoom: (startMs: number, endMs: number) => void;
-  onMoment: (ms: number) => void;
+  panel: PanelState;
+  ran: Ran;
+  onChange: (change: Partial<PanelState>) => void;
 }
 
-export default function Graph({ series, exemplars, span, isStacked, momentMs, onZoom, onMoment }: GraphProps) {
-  const isDark = useComputedColorScheme('light') === 'dark';
-  const lines = useMemo(() => linesOf(series, span), [series, span]);
-  const times = useMemo(() => timesOf(span), [span]);
-  const [choice, setChoice] = useState<Choice>({ most: LINES, only: new Set() });
-  const drawn = useMemo(() => drawnOf(lines, choice), [lines, choice]);
-  const marks = useMemo(() => exemplarsOf(exemplars), [exemplars]);
-  const [pointed, setPointed] = useState<Pointed | null>(null);
-  const [isByKey, setIsByKey] = useState(false);
-  const host = useRef<HTMLDivElement>(null);
-  const plot = useRef<Plot | null>(null);
-  const latest = useRef({ momentMs, onZoom, onMoment });
-  latest.current = { momentMs, onZoom, onMoment };
-
-  useEffect(() => {
-    const div = host.current;
-    if (!div || drawn.length === 0) return;
-    const made = new Plot(div, {
-      lines: drawn,
-      span,
-      marks,
-      isStacked,
-      isDark,
-      momentMs: () => latest.current.momentMs,
-      onPoint: setPointed,
-      onMoment: (ms) => latest.current.onMoment(ms),
-      onZoom: (startMs, endMs) => latest.current.onZoom(startMs, endMs),
-    });
-    plot.current = made;
-    const resized = new ResizeObserver(() => made.resize());
-    resized.observe(div);
-    return () => {
-      resized.disconnect();
-      made.destroy();
-      setPointed(null);
-    };
-  }, [drawn, marks, isStacked, isDark, zone()]);
-  useEffect(() => plot.current?.redraw(), [momentMs]);
-
-  if (lines.length === 0) {
-    return <Empty title="Only native histograms">Ask for a number of them: histogram_quantile(0.9, …), histogram_avg(…) or histogram_count(…).</Empty>;
-  }
-  const summary = `${plural(lines.length, 'line')} from ${time(span.startMs)} to ${time(span.endMs)}. Arrow keys move along a line and to the next one, Enter shows what moved there. The Table tab has the values.`;
-  const press = (event: KeyboardEvent) => {
-    const steps = event.shiftKey ? 10 : 1;
-    const move = MOVES[event.key];
-    if (move) plot.current?.move(move[0] * steps, move[1]);
-    else if (event.key === 'Enter') plot.current?.chooseHere();
-    else return;
-    setIsByKey(true);
-    event.preventDefault();
+export default function Graph({ panel, ran, onChange }: GraphProps) {
+  const results = useMemo(() => ran.queries.map(({ answer: { data } }) => (data.resultType === 'matrix' ? data.result : [])), [ran]);
+  const kinds = useMemo(() => results.map(histogramsIn), [results]);
+  const heated = kinds.findIndex(Boolean);
+  const isHeatmap = heated !== -1 && (panel.display === 'heatmap' || hasOnlyHistograms(ran));
+  const { click } = panel;
+  const changes = useChanges(ran.queries.map(({ expr }) => expr), click, ran.stepMs);
+  const query = changes.data?.query ?? click?.query ?? 0;
+  const clicked = ran.queries[query];
+  const found = changes.data?.data;
+  const moments = useMemo(() => ({ clickMs: click?.ms ?? null, compared: found?.line ? ([found.before * 1000, found.after * 1000] as const) : null }), [click?.ms, found]);
+  const events: CanvasEvents = {
+    moments,
+    onZoom: (startMs, endMs) => onChange({ rangeMs: Math.max(1000, Math.round((endMs - startMs) / 1000) * 1000), endMs }),
+    onMoment: (ms, line) => onChange({ click: { ms, query: line?.query ?? (isHeatmap ? heated : 0), series: line ? JSON.stringify(line.labels) : '', rangeMs: null } }),
   };
-  const step = pointed?.step ?? times.length - 1;
+  const cause = click && clicked && (
+    <Changes
+      click={click}
+      changes={changes}
+      name={ran.queries.length > 1 ? letterOf(query) : null}
+      unit={panel.unit ?? guessUnit(clicked.expr, isHeatmap ? 'bounds' : 'values')}
+      onClick={(next) => onChange({ click: next })}
+      onNarrow={(expr) => onChange({ ...withExpr(panel, query, expr), click: null })}
+    />
+  );
+  if (isHeatmap) {
+    return (
+      <Heatmap series={results[heated]!} span={ran} unit={panel.unit ?? guessUnit(ran.queries[heated]!.expr, 'bounds')} {...events}>
+        {results.length > 1 && <p className="aside">The heatmap shows only query {letterOf(heated)}.</p>}
+        {cause}
+      </Heatmap>
+    );
+  }
   return (
-    <div className="graph">
-      <div style={{ position: 'relative' }}>
-        <div ref={host} role="application" aria-roledescription="graph" aria-label={summary} tabIndex={0} onKeyDown={press} onMouseMove={() => setIsByKey(false)} style={{ minHeight: HEIGHT }} />
-        {pointed?.line && (
-          <div className="tooltip" aria-hidden="true" style={placeOf(pointed, host.current?.clientWidth ?? 0)}>
-            <Swatch line={pointed.line} isDark={isDark} /> <strong>{full(pointed.line.values[step])}</strong>
-            <div className="mono">{pointed.line.name}</div>
-            <div>{time(times[step]! * 1000)}</div>
-          </div>
-        )}
-      </div>
-      <div role="status" className="visually-hidden">
-        {isByKey && pointed?.line ? `${full(pointed.line.values[step])} at ${time(times[step]! * 1000)}, ${pointed.line.name}` : ''}
-      </div>
-      <div className="legend" style={{ margin: '0.4rem 0' }}>
-        <span>{time(times[step]! * 1000)}</span>
-        <span>Drag to zoom. Press a point to see what moved there, or a name to show it alone.</span>
-      </div>
-      {marks.length > 0 && (
-        <More title={plural(marks.length, 'exemplar')}>{() => <DataTable label="Exemplars" rows={marks} columns={EXEMPLARS} id={(_, index) => String(index)} />}</More>
+    <Lines panel={panel} ran={ran} results={results} {...events}>
+      {heated === -1 && panel.display === 'heatmap' && <p className="aside">A heatmap needs native histograms, or buckets with the label le.</p>}
+      {heated !== -1 && (
+        <p className="aside">
+          {kinds.includes('native') ? 'Native histograms are not drawn as lines.' : 'These series are the buckets of a histogram.'}{' '}
+          <button type="button" className="plain-button" onClick={() => onChange({ display: 'heatmap' })}>
+            Show the heatmap
+          </button>
+        </p>
       )}
-      <Legend lines={lines} choice={choice} onChoose={setChoice} step={step} isDark={isDark} onLift={(line) => plot.current?.lift(line)} />
-    </div>
+      {cause}
+    </Lines>
   );
 }
 
-/** By how many steps and lines a key moves the cursor. */
-const MOVES: Record<string, [number, number]> = {
-  ArrowLeft: [-1, 0],
-  ArrowRight: [1, 0],
-  ArrowUp: [0, -1],
-  ArrowDown: [0, 1],
-  Home: [-Infinity, 0],
-  End: [Infinity, 0],
-};
+interface LinesProps extends CanvasEvents {
+  panel: PanelState;
+  ran: Ran;
+  /** The series of each query. */
+  results: MatrixSeries[][];
+  /** What stands between the graph and the names of its lines. */
+  children: ReactNode;
+}
 
-/** What the axis at the left takes, px. */
-const AXIS = 64;
-
-/** Beside the cursor, towards the middle of the graph. */
-function placeOf({ left, top }: Pointed, width: number) {
-  const x = left + AXIS;
-  return { top: Math.max(0, top - 20), ...(x > width / 2 ? { right: width - x + 14 } : { left: x + 14 }) };
+function Lines({ panel, ran, results, children, ...events }: LinesProps) {
+  const isDark = useComputedColorScheme('light') === 'dark';
+  const lines = useMemo(() => linesOf(ran.queries.map(({ expr }, at) => ({ expr, series: results[at]!, unit: panel.unit ?? guessUnit(expr) })), ran), [results, ran, panel.unit]);
+  const [choice, setChoice] = useState<Choice>({ most: LINES, only: new Set() });
+  const marks = useMemo(() => exemplarsOf(ran.exemplars), [ran]);
+  const isStacked = panel.display === 'stacked';
+  const drawing = useMemo((): Drawing => ({ span: ran, lines: drawnOf(lines, choice), marks, isStacked, heat: null }), [ran, lines, choice, marks, isStacked]);
+  const [pointedStep, setPointedStep] = useState<number | null>(null);
+  const [lifted, setLifted] = useState<Line | null>(null);
+  const step = pointedStep ?? Math.floor((ran.endMs - ran.startMs) / ran.stepMs);
+  const describe = ({ line, step: at }: Pointed) => line && { value: precise(line.values[at], line.unit), name: line.name, swatch: <Swatch line={line} isDark={isDark} /> };
+  const summary = `${plural(lines.length, 'line')} from ${time(ran.startMs)} to ${time(ran.endMs)}.`;
+  return (
+    <div className="graph">
+      <Canvas drawing={drawing} summary={summary} describe={describe} lifted={lifted} onStep={setPointedStep} {...events} />
+      <div className="legend" style={{ margin: '0.4rem 0' }}>
+        <span>{time(ran.startMs + step * ran.stepMs)}</span>
+        <span>Drag to zoom. Click a spike to find its cause, or a name to show only that line.</span>
+      </div>
+      {children}
+      {marks.length > 0 && (
+        <More title={plural(marks.length, 'exemplar')}>{() => <DataTable label="Exemplars" rows={marks} columns={EXEMPLARS} id={(_, index) => String(index)} />}</More>
+      )}
+      <Legend lines={lines} choice={choice} onChoose={setChoice} step={step} isDark={isDark} onLift={setLifted} />
+    </div>
+  );
 }
 
 function exemplarsOf(series: SeriesExemplars[]): Exemplar[] {
   const all = series.flatMap((of) =>
     of.exemplars.map((one): Exemplar => ({ series: of.seriesLabels, labels: one.labels, value: Number(one.value), time: one.timestamp })),
   );
-  return all.sort((a, b) => b.time - a.time);
+  return all.toSorted((a, b) => b.time - a.time);
 }

@@ -4,7 +4,8 @@ import { NativeSelect, TextInput } from '@mantine/core';
 import { useState } from 'react';
 
 import { count, plural } from '../format';
-import { colourOf, dashOf, full, type Line } from './lines';
+import { colourOf, dashOf, type Line } from './lines';
+import { precise } from './units';
 
 /** How many lines are drawn unless somebody chooses. */
 export const LINES = 50;
@@ -70,7 +71,7 @@ export function Legend({ lines, choice, onChoose, step, isDark, onLift }: Legend
           >
             <Swatch line={line} isDark={isDark} />
             <span className="mono">{line.name}</span>
-            <span className="value mono">{full(line.values[step])}</span>
+            <span className="value mono">{precise(line.values[step], line.unit)}</span>
           </button>
         ))}
         {found.length > NAMES_MAX && <div>{count(found.length - NAMES_MAX)} smaller ones are not listed; find them by a word.</div>}

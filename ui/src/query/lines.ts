@@ -1,7 +1,8 @@
 // The lines of a graph: values on a common grid, the largest first; how they are told apart, and how they are stacked.
 
-import type { MatrixSeries } from '../api';
-import { selector } from '../format';
+import type { Labels, MatrixSeries } from '../api';
+import { letterOf, selector } from '../format';
+import type { Unit } from './units';
 
 export interface Span {
   startMs: number;
@@ -11,6 +12,10 @@ export interface Span {
 
 export interface Line {
   name: string;
+  labels: Labels;
+  /** The position of its query in the panel. */
+  query: number;
+  unit: Unit;
   /** A value for each step; null where there is none. */
   values: (number | null)[];
   /** The greatest distance from zero. */
@@ -38,13 +43,20 @@ export function timesOf(span: Span): number[] {
   return Array.from({ length: steps }, (_, step) => (span.startMs + step * span.stepMs) / 1000);
 }
 
-/** Puts all series with floats onto the steps of the range, the largest first; an infinite value is a gap. */
-export function linesOf(series: MatrixSeries[], span: Span): Line[] {
+/** Puts the series with floats of all queries onto the steps of the range. Queries take turns, so each has lines among the first. */
+export function linesOf(queries: { expr: string; series: MatrixSeries[]; unit: Unit }[], span: Span): Line[] {
+  const prefix = (query: number) => (queries.length > 1 ? `${letterOf(query)}: ` : '');
+  const lines = queries.flatMap(({ expr, series, unit }, query) => linesOfQuery(series, span).map((line) => ({ ...line, name: prefix(query) + (line.name === '{}' ? expr : line.name), query, unit })));
+  return lines.toSorted((a, b) => a.rank - b.rank).map((line, rank) => ({ ...line, rank }));
+}
+
+/** The largest first; an infinite value is a gap. */
+function linesOfQuery(series: MatrixSeries[], span: Span): Omit<Line, 'query' | 'unit'>[] {
   const steps = timesOf(span).length;
   const lines = series
     .filter((one) => one.values?.length)
-    .map((one): Line => {
-      const values: (number | null)[] = new Array(steps).fill(null);
+    .map((one) => {
+      const values: (number | null)[] = Array.from({ length: steps }, () => null);
       let peak = 0;
       for (const [seconds, text] of one.values ?? []) {
         const step = Math.round((seconds * 1000 - span.startMs) / span.stepMs);
@@ -53,7 +65,7 @@ export function linesOf(series: MatrixSeries[], span: Span): Line[] {
         values[step] = value;
         peak = Math.max(peak, Math.abs(value));
       }
-      return { name: selector(one.metric), values, peak, rank: 0 };
+      return { name: selector(one.metric), labels: one.metric, values, peak, rank: 0 };
     });
   lines.sort((a, b) => b.peak - a.peak || a.name.localeCompare(b.name));
   lines.forEach((line, rank) => (line.rank = rank));

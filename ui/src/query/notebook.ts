@@ -22,15 +22,14 @@ export function fromMarkdown(markdown: string): Cell[] {
     const [whole, params, expr] = block;
     addText(rest.slice(0, block.index));
     const given = new URLSearchParams(params ?? '');
-    cells.push(readPanel((name) => (name === 'expr' ? expr! : (given.get(name) ?? ''))));
+    cells.push(readPanel((name) => (name === 'expr' ? expr! : given.get(name))));
     rest = rest.slice(block.index + whole.length);
   }
   addText(rest);
   return cells;
 }
 
-/** The same with times that do not move on: what is shown now is shown tomorrow. */
-export function fixed(cells: Cell[], nowMs = Date.now()): Cell[] {
-  const endMs = Math.floor(nowMs / 1000) * 1000;
-  return cells.map((cell) => (isText(cell) ? cell : { ...cell, endMs: cell.endMs ?? endMs }));
+/** The same with times that do not move on: what is shown now is shown tomorrow. `shownMs` has the time of each cell's result. */
+export function fixed(cells: Cell[], shownMs: ReadonlyMap<number, number | null>): Cell[] {
+  return cells.map((cell, at) => (isText(cell) ? cell : { ...cell, endMs: cell.endMs ?? shownMs.get(at) ?? Date.now() }));
 }

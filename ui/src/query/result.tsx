@@ -1,15 +1,16 @@
-// What came of a query: a table, a graph or an explanation. After a failure, what was there before stays, and says what it is.
+// What came of a panel's queries: tables, a graph or explanations. After a failure, what was there before stays, and says what it is.
 
-import { lazy, Suspense, useRef } from 'react';
+import { lazy, Suspense, useState } from 'react';
 
-import { count, duration, plural, seconds, time } from '../format';
+import type { QueryResult } from '../api';
+import { count, duration, letterOf, plural, seconds, time } from '../format';
 import { Empty, Fault, Incomplete, Loading, Notice, Warnings } from '../parts';
 import { AskedClusters } from './asked';
-import { Changes } from './changes';
 import Explain from './explain';
 import { Export } from './export';
+import { Joins } from './joins';
 import type { Ran } from './run';
-import type { PanelState, Tab } from './state';
+import { type PanelState, type Tab, withExpr } from './state';
 import ResultTable from './table';
 import { Why } from './why';
 
@@ -28,20 +29,24 @@ interface ResultProps {
   onChange: (change: Partial<PanelState>) => void;
 }
 
+const isEmpty = (data: QueryResult) => data.result.length === 0;
+
 export function Result({ panel, result, onChange }: ResultProps) {
   const { data, error } = result;
-  const last = useRef<{ tab: Tab; ran: Ran } | null>(null);
-  if (data && !result.isPlaceholderData) last.current = { tab: panel.tab, ran: data };
-  if (panel.expr === '') return <Empty title="No query yet">Type an expression above, or press Metrics to see what there is.</Empty>;
+  const [last, setLast] = useState<{ tab: Tab; ran: Ran } | null>(null);
+  if (data && !result.isPlaceholderData && last?.ran !== data) setLast({ tab: panel.tab, ran: data });
+  if (panel.expr === '') return <Empty title="No query yet">Type an expression above, or click Metrics to see what there is.</Empty>;
   if (error) {
-    const before = last.current?.tab === panel.tab ? last.current.ran : null;
+    const before = last?.tab === panel.tab ? last.ran : null;
     return (
       <div className="rows">
         <Fault error={error} title="The query failed" />
+        {panel.tab === 'explain' &&
+          [panel.expr, ...panel.more].map((expr, at) => expr && <Joins key={at} expr={expr} endMs={panel.endMs} hasFailed onTry={(better) => onChange(withExpr(panel, at, better))} />)}
         {before && (
           <>
             <Notice tone="plain">
-              Below is the last result, of <span className="mono">{before.expr}</span> at {time(before.endMs)}
+              Below is the last result, of <span className="mono">{before.queries.map(({ expr }) => expr).join(', ')}</span> at {time(before.endMs)}
               {before.clusters.length > 0 && `, from ${before.clusters.join(', ')}`}.
             </Notice>
             <Shown panel={panel} ran={before} onChange={onChange} />
@@ -54,50 +59,43 @@ export function Result({ panel, result, onChange }: ResultProps) {
 }
 
 function Shown({ panel, ran, onChange }: { panel: PanelState; ran: Ran; onChange: ResultProps['onChange'] }) {
-  const { answer } = ran;
-  const zoom = (startMs: number, endMs: number) =>
-    onChange({ rangeMs: Math.max(1000, Math.round((endMs - startMs) / 1000) * 1000), endMs, stepMs: null });
-  const isPartial = (answer.data.explain?.clusters ?? []).some((cluster) => cluster.missing);
-  const isNothing = answer.data.resultType !== 'scalar' && answer.data.result.length === 0;
+  const answers = ran.queries.map(({ answer }) => answer);
   return (
     <div className="rows">
-      <Warnings texts={answer.warnings} />
-      {answer.infos.map((info) => (
+      <Warnings texts={[...new Set(answers.flatMap(({ warnings }) => warnings))]} />
+      {[...new Set(answers.flatMap(({ infos }) => infos))].map((info) => (
         <Notice key={info} tone="plain">
           {info}
         </Notice>
       ))}
-      {panel.tab !== 'explain' && isNothing && (
-        <Incomplete value={isPartial}>
-          <Why expr={ran.expr} endMs={ran.endMs} onTry={onChange} />
-        </Incomplete>
-      )}
-      {panel.tab === 'table' && !isNothing && <ResultTable result={answer.data} />}
-      {panel.tab === 'graph' && !isNothing && answer.data.resultType === 'matrix' && (
+      {panel.tab === 'graph' && !answers.every(({ data }) => isEmpty(data)) && (
         <Suspense fallback={<Loading />}>
-          <Graph
-            series={answer.data.result}
-            exemplars={ran.exemplars}
-            span={ran}
-            isStacked={panel.isStacked}
-            momentMs={panel.momentMs}
-            onZoom={zoom}
-            onMoment={(momentMs) => onChange({ momentMs })}
-          />
+          <Graph panel={panel} ran={ran} onChange={onChange} />
         </Suspense>
       )}
-      {panel.tab === 'graph' && !isNothing && panel.momentMs !== null && (
-        <Changes
-          expr={ran.expr}
-          momentMs={panel.momentMs}
-          stepMs={ran.stepMs}
-          onNarrow={(expr) => onChange({ expr })}
-          onClose={() => onChange({ momentMs: null })}
-        />
-      )}
-      {answer.data.explain && <AskedClusters explanation={answer.data.explain} isOpen={panel.tab === 'explain'} />}
-      {panel.tab !== 'explain' && <Export result={answer.data} />}
-      {panel.tab === 'explain' && answer.data.explain && <Explain explanation={answer.data.explain} />}
+      {ran.queries.map(({ expr, answer: { data } }, at) => {
+        const isPartial = (data.explain?.clusters ?? []).some((cluster) => cluster.missing);
+        const replace = (better: string, endMs?: number) => onChange({ ...withExpr(panel, at, better), ...(endMs !== undefined && { endMs }) });
+        return (
+          <div key={at} className="rows">
+            {ran.queries.length > 1 && (
+              <div>
+                <strong>{letterOf(at)}</strong> <span className="mono">{expr}</span>
+              </div>
+            )}
+            {panel.tab !== 'explain' && isEmpty(data) && (
+              <Incomplete value={isPartial}>
+                <Why expr={expr} endMs={ran.endMs} onTry={replace} />
+              </Incomplete>
+            )}
+            {panel.tab === 'table' && !isEmpty(data) && <ResultTable result={data} />}
+            {panel.tab === 'explain' && <Joins expr={expr} endMs={panel.endMs} hasFailed={false} onTry={replace} />}
+            {data.explain && <AskedClusters explanation={data.explain} isOpen={panel.tab === 'explain'} />}
+            {panel.tab !== 'explain' && <Export result={data} />}
+            {panel.tab === 'explain' && data.explain && <Explain explanation={data.explain} />}
+          </div>
+        );
+      })}
     </div>
   );
 }
@@ -110,20 +108,23 @@ export function Status({ panel, result }: { panel: PanelState; result: Running }
   else if (error) text = 'The query failed.';
   else if (data && panel.expr) text = summary(data, panel);
   return (
-    <div role="status" aria-live="polite" style={{ fontSize: '0.8rem', color: 'var(--mantine-color-dimmed)', margin: '0.4rem 0' }}>
+    <div role="status" aria-live={panel.refreshMs ? 'off' : 'polite'} style={{ fontSize: '0.8rem', color: 'var(--mantine-color-dimmed)', margin: '0.4rem 0' }}>
       {text}
     </div>
   );
 }
 
-function summary(data: Ran, panel: PanelState): string {
-  const { stats, result: value, resultType } = data.answer.data;
-  const parts = [resultType === 'vector' || resultType === 'matrix' ? plural(value.length, 'series', 'series') : resultType];
-  if (stats) {
-    parts.push(`${count(stats.samples.totalQueryableSamples)} samples`, `${seconds(stats.timings.execTotalTime ?? 0)} at the server`);
-    if ((stats.timings.execQueueTime ?? 0) > 0.01) parts.push(`${seconds(stats.timings.execQueueTime!)} of it waiting`);
+function summary(ran: Ran, panel: PanelState): string {
+  const results = ran.queries.map(({ answer }) => answer.data);
+  const total = (of: (data: QueryResult) => number | undefined) => results.reduce((sum, data) => sum + (of(data) ?? 0), 0);
+  const sizes = results.map(({ resultType, result }) => (resultType === 'vector' || resultType === 'matrix' ? plural(result.length, 'series', 'series') : resultType));
+  const parts = [sizes.join(' + ')];
+  if (results.some(({ stats }) => stats)) {
+    const queued = total(({ stats }) => stats?.timings.execQueueTime);
+    parts.push(`${count(total(({ stats }) => stats?.samples.totalQueryableSamples))} samples`, `${seconds(total(({ stats }) => stats?.timings.execTotalTime))} at the server`);
+    if (queued > 0.01) parts.push(`${seconds(queued)} of it waiting`);
   }
-  parts.push(`${seconds(data.tookMs / 1000)} in all`);
-  if (panel.tab !== 'table') parts.push(`resolution ${duration(data.stepMs)}`);
+  parts.push(`${seconds(ran.tookMs / 1000)} in total`);
+  if (panel.tab !== 'table') parts.push(`resolution ${duration(ran.stepMs)}`);
   return parts.join(' · ');
 }

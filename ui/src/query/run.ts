@@ -1,19 +1,24 @@
 // Asks for what a panel shows.
 
-import { type Answer, ask, type QueryResult, type SeriesExemplars } from '../api';
+import { type Answer, ApiError, ask, type QueryResult, type SeriesExemplars } from '../api';
 import { chosenClusters } from '../clusters/choice';
+import { letterOf } from '../format';
+import type { Span } from './lines';
 import { type PanelState, stepOf } from './state';
 
 /** More series than this are cut by the server, with a warning. */
 const SERIES_MAX = 10_000;
 
-export interface Ran {
+export interface RanQuery {
   expr: string;
   answer: Answer<QueryResult>;
+}
+
+/** For a table, the span is the one time at which the server evaluated the first query. */
+export interface Ran extends Span {
+  /** At least one. */
+  queries: RanQuery[];
   exemplars: SeriesExemplars[];
-  startMs: number;
-  endMs: number;
-  stepMs: number;
   tookMs: number;
   /** The names of the clusters that were asked; none for all. */
   clusters: string[];
@@ -23,25 +28,50 @@ export interface Ran {
 export async function run(panel: PanelState, areMany: boolean, signal: AbortSignal): Promise<Ran> {
   const began = performance.now();
   const clusters = chosenClusters();
+  const exprs = [panel.expr, ...panel.more].filter(Boolean);
   const stepMs = stepOf(panel);
-  const isRange = panel.tab !== 'table';
-  // Aligned to the resolution, so that a moving end does not make the lines dance.
-  const endMs = isRange ? Math.floor((panel.endMs ?? Date.now()) / stepMs) * stepMs : (panel.endMs ?? Date.now());
-  const startMs = isRange ? endMs - Math.floor(panel.rangeMs / stepMs) * stepMs : endMs;
   const shared = {
-    query: panel.expr,
     stats: 'all',
     limit: SERIES_MAX,
     explain: panel.tab === 'explain' || areMany ? 'true' : undefined,
     partial_response: areMany ? 'true' : undefined,
   };
   const options = { signal, method: 'POST' as const };
+  const evaluate = async (at: number, path: string, times: Record<string, number | undefined>): Promise<RanQuery> => {
+    const expr = exprs[at]!;
+    try {
+      return { expr, answer: await ask<QueryResult>(path, { ...shared, ...times, query: expr }, options) };
+    } catch (error) {
+      throw error instanceof ApiError && exprs.length > 1 ? new ApiError(`Query ${letterOf(at)}: ${error.message}`, error.kind, error.status) : error;
+    }
+  };
+  if (panel.tab === 'table') {
+    // The server's clock decides what "now" is, and the other queries follow the first.
+    const first = await evaluate(0, 'query', { time: panel.endMs === null ? undefined : panel.endMs / 1000 });
+    const endMs = panel.endMs ?? evaluatedMs(first.answer.data) ?? Date.now();
+    const others = await Promise.all(exprs.slice(1).map((_, at) => evaluate(at + 1, 'query', { time: endMs / 1000 })));
+    return { queries: [first, ...others], exemplars: [], startMs: endMs, endMs, stepMs, tookMs: performance.now() - began, clusters };
+  }
+  // Aligned to the resolution, so that a moving end does not make the lines dance.
+  const endMs = Math.floor((panel.endMs ?? Date.now()) / stepMs) * stepMs;
+  const startMs = endMs - Math.floor(panel.rangeMs / stepMs) * stepMs;
   const span = { start: startMs / 1000, end: endMs / 1000 };
-  const [answer, exemplars] = await Promise.all([
-    isRange
-      ? ask<QueryResult>('query_range', { ...shared, ...span, step: stepMs / 1000 }, options)
-      : ask<QueryResult>('query', { ...shared, time: panel.endMs === null ? undefined : endMs / 1000 }, options),
-    panel.tab === 'graph' && panel.hasExemplars ? ask<SeriesExemplars[]>('query_exemplars', { query: panel.expr, ...span }, options) : null,
+  const withExemplars = panel.tab === 'graph' && panel.hasExemplars ? exprs : [];
+  const [queries, exemplars] = await Promise.all([
+    Promise.all(exprs.map((_, at) => evaluate(at, 'query_range', { ...span, step: stepMs / 1000 }))),
+    Promise.all(withExemplars.map((query) => ask<SeriesExemplars[]>('query_exemplars', { query, ...span }, options))),
   ]);
-  return { expr: panel.expr, answer, exemplars: exemplars?.data ?? [], startMs, endMs, stepMs, tookMs: performance.now() - began, clusters };
+  return { queries, exemplars: exemplars.flatMap(({ data }) => data ?? []), startMs, endMs, stepMs, tookMs: performance.now() - began, clusters };
+}
+
+/** Tells whether the results can only be drawn as a heatmap. */
+export function hasOnlyHistograms({ queries }: Ran): boolean {
+  const series = queries.flatMap(({ answer: { data } }) => (data.resultType === 'matrix' ? data.result : []));
+  return series.length > 0 && series.every((one) => !one.values?.length);
+}
+
+function evaluatedMs(data: QueryResult): number | undefined {
+  if (data.resultType === 'matrix') return undefined;
+  const point = data.resultType === 'vector' ? (data.result[0]?.value ?? data.result[0]?.histogram) : data.result;
+  return point && Math.round(point[0] * 1000);
 }

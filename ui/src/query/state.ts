@@ -2,21 +2,40 @@
 // work here.
 
 import { duration, parseDuration } from '../format';
+import { isUnit, type Unit } from './units';
 
 export type Tab = 'table' | 'graph' | 'explain';
 
+export type Display = 'lines' | 'stacked' | 'heatmap';
+
+/** The place in a graph whose cause is shown. */
+export interface Click {
+  ms: number;
+  /** The position of the query among those of the panel. */
+  query: number;
+  /** The labels of the line under the pointer, as JSON; empty for none. */
+  series: string;
+  /** Compares with so long before; null to look for a spike. */
+  rangeMs: number | null;
+}
+
 export interface PanelState {
   expr: string;
+  /** Further queries in the same graph. */
+  more: string[];
   tab: Tab;
   rangeMs: number;
   /** Up to when; null for now. */
   endMs: number | null;
   /** Between two points; null for one that fits the range. */
   stepMs: number | null;
-  isStacked: boolean;
+  /** How often the queries run again while they end now; null for never. */
+  refreshMs: number | null;
+  display: Display;
+  /** Null for the one that each query's names suggest. */
+  unit: Unit | null;
   hasExemplars: boolean;
-  /** The moment of the graph that somebody looks into. */
-  momentMs: number | null;
+  click: Click | null;
 }
 
 /** A text between queries. */
@@ -32,42 +51,65 @@ export function isText(cell: Cell): cell is TextState {
 
 export const FRESH: PanelState = {
   expr: '',
+  more: [],
   tab: 'table',
   rangeMs: 3_600_000,
   endMs: null,
   stepMs: null,
-  isStacked: false,
+  refreshMs: null,
+  display: 'lines',
+  unit: null,
   hasExemplars: false,
-  momentMs: null,
+  click: null,
 };
 
 /** How many queries and texts one address may have. */
 const CELLS_MAX = 50;
 /** About how many points a line has when nobody says. */
 const POINTS = 250;
+/** The server refuses more. */
+const POINTS_MAX = 11_000;
+/** How many queries one panel may have. */
+export const QUERIES_MAX = 8;
+const REFRESH_MS_MIN = 1000;
+
+/** The change that replaces one query of a panel. */
+export function withExpr(panel: PanelState, query: number, expr: string): Partial<PanelState> {
+  return query === 0 ? { expr } : { more: panel.more.toSpliced(query - 1, 1, expr) };
+}
 
 export function readCells(params: URLSearchParams): Cell[] {
   const cells: Cell[] = [];
   for (let at = 0; at < CELLS_MAX; at += 1) {
     const text = params.get(`g${at}.text`);
     if (text !== null) cells.push({ text });
-    else if (params.has(`g${at}.expr`)) cells.push(readPanel((name) => params.get(`g${at}.${name}`) ?? ''));
+    else if (params.has(`g${at}.expr`)) cells.push(readPanel((name) => params.get(`g${at}.${name}`)));
     else break;
   }
   return cells.length > 0 ? cells : [FRESH];
 }
 
-export function readPanel(get: (name: string) => string): PanelState {
+/** `find` returns a parameter of the panel, null when it is missing. Further queries are `expr2`, `expr3` and so on. */
+export function readPanel(find: (name: string) => string | null): PanelState {
+  const get = (name: string) => find(name) ?? '';
   const step = Number(get('step_input')) * 1000;
+  const refreshMs = parseDuration(get('refresh'));
+  const unit = get('unit');
+  const more = Array.from({ length: QUERIES_MAX - 1 }, (_, at) => find(`expr${at + 2}`)).filter((expr) => expr !== null);
+  const clickMs = readTime(get('changed_at'));
+  const click = { query: Number(get('changed_query')) || 0, series: get('changed_series'), rangeMs: parseDuration(get('changed_range')) };
   return {
     expr: get('expr'),
+    more,
     tab: readTab(get('tab')),
     rangeMs: parseDuration(get('range_input')) ?? FRESH.rangeMs,
     endMs: readTime(get('end_input') || get('moment_input')),
     stepMs: step > 0 ? step : null,
-    isStacked: get('display_mode') === 'stacked' || get('stacked') === '1',
+    refreshMs: refreshMs && Math.max(refreshMs, REFRESH_MS_MIN),
+    display: get('display_mode') === 'heatmap' ? 'heatmap' : get('display_mode') === 'stacked' || get('stacked') === '1' ? 'stacked' : 'lines',
+    unit: isUnit(unit) ? unit : null,
     hasExemplars: get('show_exemplars') === '1',
-    momentMs: readTime(get('changed_at')),
+    click: clickMs === null ? null : { ms: clickMs, ...click },
   };
 }
 
@@ -91,18 +133,26 @@ export function writeCells(cells: Cell[]): URLSearchParams {
 }
 
 export function writePanel(panel: PanelState, set: (name: string, value: string) => void): void {
-  const time = (ms: number) => new Date(ms).toISOString().slice(0, 19).replace('T', ' ');
+  const time = (ms: number) => new Date(ms).toISOString().replace(/(?:\.000)?Z$/, '').replace('T', ' ');
   set('expr', panel.expr);
+  panel.more.forEach((expr, at) => set(`expr${at + 2}`, expr));
   set('tab', panel.tab);
   set('range_input', duration(panel.rangeMs));
   if (panel.endMs !== null) set('end_input', time(panel.endMs));
   if (panel.stepMs !== null) set('step_input', String(panel.stepMs / 1000));
-  if (panel.isStacked) set('display_mode', 'stacked');
+  if (panel.refreshMs !== null) set('refresh', duration(panel.refreshMs));
+  if (panel.display !== 'lines') set('display_mode', panel.display);
+  if (panel.unit !== null) set('unit', panel.unit);
   if (panel.hasExemplars) set('show_exemplars', '1');
-  if (panel.momentMs !== null) set('changed_at', time(panel.momentMs));
+  if (!panel.click) return;
+  set('changed_at', time(panel.click.ms));
+  if (panel.click.query > 0) set('changed_query', String(panel.click.query));
+  if (panel.click.series !== '') set('changed_series', panel.click.series);
+  if (panel.click.rangeMs !== null) set('changed_range', duration(panel.click.rangeMs));
 }
 
-/** The distance of points, ms: whole seconds unless the person said otherwise. */
+/** The distance of points, ms: whole seconds unless the person said otherwise, and the server takes that many. */
 export function stepOf(panel: PanelState): number {
-  return panel.stepMs ?? Math.max(1, Math.ceil(panel.rangeMs / POINTS / 1000)) * 1000;
+  if (panel.stepMs !== null && panel.rangeMs / panel.stepMs <= POINTS_MAX) return panel.stepMs;
+  return Math.max(1, Math.ceil(panel.rangeMs / POINTS / 1000)) * 1000;
 }

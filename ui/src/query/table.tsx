@@ -1,11 +1,12 @@
 // A query's result as a table: the alternative to the graph, and what copies well.
 
-import { useMemo } from 'react';
+import { Fragment, useMemo } from 'react';
 
 import type { Histogram, Labels, QueryResult } from '../api';
 import { selector, time } from '../format';
-import { type Column, DataTable, LabelList } from '../parts';
+import { Bar, type Column, DataTable, LabelList, More } from '../parts';
 import { sampledOf } from './export';
+import { short } from './lines';
 
 /** How many points of one series a cell shows. */
 const POINTS_MAX = 100;
@@ -63,18 +64,29 @@ export default function ResultTable({ result }: { result: QueryResult }) {
 
 function Buckets({ of }: { of: Histogram }) {
   const ends = ['(]', '[)', '()', '[]'];
+  const buckets = of.buckets ?? [];
+  const most = Math.max(...buckets.map((bucket) => Number(bucket[3])));
   return (
-    <details>
-      <summary>
-        count {of.count}, sum {of.sum}
-      </summary>
-      {(of.buckets ?? []).map(([rule, low, high, count]) => (
-        <div key={low}>
-          {ends[rule]?.[0]}
-          {low}, {high}
-          {ends[rule]?.[1]} {count}
+    <More title={`count ${of.count}, sum ${of.sum}`}>
+      {() => (
+        <div className="buckets">
+          {buckets.map(([rule, low, high, count]) => (
+            <Fragment key={low}>
+              <span title={`${low} to ${high}`}>
+                {ends[rule]?.[0]}
+                {bound(low)}, {bound(high)}
+                {ends[rule]?.[1]}
+              </span>
+              <Bar value={Number(count)} max={most} />
+              <span title={count}>{bound(count)}</span>
+            </Fragment>
+          ))}
         </div>
-      ))}
-    </details>
+      )}
+    </More>
   );
+}
+
+function bound(text: string): string {
+  return Number.isFinite(Number(text)) ? short(Number(text)) : text;
 }

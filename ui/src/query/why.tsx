@@ -5,7 +5,6 @@ import { useQuery } from '@tanstack/react-query';
 import { ask } from '../api';
 import { time } from '../format';
 import { Empty } from '../parts';
-import type { PanelState } from './state';
 
 interface Hint {
   text: string;
@@ -17,7 +16,7 @@ interface Hint {
 interface WhyProps {
   expr: string;
   endMs: number;
-  onTry: (change: Partial<PanelState>) => void;
+  onTry: (expr: string, endMs?: number) => void;
 }
 
 export function Why({ expr, endMs, onTry }: WhyProps) {
@@ -28,12 +27,13 @@ export function Why({ expr, endMs, onTry }: WhyProps) {
   const hints = data?.data ?? [];
   return (
     <Empty title="No series">
-      {hints.length === 0 && 'Look at another time, or press Metrics to see what there is.'}
+      {hints.length === 0 && 'Look at another time, or click Metrics to see what there is.'}
       <ul className="hints">
         {hints.map((hint) => (
           <li key={hint.query}>
-            {hint.text}:{' '}
-            <button type="button" className="plain-button mono" onClick={() => onTry({ expr: hint.query, ...(hint.time ? { endMs: hint.time * 1000 } : {}) })}>
+            <div>{hint.text}</div>
+            Try:{' '}
+            <button type="button" className="plain-button mono" onClick={() => onTry(hint.query, hint.time && hint.time * 1000)}>
               {hint.query}
               {hint.time && ` at ${time(hint.time * 1000)}`}
             </button>

@@ -1,1 +1,0 @@
-import{bt as e,mt as t,vt as n}from"./index-DCs_0XVq.js";import{t as r}from"./InputBase-yHOcoir4.js";var i=e(),a=t(e=>{let t=n([`Input`,`InputWrapper`,`TextInput`],null,e);return(0,i.jsx)(r,{component:`input`,...t,__staticSelector:`TextInput`})});a.classes=r.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};

@@ -1,0 +1,2 @@
+global: { evaluation_interval: 5s }
+rule_files: [rules.yml]
