@@ -118,9 +118,11 @@ impl IngestService {
         }
         drop(copy);
         // The catalogue notes a delete only at the late blocks that it has already.
-        let published = tokio::time::timeout(LATE_PUBLISH_PATIENCE, replica.late_published_before(taken.index));
+        let published =
+            tokio::time::timeout(LATE_PUBLISH_PATIENCE, replica.late_published_before(taken.index));
         published.await.map_err(|_| {
-            let text = format!("the delete waits for late samples of shard {shard} to reach the bucket: try again");
+            let text =
+                format!("the delete waits for late samples of shard {shard} to reach the bucket: try again");
             status(ErrorKind::Unavailable, text)
         })?;
         Ok(taken)

@@ -198,8 +198,7 @@ impl IngesterRole {
             shutdown: self.context.shutdown(),
         };
         let alerts = AlertBookService { proposer, alerts: self.alerts.clone() };
-        let copier =
-            DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
+        let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
         let ingest = IngestService {
             copier: Arc::new(copier),
             shards: self.shards.clone(),

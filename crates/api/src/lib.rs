@@ -29,6 +29,7 @@ mod form;
 mod ha_pairs;
 mod hints;
 mod intake;
+mod joins;
 mod labels;
 mod notifications;
 mod openapi;
@@ -72,11 +73,11 @@ pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
     ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, Asked, BlockStatus, BlocksPage,
-    ClusterSource, ClusterStatus, Completeness, DeleteStatus, RetentionStatus, DroppedTarget, HaPairStatus, JobStatus, LimitedValue,
-    MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, RaftStatus, Reach,
-    ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
-    SeriesLimits, ShardStatus, ShownConfig, Steps, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
-    UnappliedSetting, ViewSource,
+    ClusterSource, ClusterStatus, Completeness, DeleteStatus, DroppedTarget, HaPairStatus, JobStatus,
+    LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport,
+    RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule,
+    RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
+    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, ViewSource,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;

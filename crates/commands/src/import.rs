@@ -52,8 +52,11 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     let target = ImportTarget::of(flags)?;
     let state = target.cluster.state().await?;
     let source = BlockSource::open(&flags.source)?;
-    let in_force = state.retention.map(|ClusterRetention { rules, .. }| [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms]);
-    let work = ImportWork::plan(&state, list(&source, flags).await?, flags, in_force.unwrap_or(target.kept_for))?;
+    let in_force = state
+        .retention
+        .map(|ClusterRetention { rules, .. }| [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms]);
+    let work =
+        ImportWork::plan(&state, list(&source, flags).await?, flags, in_force.unwrap_or(target.kept_for))?;
     work.print(&state.catalogue);
     work.check(state.level, flags)?;
     target.check_bucket(&state).await?;

@@ -166,8 +166,7 @@ impl BucketFence {
     /// Checks, and also that a recovery would not miss the object.
     pub(crate) async fn check_deletion(&self, path: &Path) -> Result<(), FenceError> {
         let Some(manifest) = self.check().await?.newest else { return Ok(()) };
-        let mut kept =
-            manifest.catalogue.iter().filter(|entry| entry.is_needed());
+        let mut kept = manifest.catalogue.iter().filter(|entry| entry.is_needed());
         let key: &str = path.as_ref();
         if kept.any(|entry| entry.meta.series_object.key == key || entry.meta.chunks_object.key == key) {
             return Err(FenceError::Needed(path.clone()));

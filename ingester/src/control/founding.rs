@@ -146,6 +146,8 @@ pub(crate) mod tests {
             replicas: 1,
             exemplars_max: 0,
             founder_level: ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         let mut state = ControlState::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });

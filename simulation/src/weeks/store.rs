@@ -56,6 +56,8 @@ impl ModelStore {
             replicas: 1,
             exemplars_max: 0,
             founder_level: ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state.level = ClusterLevel::NEWEST;
@@ -131,7 +133,7 @@ impl ModelStore {
         let matcher =
             |series: u64| MatcherText { name: "s".to_owned(), op: "=".to_owned(), value: series.to_string() };
         let selectors = vec![series.map(matcher).into_iter().collect()];
-        let order = DeleteOrder { id, selectors, start_ms: range.start, end_ms: range.end };
+        let order = DeleteOrder { id, selectors, labels: None, start_ms: range.start, end_ms: range.end };
         assert!(self.change(HistoryChange::OpenDelete { order: order.clone(), at_ms }));
         self.index += 1;
         let masked: BTreeSet<Sample> = self.head.extract_if(.., |sample| masks(&order, sample)).collect();

@@ -46,6 +46,8 @@ impl ControlState {
             replicas: 0,
             exemplars_max: 0,
             founder_level: ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
         };
         let rules = RetentionRules::default();
         Ok(Self {

@@ -18,7 +18,7 @@ pub(crate) enum RouteRule {
 use RouteRule::{Admin, Probe, Read, Write};
 
 /// All routes, with the paths that their routers use.
-pub(crate) const ROUTES: [(&str, RouteRule); 97] = [
+pub(crate) const ROUTES: [(&str, RouteRule); 99] = [
     ("/-/healthy", Probe),
     ("/-/ready", Probe),
     ("/-/reload", Admin),
@@ -37,6 +37,7 @@ pub(crate) const ROUTES: [(&str, RouteRule); 97] = [
     ("/favicon.svg", Read),
     ("/flags", Read),
     ("/graph", Read),
+    ("/ha-pairs", Read),
     ("/limits", Read),
     ("/queries", Read),
     ("/query", Read),
@@ -63,6 +64,7 @@ pub(crate) const ROUTES: [(&str, RouteRule); 97] = [
     ("/api/v1/query_cost", Read),
     ("/api/v1/query_exemplars", Read),
     ("/api/v1/query_hints", Read),
+    ("/api/v1/query_joins", Read),
     ("/api/v1/query_explain", Read),
     ("/api/v1/query_range", Read),
     ("/api/v1/query_range_cost", Read),

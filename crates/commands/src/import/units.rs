@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use cluster::ImportUnit;
 use model::{BlockRange, LabelSet, TimeRanges, TimestampMs};
-use storage::DownsampledSpan;
 use selection::ExternalLabels;
+use storage::DownsampledSpan;
 use tsdb::TsdbMeta;
 
 use super::plan::AddedLabels;

@@ -68,6 +68,7 @@ impl TestShard {
         let order = DeleteOrder {
             id: DeleteId(self.index.into()),
             selectors: vec![vec![matcher]],
+            labels: None,
             start_ms: TimestampMs::MIN,
             end_ms: TimestampMs::MAX,
         };
