@@ -47,7 +47,8 @@ await play({
   async 'keep the filters in the address'(page, look) {
     await page.goto(`${norn}/alerts?receiver=nobody`);
     const filter = 'severity="warning", instance=~"host-1?7"';
-    await page.getByLabel('Filter').pressSequentially(filter);
+    await page.getByLabel('Filter').fill(filter.slice(0, -4));
+    await page.keyboard.type(filter.slice(-4));
     await page.getByRole('button', { name: /Only receiver/ }).click();
     await page.waitForURL((url) => url.searchParams.get('filter') === filter && !url.searchParams.has('receiver'));
     await page.reload();
