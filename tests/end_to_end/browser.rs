@@ -61,6 +61,16 @@ async fn a_browser_silences_an_alert() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_the_elected_replica_of_an_ha_pair() {
+    if !has_browser() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
+    run("tests/pairs.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
     if !has_browser() {
         return;

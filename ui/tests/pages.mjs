@@ -23,6 +23,7 @@ const PAGES = {
   limits: 'limits',
   targets: 'targets',
   discovery: 'service-discovery',
+  pairs: 'ha-pairs',
   rules: 'rules',
   alerts: 'alerts',
   silences: 'silences',
