@@ -70,7 +70,7 @@ impl RaftGroup {
             return Ok(None);
         }
         let plan = running.log.read(first_index..end, bytes_max);
-        let loaded = self.inner.wal.execution().blocking(move || plan.load()).await;
+        let loaded = self.inner.running.wal.execution().blocking(move || plan.load()).await;
         let entries = loaded.map_err(|error| running.stopped(error))?.map_err(ConsensusError::Log)?;
         let is_whole = entries.first().is_some_and(|first| first.id.index == first_index);
         let Some(last) = entries.last().filter(|_| is_whole) else { return Ok(None) };
