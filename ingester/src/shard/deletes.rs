@@ -243,7 +243,7 @@ mod tests {
             let pair = |value: &str| ("cluster".to_owned(), value.to_owned());
             renamed.labels =
                 Some(cluster::DeleteLabels { external: [pair("new")].into(), former: vec![pair(former)] });
-            deletes.apply(&head, &renamed.encode(), HERE);
+            deletes.apply(std::slice::from_ref(&head), &renamed.encode(), HERE);
             assert_eq!(seen(&head).into_iter().map(|(cluster, _)| cluster).collect::<Vec<_>>(), left);
         }
     }

@@ -320,6 +320,8 @@ mod tests {
             let source = TsdbBlock::open(&writer.finish().expect("writable").dir).expect("just written");
 
             let settings = cluster::ClusterSettings {
+                out_of_order_is_set: false,
+                earlier_labels: None,
                 name: String::new(),
                 uuid: String::new(),
                 external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
