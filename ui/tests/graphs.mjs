@@ -104,6 +104,15 @@ await play({
     await lines(page).nth(1).waitFor({ state: 'detached' });
   },
 
+  async 'ask for long graphs at the borders of slots'(page) {
+    for (const [range, stepS] of Object.entries({ '1h': 15, '2d': 692, '1w': 45 * 60, '8w': 6 * 3600, '1y': 36 * 3600 })) {
+      const asked = page.waitForRequest(/query_range/);
+      await openNow(page, { expr: MEMORY, tab: 'graph', range_input: range });
+      const { start, end, step } = (await asked).postDataJSON();
+      assert.deepEqual([Number(step), start % stepS, end % stepS], [stepS, 0, 0], range);
+    }
+  },
+
   async 'refresh by itself, and keep the resolution when the range changes'(page) {
     await page.clock.install();
     await openNow(page, { expr: MEMORY, tab: 'graph', step_input: '30' });

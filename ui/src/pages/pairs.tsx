@@ -27,7 +27,9 @@ export default function PairsPage() {
       <Answered of={answer}>
         {({ pairs }) =>
           pairs.length === 0 ? (
-            <Empty title="No HA pair has sent samples">Give both servers of a pair the same external label cluster, and each its own __replica__.</Empty>
+            <Empty title="No HA pair has sent samples">
+              Give both servers of a pair the same external label cluster, and each its own __replica__, or the labels that norn.ha_pairs names.
+            </Empty>
           ) : (
             <Card title={plural(pairs.length, 'pair')} aside="Only the samples of the elected replica are stored.">
               <DataTable label="HA pairs" rows={pairs} columns={COLUMNS} id={(pair) => pair.name} />

@@ -52,7 +52,7 @@ export async function run(panel: PanelState, areMany: boolean, signal: AbortSign
     const others = await Promise.all(exprs.slice(1).map((_, at) => evaluate(at + 1, 'query', { time: endMs / 1000 })));
     return { queries: [first, ...others], exemplars: [], startMs: endMs, endMs, stepMs, tookMs: performance.now() - began, clusters };
   }
-  // Aligned to the resolution, so that a moving end does not make the lines dance.
+  // Aligned to the resolution, so that a moving end does not make the lines dance, and long steps are at the borders of slots.
   const endMs = Math.floor((panel.endMs ?? Date.now()) / stepMs) * stepMs;
   const startMs = endMs - Math.floor(panel.rangeMs / stepMs) * stepMs;
   const span = { start: startMs / 1000, end: endMs / 1000 };

@@ -69,6 +69,10 @@ const CELLS_MAX = 50;
 const POINTS = 250;
 /** The server refuses more. */
 const POINTS_MAX = 11_000;
+/** The resolutions of downsampled data, ms, the coarsest first. */
+const SLOTS_MS = [3_600_000, 300_000];
+/** The server reads a resolution only for steps of whole slots, and of at least this many. */
+const SLOTS_MIN = 5;
 /** How many queries one panel may have. */
 export const QUERIES_MAX = 8;
 const REFRESH_MS_MIN = 1000;
@@ -151,8 +155,10 @@ export function writePanel(panel: PanelState, set: (name: string, value: string)
   if (panel.click.rangeMs !== null) set('changed_range', duration(panel.click.rangeMs));
 }
 
-/** The distance of points, ms: whole seconds unless the person said otherwise, and the server takes that many. */
+/** The distance of points, ms: the chosen one if the server takes that many; else whole seconds, or whole slots in a long graph. */
 export function stepOf(panel: PanelState): number {
   if (panel.stepMs !== null && panel.rangeMs / panel.stepMs <= POINTS_MAX) return panel.stepMs;
-  return Math.max(1, Math.ceil(panel.rangeMs / POINTS / 1000)) * 1000;
+  const unitsOf = (unitMs: number) => Math.max(1, Math.ceil(panel.rangeMs / POINTS / unitMs));
+  const unitMs = SLOTS_MS.find((slotMs) => unitsOf(slotMs) >= SLOTS_MIN) ?? 1000;
+  return unitsOf(unitMs) * unitMs;
 }
