@@ -6,6 +6,7 @@ usage: test.py [NORN]     with the program, it checks the configuration files as
 Needs the packages in requirements.txt beside this file.
 """
 import copy, pathlib, re, subprocess, sys, tempfile
+from collections.abc import Iterator
 
 import helm_python, kubernetes_validate, yaml
 
@@ -228,6 +229,18 @@ def alertmanager_faults(values):
         yield f"has no token, or no rights for {sorted(missing)}"
 
 
+def retention_faults() -> Iterator[str]:
+    """No values of 0.2.0 keep samples for less time than they did with its default of 15d."""
+    cases = [("", "", None), ("7d", "", "7d"), ("90d", "7d", "90d"), ("", "2w23h", "15d"), ("", "15d", None), ("", "1y", None)]
+    for raw, of_prometheus, expected in cases:
+        config = {"storage": {"tsdb": {"retention": {"time": of_prometheus}}}} if of_prometheus else {}
+        everything = objects(render({**BUCKET, "retention": {"raw": raw}, "prometheusConfig": config}))
+        files = {name: text for one in everything if one["kind"] == "ConfigMap" for name, text in one["data"].items()}
+        found = yaml.safe_load(files["norn.yml"])["norn"]["storage"].get("retention_time")
+        if found != expected:
+            yield f"retention.raw {raw!r} with {of_prometheus!r} in prometheusConfig gives {found}, not {expected}"
+
+
 def main():
     norn = sys.argv[1] if len(sys.argv) > 1 else None
     found = []
@@ -254,6 +267,7 @@ def main():
         teams = {**values["with AlertmanagerConfigs"], "separateRoles": separate}
         found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
+    found += retention_faults()
     for given, message in REFUSED:
         try:
             render(given)

@@ -33,7 +33,7 @@ norn:
     {{- if .Values.recovery.readOnlyBucket }}
     read_only_bucket: true
     {{- end }}
-    {{- with .Values.retention.raw }}
+    {{- with .Values.retention.raw | default (include "norn.retentionFloor" .) }}
     retention_time: {{ . }}
     {{- end }}
     {{- with .Values.retention.undoWindow }}
@@ -53,6 +53,16 @@ norn:
     cache_size: {{ include "norn.cacheSize" . }}
   {{- include "norn.global" . | nindent 2 }}
   {{- include "norn.operator" . | nindent 2 }}
+{{- end }}
+
+{{/* 15d if prometheusConfig has a shorter retention. The chart of 0.2.0 overrode that with 15d, so obeying it now would delete samples. */}}
+{{- define "norn.retentionFloor" -}}
+{{- $units := dict "y" 31536000 "w" 604800 "d" 86400 "h" 3600 "m" 60 "s" 1 "ms" 0 -}}
+{{- $seconds := 0 -}}
+{{- range regexFindAll "[0-9]+[a-z]+" ((((.Values.prometheusConfig.storage).tsdb).retention).time | default "" | toString) -1 }}
+{{- $seconds = add $seconds (mul (regexFind "[0-9]+" . | atoi) (get $units (regexFind "[a-z]+" .))) }}
+{{- end }}
+{{- if and $seconds (lt $seconds (mul 15 $units.d)) }}15d{{ end -}}
 {{- end }}
 
 {{/* norn.global: which other clusters are read, and whether they may ask this one; nothing where there are none. */}}
