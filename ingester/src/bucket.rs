@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::ControlState;
 use consensus::RaftGroup;
 use object_store::ObjectStore;
 use prometheus_client::metrics::counter::Counter;
@@ -19,6 +20,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use service::ServiceContext;
 use session::ClusterSession;
+use tokio::sync::watch;
 
 use crate::IngesterConfig;
 use crate::control::alert_feed::AlertFeed;
@@ -53,6 +55,15 @@ impl BucketConfig {
         let interval = self.shipping_interval.unwrap_or(HEARTBEAT_INTERVAL_MAX);
         interval.clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX)
     }
+}
+
+/// Checks once, and without writing, that a bucket belongs to no other cluster than that of a state.
+///
+/// # Errors
+/// [`FenceError::Foreign`] if it does; [`FenceError::Store`].
+pub async fn check_owner(objects: Arc<dyn ObjectStore>, state: &ControlState) -> Result<(), FenceError> {
+    let (_sender, states) = watch::channel(Arc::new(state.clone()));
+    BucketFence::of_member(objects, states).check().await.map(drop)
 }
 
 service::metrics! {

@@ -236,9 +236,12 @@ impl IngesterRole {
         self.pushes.set_ha_pair_labels(labels);
     }
 
-    /// Asks for settings of the cluster; they apply once the ingesters agree on them.
+    /// Asks for settings of the cluster; they apply once the ingesters agree on them. A read-only cluster shows another
+    /// one, and keeps that one's settings.
     pub fn want_settings(&self, wanted: WantedSettings) {
-        self.wanted.send_replace(Some(wanted));
+        if !self.config.bucket.is_read_only {
+            self.wanted.send_replace(Some(wanted));
+        }
     }
 
     /// Returns OpenTelemetry's gRPC service alone, for a port that is open to others.

@@ -33,7 +33,7 @@ use crate::bucket::{ClusterBucket, FenceError};
 pub use survey::{ShippedLogs, survey};
 
 /// The prefix of all shipped objects.
-pub(crate) const LOGS: &str = "log";
+pub const LOGS: &str = "log";
 /// The longest pause after a failed round.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How often leadership is looked at, and the delay is measured.

@@ -61,6 +61,7 @@ mod real_programs;
 mod recovery;
 mod refused_pushes;
 mod request_memory;
+mod restores;
 mod reused_results;
 mod rule_scope;
 mod rules;

@@ -67,13 +67,13 @@ pub(crate) async fn write_filler(norn: &NornProcess) {
     RemoteWriter::new(&norn.address).write(&filler).await.expect("acknowledged");
 }
 
-async fn lose_disk(dir: &Path, mut norn: NornProcess) {
+pub(crate) async fn lose_disk(dir: &Path, mut norn: NornProcess) {
     norn.kill();
     fs::remove_dir_all(dir.join("data/ingester")).expect("it is there");
     recover_bucket(dir, &[BUCKET, "--yes"]).await.expect("the cluster is dead");
 }
 
-async fn delete(api: &ApiClient, selector: &str) {
+pub(crate) async fn delete(api: &ApiClient, selector: &str) {
     until("a delete", async || {
         let answer = api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await?;
         if answer.0 == 204 { Ok(()) } else { Err(format!("{answer:?}")) }

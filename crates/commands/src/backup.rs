@@ -25,7 +25,7 @@ use crate::cli::{BackupFlags, PlaceFlags};
 use crate::fault::FatalError;
 use crate::tools::inventory::{BucketInventory, needed, objects_of};
 use crate::tools::table::time;
-use crate::tools::{EarlyStop, open_objects, print};
+use crate::tools::{EarlyStop, open_objects, ownership, print};
 use copy::CopyError;
 use destination::BackupDestination;
 use pin::PinnedState;
@@ -58,7 +58,12 @@ pub(crate) fn run(flags: &BackupFlags) -> Result<(), FatalError> {
             return back_up(&*source, &destination, state, flags, out).await;
         }
         let pinned = PinnedState::take(flags).await?;
-        let done = back_up(&*source, &destination, pinned.state().clone(), flags, out).await;
+        let done = async {
+            // A drill would pass for the recovered cluster, and the destination would refuse the real one from then on.
+            ownership::check(&source, pinned.state()).await?;
+            back_up(&*source, &destination, pinned.state().clone(), flags, out).await
+        };
+        let done = done.await;
         pinned.release().await;
         done
     })

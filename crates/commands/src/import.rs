@@ -29,6 +29,7 @@ use tsdb::TsdbMeta;
 
 use crate::cli::ImportFlags;
 use crate::fault::FatalError;
+use crate::tools::ownership;
 use crate::{access, settings};
 use control::ImportCluster;
 use retention::KeptFor;
@@ -60,6 +61,7 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     work.print(&state.catalogue);
     work.check(state.level, flags)?;
     target.check_bucket(&state).await?;
+    ownership::check(&target.objects, &state).await?;
     let mut failed_units = 0;
     if work.open_units().next().is_none() {
         if work.is_done() {

@@ -8,6 +8,7 @@ mod forget;
 mod inspect;
 pub(crate) mod inventory;
 mod ls;
+pub(crate) mod ownership;
 mod place;
 mod progress;
 pub(crate) mod screen;

@@ -16,6 +16,8 @@ pub struct ShippedLogs {
     pub origin: RecoveryOrigin,
     /// When the shards that have a log were last shipped, by the store's clock.
     pub shards_at_ms: BTreeMap<ShardId, TimestampMs>,
+    /// The shards whose heads have dropped samples that the manifest has no block for: it is not the last one that was written.
+    pub ahead: Vec<ShardId>,
     /// When the alert states were last shipped, if ever.
     pub alerts_at_ms: Option<TimestampMs>,
 }
@@ -38,8 +40,11 @@ pub async fn survey(objects: &dyn ObjectStore, manifest: &ControlState) -> objec
         let mut shippers = std::iter::once(&settings.uuid).chain(seed.map(|log| &log.uuid));
         let chain = shippers.find_map(|uuid| Some((uuid.clone(), LogChain::find(&listed, uuid, u64::MAX)?)));
         found.shards_at_ms.extend(chain.as_ref().map(|(_, chain)| (shard, chain.shipped_at_ms())));
-        let log = chain.map(|(uuid, chain)| ShippedLogEnd { uuid, index: chain.end.last_index });
         let published_until_ms = manifest.catalogue.published_until_ms(shard);
+        if chain.as_ref().is_some_and(|(_, chain)| chain.end.dropped_until_ms > published_until_ms) {
+            found.ahead.push(shard);
+        }
+        let log = chain.map(|(uuid, chain)| ShippedLogEnd { uuid, index: chain.end.last_index });
         found.origin.shards.insert(shard, ShardSeed { published_until_ms, log });
     }
     let listed = list(objects, alerts::ALERTS).await?;

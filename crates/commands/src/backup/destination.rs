@@ -1,7 +1,7 @@
 //! The bucket of a backup: makes sure that it is nothing else, and removes earlier backups.
 //!
-//! Invariant: nothing is written or deleted in a bucket whose newest manifest a backup did not write. Each backup first leaves
-//! the mark `backup/<uuid of its cluster>`; a cluster that is recovered in the bucket has another uuid.
+//! Invariant: nothing is written or deleted in a bucket that has an owner, or whose newest manifest a backup did not write.
+//! Each backup first leaves the mark `backup/<uuid of its cluster>`; a cluster that is recovered in the bucket has another uuid.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
+use ingester::bucket::owner::BucketOwner;
 use ingester::bucket_content::{self, BLOCKS};
+use ingester::shipping::LOGS;
 use model::TimestampMs;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
@@ -64,6 +66,13 @@ impl BackupDestination {
         let has = async |prefix| bucket_content::has_objects(&*self.0, prefix).await;
         if has(RECOVERY).await? {
             return Ok(Some("a recovered cluster".to_owned()));
+        }
+        if let Some(owner) = BucketOwner::read(&*self.0).await? {
+            return Ok(Some(format!("the cluster {:?}, not a backup", owner.name)));
+        }
+        // A recovery would replay them on an older manifest.
+        if has(LOGS).await? {
+            return Ok(Some("the shipped logs of a cluster, not a backup".to_owned()));
         }
         let Some(there) = bucket_content::newest_manifest(&*self.0).await? else {
             let is_foreign = has(BLOCKS).await? && !has(MARKS).await?;

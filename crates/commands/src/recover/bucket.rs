@@ -31,6 +31,14 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         false => manifest(&*objects).await?,
     };
     let shipped = shipping::survey(&*objects, &state).await.map_err(store_fault)?;
+    if let Some(shard) = shipped.ahead.first() {
+        let text = format!(
+            "manifest {} is older than the shipped log of shard {shard}, and lacks its last blocks: restore the later manifests, \
+             or use --from-blocks",
+            state.version
+        );
+        return Err(FatalError::failed(text).into());
+    }
     describe(&state, &shipped, out)?;
     missing::check(&*objects, &state, flags, out).await?;
     if !flags.yes {
