@@ -326,8 +326,8 @@ async fn blocks_that_are_newer_than_the_shipped_log_win() {
     let mut norn = begin(dir.path(), "data", &flags);
     norn.ready().await;
     assert_eq!(count(&norn.api(), "kept").await, Ok(2));
-    let refused = RemoteWriter::new(&norn.address).write(&sample(2)).await;
-    assert!(refused.is_err_and(|refusal| refusal.starts_with("400")), "no query would find it");
+    RemoteWriter::new(&norn.address).write(&sample(2)).await.expect("accepted as a late sample");
+    assert_eq!(count(&norn.api(), "kept").await, Ok(3));
     delete(&norn.api(), "kept").await;
     assert_eq!(count(&norn.api(), "kept").await, Ok(0));
 }

@@ -54,7 +54,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
     }
     writeln!(
         out,
-        "Approved. Start the ingesters with empty data directories: they found the cluster on these blocks."
+        "Approved. Start the ingesters with empty data directories: they restore the cluster from this bucket."
     )?;
     Ok(())
 }
