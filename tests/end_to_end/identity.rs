@@ -21,7 +21,7 @@ use crate::differential::random::RandomNumbers;
 use crate::harness::{ApiClient, BinaryRelease, LocalCluster, ResultLabels, ScrapeTarget, now_ms, until};
 
 /// The greatest delay of a sample. Above half an hour, samples arrive behind published blocks.
-const DELAY_MS_MAX: i64 = 20 * 60_000;
+const DELAY_MS_MAX: i64 = 3 * 3_600_000;
 
 const SEED: u64 = 45;
 const WINDOW_MS: i64 = 7_200_000;
@@ -54,6 +54,10 @@ struct IdentityRun {
     /// The configuration besides `global`.
     jobs: String,
     changes: usize,
+    /// All shards have published the time before this.
+    published_ms: i64,
+    /// How many samples of that time were pushed afterwards.
+    late_samples: usize,
 }
 
 impl IdentityRun {
@@ -77,6 +81,8 @@ impl IdentityRun {
             start_ms: (now_ms() - (STEPS + 4) * STEP_MS) / WINDOW_MS * WINDOW_MS,
             jobs,
             changes: 0,
+            published_ms: i64::MIN,
+            late_samples: 0,
         }
     }
 
@@ -111,6 +117,9 @@ impl IdentityRun {
             let samples: Vec<SentSample> = due.map(|one| one.sample).collect();
             if !samples.is_empty() {
                 entrance.send(&self.cluster, self.random.pick(&INGESTERS), &samples).await;
+                if *entrance != Entrance::Import {
+                    self.late_samples += samples.iter().filter(|one| one.time_ms < self.published_ms).count();
+                }
                 self.model.samples.extend(samples);
             }
         }
@@ -157,7 +166,7 @@ impl IdentityRun {
     }
 
     /// Waits until all shards have published the windows that are over.
-    async fn wait_for_blocks(&self, clock_ms: i64) {
+    async fn wait_for_blocks(&mut self, clock_ms: i64) {
         let end_ms = (clock_ms - CUT_AFTER_MS) / WINDOW_MS * WINDOW_MS;
         until("published blocks", async || {
             let status = self.queriers.pushing.data("/api/v1/status/cluster", &[]).await?;
@@ -167,6 +176,7 @@ impl IdentityRun {
             if is_done || end_ms <= self.start_ms { Ok(()) } else { Err(status.to_string()) }
         })
         .await;
+        self.published_ms = end_ms;
     }
 
     async fn send_history(&mut self) {
@@ -260,6 +270,7 @@ async fn answers_equal_a_naive_model_whatever_the_entrance_and_the_external_labe
     let dir = tempfile::tempdir().expect("a directory");
     let mut run = IdentityRun::start(dir.path().to_owned(), seed).await;
     run.send_history().await;
+    assert!(run.late_samples >= PODS, "only {} samples came behind published blocks", run.late_samples);
     for api in [&run.queriers.pushing, &run.queriers.central] {
         let metrics = api.get("/metrics").await.expect("it answers").1;
         let hits = metrics.lines().find_map(|line| line.strip_prefix("norn_query_result_cache_hits_total "));

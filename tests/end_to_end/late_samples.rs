@@ -1,5 +1,7 @@
 //! Samples from before the last cut: readable once acknowledged, counted once, and bounded by back-pressure.
 
+mod with_others;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::Range;

@@ -60,6 +60,7 @@ mod reads;
 mod real_programs;
 mod recovery;
 mod refused_pushes;
+mod renames;
 mod request_memory;
 mod reused_results;
 mod rule_scope;

@@ -1,7 +1,7 @@
 //! The contract of every kind of source in a querier, and how the series and cached results of several sources are merged.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -13,6 +13,7 @@ pub(crate) struct Site {
     pub(crate) norn: NornProcess,
     /// Where other queriers ask.
     pub(crate) address: String,
+    config: PathBuf,
 }
 
 impl Site {
@@ -26,13 +27,28 @@ impl Site {
             "global: {{external_labels: {{{labels}}}}}\nscrape_configs: []\n{top}\n\
              norn: {{cluster: {{shards: 2}}, global: {{listen_address: '{address}', {global}}}}}\n"
         );
-        fs::write(home.join("norn.yml"), text).expect("a file");
+        let config = home.join("norn.yml");
+        fs::write(&config, text).expect("a file");
         let flags = [&["--config.file=norn.yml", "--web.enable-admin-api"], flags].concat();
-        Self { norn: NornProcess::standalone(&home, port, &flags).await, address }
+        Self { norn: NornProcess::standalone(&home, port, &flags).await, address, config }
     }
 
     pub(crate) async fn plain(dir: &Path, labels: &str) -> Self {
         Self::start(dir, labels, ("", ""), &[]).await
+    }
+
+    /// Replaces a text in the configuration, and waits until the change is in force.
+    pub(crate) async fn reload(&self, old: &str, new: &str) {
+        let text = fs::read_to_string(&self.config).expect("a file");
+        fs::write(&self.config, text.replace(old, new)).expect("a file");
+        self.norn.signal("HUP");
+        until(new, async || {
+            let shown = self.norn.api().data("/api/v1/status/config", &[]).await?;
+            let is_applied = shown["notApplied"].as_array().is_none_or(Vec::is_empty);
+            let is_read = shown["yaml"].as_str().is_some_and(|yaml| yaml.replace('"', "").contains(new));
+            (is_applied && is_read).then_some(()).ok_or(shown.to_string())
+        })
+        .await;
     }
 
     pub(crate) async fn write(&self, sent: &[WrittenSeries]) {
@@ -70,13 +86,13 @@ pub(crate) async fn becomes(norn: &NornProcess, query: &str, expected: &str) {
 }
 
 /// Returns series with a sample of one value every 30 seconds of the last five minutes.
-fn steady(name: &str, pods: std::ops::Range<u32>, end_ms: i64, value: f64) -> Vec<WrittenSeries> {
+pub(crate) fn steady(name: &str, pods: std::ops::Range<u32>, end_ms: i64, value: f64) -> Vec<WrittenSeries> {
     let samples: Vec<_> = (0..=10).map(|step| (end_ms - 300_000 + step * 30_000, value)).collect();
     pods.map(|pod| series(name, &[("pod", &pod.to_string())], samples.clone())).collect()
 }
 
 /// Asks for the last five minutes, checks that the cache changes nothing, and returns how many steps came from it.
-async fn refresh(norn: &NornProcess, query: &str, end_ms: i64, more: &[(&str, &str)]) -> u64 {
+pub(crate) async fn refresh(norn: &NornProcess, query: &str, end_ms: i64, more: &[(&str, &str)]) -> u64 {
     let [start, end] = [end_ms - 300_000, end_ms].map(|time_ms| (time_ms / 1000).to_string());
     let range = [&[("query", query), ("start", &*start), ("end", &*end), ("step", "30")], more].concat();
     let path = "/api/v1/query_range";
