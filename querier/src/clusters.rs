@@ -179,11 +179,19 @@ impl ClusterSet {
 
     /// Returns the clusters that a Thanos Querier reads here: only the local cluster, so that two systems may read each other,
     /// or all clusters if there is no local one.
+    ///
+    /// Thanos does not check an announcement, so their start allows for late samples. The late window of others is not known.
     pub(crate) fn served(&self) -> Vec<KnownCluster> {
-        match &self.own {
-            Some(own) => own.known().into_iter().collect(),
-            None => self.parties().1.into_iter().flat_map(|remote| remote.clusters).collect(),
-        }
+        let Some(own) = &self.own else {
+            let others = self.parties().1.into_iter().flat_map(|remote| remote.clusters);
+            return others.map(|known| KnownCluster { start_ms: None, ..known }).collect();
+        };
+        let window_ms = crate::late::window_ms(&own.views.fleet.session.state());
+        let with_late = |known: KnownCluster| KnownCluster {
+            start_ms: known.start_ms.map(|start_ms| start_ms.saturating_sub(window_ms)),
+            ..known
+        };
+        own.known().map(with_late).into_iter().collect()
     }
 
     /// Returns the remote clusters and the sources of Thanos, for display.

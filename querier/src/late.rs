@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
-use model::{ErrorKind, ShardId, TimeRange};
+use model::{BlockMeta, ErrorKind, ShardId, TimeRange, TimestampMs};
 use proto::store::{LateRange, ShardChanges};
+use selection::reach;
 use storage::{DataMark, StorageError};
 
 use crate::changes;
@@ -62,8 +63,20 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
     view.late.get_or_init(ask).await
 }
 
-/// Returns whether the blocks of a view are known to have all samples of a range that are before their seams.
+/// Returns the time of the oldest late sample that the blocks of a view lack, of the shards that answer.
+pub(crate) async fn earliest_ms(view: &ClusterView) -> Option<TimestampMs> {
+    if behind_blocks(view, TimeRange::ALL).is_empty() {
+        return None;
+    }
+    ranges(view).await.0.values().flatten().map(|late| late.start).min()
+}
+
+/// Returns whether the blocks of a view are known to have all samples of a range that are before their seams. Where there are slots,
+/// that includes those before the range, from which an increase is measured.
 pub(crate) async fn blocks_suffice(view: &ClusterView, range: TimeRange) -> bool {
+    let is_read = |meta: &&BlockMeta| meta.range.overlaps(&reach(meta, range));
+    let coarsest = view.state.catalogue.active().filter(is_read).max_by_key(|meta| meta.resolution_ms);
+    let range = coarsest.map_or(range, |meta| reach(meta, range));
     let heads = behind_blocks(view, range);
     if heads.is_empty() {
         return true;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use cluster::ControlState;
 use model::{
     BlockId, BlockMeta, ErrorKind, LabelSet, MatchOp, Matcher, MetricMetadata, SeriesCardinality,
-    SeriesExemplars, ShardId, TimeRange, TimestampMs,
+    SeriesExemplars, ShardId, TimeRange,
 };
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
@@ -307,10 +307,11 @@ impl ClusterView {
     ) -> Result<(ReadPlan, Option<DownsampledSpan>, ResolutionRange), StorageError> {
         let mut plan = self.plan(request.range)?;
         let coarse = self.choose(&mut plan, request);
-        let of_slots =
-            coarse.map(|coarse| TimeRange::new(TimestampMs::MIN, coarse.until_ms.saturating_sub(1)));
-        let Some(of_slots) = of_slots else { return Ok((plan, coarse, request.resolution)) };
-        if late::blocks_suffice(self, of_slots.intersect(&request.range)).await {
+        let Some(slots) = coarse else { return Ok((plan, coarse, request.resolution)) };
+        // The slots may all be before the range.
+        let TimeRange { start, end } = request.range;
+        let of_slots = TimeRange::new(start, end.min(slots.until_ms.saturating_sub(1)).max(start));
+        if late::blocks_suffice(self, of_slots).await {
             return Ok((plan, coarse, request.resolution));
         }
         // Slots lack the late samples, or count them already: only raw samples can be merged with them.

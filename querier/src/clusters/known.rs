@@ -23,7 +23,7 @@ pub(crate) struct KnownCluster {
     pub(crate) external: BTreeMap<String, String>,
     /// By external label: the values of series that have a label of that name themselves. `None` for any.
     pub(crate) own_values: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// No sample is older, ms; `None` when that is not known.
+    /// Where its oldest block begins, ms; only late samples may be older. `None` while a shard has no block.
     pub(crate) start_ms: Option<TimestampMs>,
     /// The queriers that forward its answers, the nearest first.
     pub(crate) path: Vec<String>,

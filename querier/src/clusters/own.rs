@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::known::{KnownCluster, OWN_VALUES_MAX};
+use crate::late;
 use crate::view::ClusterViews;
 
 /// How often recent series are scanned for labels that have the name of an external label.
@@ -62,10 +63,7 @@ impl OwnCluster {
             ready: !state.shard_map.shards.is_empty(),
             own_values: external.keys().map(own).collect(),
             external,
-            // Late samples may be older than every block.
-            start_ms: start_ms(&state)
-                .filter(|_| all_published)
-                .map(|start_ms| start_ms.saturating_sub(crate::late::window_ms(&state))),
+            start_ms: start_ms(&state).filter(|_| all_published),
             reports_changes: true,
             ..KnownCluster::default()
         })
@@ -80,9 +78,11 @@ impl OwnCluster {
         let mut last_full = None;
         let mut last_basis = None;
         loop {
-            // An import brings old series, and a new external label has not been looked for in them.
+            // Imports and late blocks bring old series, and a new external label has not been looked for in them.
             let state = self.views.fleet.session.state();
-            let basis = Some((state.catalogue.imports_done(), self.known().map(|known| known.external)));
+            let late: Vec<_> = state.shard_ids().map(|shard| state.catalogue.published_late(shard)).collect();
+            let basis =
+                Some((state.catalogue.imports_done(), late, self.known().map(|known| known.external)));
             drop(state);
             if basis != last_basis {
                 last_full = None;
@@ -107,10 +107,12 @@ impl OwnCluster {
         }
     }
 
-    /// Adds the values found in a time range; `None` if they could not be read.
+    /// Adds the values found in a time range, and in late heads; `None` if they could not be read.
     async fn look_at(&self, range: TimeRange) -> Option<()> {
         let names = self.known()?.external;
         let view = self.views.pinned(Completeness::Strict);
+        let late_ms = late::earliest_ms(&view).await.unwrap_or(TimestampMs::MAX);
+        let range = TimeRange::new(range.start.min(late_ms), range.end);
         // The external labels may have changed: what is known of a name holds only while it is scanned.
         self.own_values.write().retain(|name, _| names.contains_key(name));
         for name in names.into_keys() {
