@@ -171,15 +171,14 @@ impl HaPairsPort {
         unrecorded.insert(pair.to_owned(), all);
     }
 
-    /// Returns whether a series is in a head, with or without the cluster's external labels; `None` if its shard is not here.
+    /// Returns whether a series is in a head, in its canonical form or as sent; `None` if its shard is not here.
     fn is_stored(&self, series: &LabelSet) -> Option<bool> {
         let state = self.session.state();
-        let external = &state.settings.as_ref()?.external_labels;
-        let bare = series.filtered(|name| external.get(name).is_none_or(|value| value != series.get(name)));
+        let canonical = session::external_labels(&state).canonical(series);
         let has = |labels: &LabelSet| {
             Some(self.shards.get(state.shard_map.shard_of(labels)?)?.head().has_series(labels))
         };
-        Some(has(&bare)? | has(series)?)
+        Some(has(&canonical)? | has(series)?)
     }
 }
 
