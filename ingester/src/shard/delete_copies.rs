@@ -148,9 +148,11 @@ impl DeleteCopy<'_> {
         // Attempts differ in their content, so each needs a name of its own.
         let attempt =
             format!("{} {shard} {index} {} {} {}", settings.uuid, order.id, state.version, copied.len());
-        let hash = xxh3_128_with_seed(attempt.as_bytes(), TimestampMs::now().0 as u64);
+        let now_ms = TimestampMs::now();
+        let hash = xxh3_128_with_seed(attempt.as_bytes(), now_ms.0 as u64);
         Ok(Some(BlockSpec {
-            id: BlockId((range.end.0.max(0) as u128) << 80 | hash >> 48),
+            // Of samples with the same time, that of the lowest name counts: older blocks must keep theirs.
+            id: BlockId((range.end.max(now_ms).0.max(0) as u128) << 80 | hash >> 48),
             shard,
             range,
             level: 0,

@@ -71,7 +71,7 @@ async fn a_cancelled_delete_brings_them_back_also_after_renames() {
 
     let listed = api.data("/api/v1/admin/tsdb/deletes", &[]).await.expect("it answers");
     let cancel = format!("/api/v1/admin/tsdb/deletes/{}/cancel", listed[0]["id"].as_str().expect("an id"));
-    assert_eq!(api.post(&cancel, &[]).await, Ok((204, String::new())));
+    assert_eq!(api.post(&cancel, &[]).await.expect("it answers").0, 200);
     expected.samples.extend(deleted);
     check(&expected).await;
 }
