@@ -19,7 +19,7 @@ pub const FORMER_LABELS_MAX: usize = 64;
 /// samples whenever a window is cut.
 pub const OUT_OF_ORDER_PART: i64 = 4;
 /// How late a sample may be unless the user says otherwise: a sender may be away for a day.
-const LATE_WINDOW_MS: i64 = 24 * 3_600_000;
+pub const LATE_WINDOW_MS: i64 = 24 * 3_600_000;
 
 /// The changeable settings, as one ingester's file has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -231,9 +231,7 @@ impl ControlState {
             ControlCommand::SplitShard { parent, shard, replicas } => {
                 self.edit_shards(|map| map.split(parent, shard, replicas))
             }
-            ControlCommand::BeginShard { shard, from_ms } => {
-                self.edit_shards(|map| map.begin(shard, from_ms))
-            }
+            ControlCommand::BeginShard { shard, from_ms: ms } => self.edit_shards(|map| map.begin(shard, ms)),
             ControlCommand::PublishBlock { meta } => self.publish(*meta),
             ControlCommand::PublishLateBlock { meta, cut_at_ms } => {
                 self.edit(|blocks, version| blocks.publish_late(*meta, cut_at_ms, version))
@@ -264,9 +262,7 @@ impl ControlState {
                 self.commit_import(&unit, epoch, blocks, at_ms)
             }
             ControlCommand::ForgetImports { units } => self.edit(|blocks, _| blocks.forget_imports(&units)),
-            ControlCommand::AcquireLease { lease, node, member_epoch } => {
-                self.acquire(lease, node, member_epoch)
-            }
+            ControlCommand::AcquireLease { lease, node, member_epoch: at } => self.acquire(lease, node, at),
             ControlCommand::ReleaseLease { fence } => self.release(&fence),
             ControlCommand::RequestDelete { order, shards, at_ms } => {
                 self.request_delete(order, &shards, at_ms)

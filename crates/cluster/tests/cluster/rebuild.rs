@@ -43,3 +43,13 @@ fn merged_blocks_replace_their_parents_and_slots_do_not() {
     let state = rebuilt(&blocks).expect("one shard");
     assert_eq!(state.catalogue.active().map(|meta| meta.id.0).collect::<Vec<_>>(), [3, 4]);
 }
+
+#[test]
+fn blocks_of_late_samples_wait_for_slots_of_their_own() {
+    let named = |time_ms: u128| block(time_ms << 80, 1, (0, 20), (0, 9));
+    let mut slots = block(1, 1, (0, 20), (0, 9));
+    slots.meta.resolution_ms = 10;
+    let state = rebuilt(&[slots, named(20), named(90)]).expect("one shard");
+    let late = state.catalogue.iter().filter(|entry| entry.is_late);
+    assert_eq!(late.map(|entry| entry.meta.id.0 >> 80).collect::<Vec<_>>(), [90]);
+}

@@ -152,6 +152,7 @@ fn documented_defaults_are_in_force() {
         0 => format!("{}MB", bytes >> 20),
         gigabytes => format!("{gigabytes}GB"),
     };
+    let ha_pairs = settings.config.norn.ha_pairs.clone().unwrap_or_default();
     let in_force = BTreeMap::from([
         ("cluster.name", cluster.name),
         ("cluster.shards", cluster.shards.to_string()),
@@ -160,6 +161,9 @@ fn documented_defaults_are_in_force() {
         ("cluster.raise_level_after", duration(cluster.raise_level_after.as_millis() as u64)),
         ("node.http_listen_address", node.http.address),
         ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
+        ("ha_pairs.pair_labels", format!("[{}]", ha_pairs.pair.join(", "))),
+        ("ha_pairs.replica_label", ha_pairs.replica),
+        ("storage.out_of_order_time_window", format!("{}h", cluster::settings::LATE_WINDOW_MS / 3_600_000)),
         ("storage.path", settings.data_dir.display().to_string()),
         ("storage.block_duration", duration(cluster.block_duration_ms)),
         (
