@@ -15,6 +15,10 @@ use crate::harness::free_ports;
 pub(crate) const REFERENCE: &str = "reference";
 /// Queries that a querier runs at once. Fewer than by default, so that few panels fill them.
 pub(crate) const QUERY_PLACES: usize = 4;
+/// How often leaders ship their logs.
+pub(crate) const SHIPPING_INTERVAL_MS: i64 = 10_000;
+/// So short that no windows are merged. Else at some times of day all history is in the newest block, which any retention keeps.
+pub(crate) const RETENTION: &str = "3d";
 const BUCKET_USER: &str = "fleet";
 const BUCKET_PASSWORD: &str = "fleet-test-password";
 
@@ -29,7 +33,7 @@ pub(crate) struct Programs {
 /// Where a process listens.
 pub(crate) struct Listeners {
     pub(crate) http: String,
-    grpc: String,
+    pub(crate) grpc: String,
     /// A querier's port for the other cluster, or an ingester's for OTLP.
     pub(crate) external: String,
 }
@@ -81,6 +85,7 @@ impl Configuration<'_> {
             authority.write(&dir.join("ca.pem"));
             self.write(&format!("{site}/rules.yml"), &rule_file());
             self.write(&format!("{site}/alertmanager.yml"), &alertmanager_file(&addresses.receivers));
+            self.write(&format!("{site}/bucket.yml"), &bucket_file(site, addresses));
             for role in ROLES {
                 authority.issue(&dir, role, &[&format!("{site}.norn"), &format!("{role}.{site}.norn")]);
                 for name in site.processes(role) {
@@ -157,6 +162,7 @@ impl Configuration<'_> {
         let mut command = Command::new(&self.programs.norn);
         command.arg(role).arg(format!("--config.file={}/{name}.yml", self.dir.display()));
         command.arg(format!("--query.max-concurrency={QUERY_PLACES}"));
+        command.args(["--web.enable-lifecycle", "--web.enable-admin-api"]);
         command
     }
 
@@ -170,13 +176,14 @@ impl Configuration<'_> {
             "cluster": {"name": site.name(), "shards": 2, "ingesters": ingesters, "tls": tls},
             "node": {"name": node_name(name), "http_listen_address": http, "grpc_listen_address": grpc},
             "storage": {"path": self.dir.join(name)},
-            "objstore": {"type": "S3", "config": {
-                "bucket": format!("norn-{site}"), "endpoint": addresses.bucket, "region": "us-east-1",
-                "insecure": true, "access_key": BUCKET_USER, "secret_key": BUCKET_PASSWORD,
-            }},
+            "objstore": bucket_file(site, addresses),
         });
         match role {
-            "ingester" => section["node"]["otlp_listen_address"] = json!(external),
+            "ingester" => {
+                section["node"]["otlp_listen_address"] = json!(external);
+                section["storage"]["log_shipping_interval"] = json!(format!("{SHIPPING_INTERVAL_MS}ms"));
+            }
+            "compactor" => section["storage"]["retention_time"] = json!(RETENTION),
             // Too small for any block, so that every panel over history needs the bucket.
             "gateway" => section["gateway"] = json!({"cache_size": "1B", "cache_memory": "1B"}),
             "alertmanager" => section["alertmanager"] = json!({"config_file": "alertmanager.yml"}),
@@ -199,12 +206,20 @@ impl Configuration<'_> {
     }
 }
 
+fn bucket_file(site: Site, addresses: &SiteAddresses) -> Value {
+    json!({"type": "S3", "config": {
+        "bucket": format!("norn-{site}"), "endpoint": addresses.bucket, "region": "us-east-1",
+        "insecure": true, "access_key": BUCKET_USER, "secret_key": BUCKET_PASSWORD,
+    }})
+}
+
 /// One pair serves both clusters, with a job and a queue for each.
 fn replica_file(name: &str, addresses: [&SiteAddresses; 2]) -> Value {
     let mut jobs = Vec::new();
     let mut queues = Vec::new();
     for (site, addresses) in Site::BOTH.map(Site::name).into_iter().zip(addresses) {
-        jobs.push(json!({"job_name": site, "static_configs": [{"targets": [addresses.target]}]}));
+        let targets = json!([{"targets": [addresses.target]}]);
+        jobs.push(json!({"job_name": site, "metrics_path": format!("/{name}"), "static_configs": targets}));
         queues.push(json!({
             "url": format!("http://{}/api/v1/write", addresses.write),
             "write_relabel_configs": [

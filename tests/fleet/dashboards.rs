@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use crate::configuration::QUERY_PLACES;
 use crate::fault::Site;
-use crate::harness::{ApiClient, clock, now_ms};
+use crate::harness::{ApiClient, ResultSample, clock, now_ms};
 use crate::history::History;
 
 /// Panels of each kind over history, for each querier. Either kind alone is more than it runs at once.
@@ -37,6 +37,8 @@ pub(crate) struct Dashboards {
 struct PanelResults {
     panels: Vec<PanelState>,
     wrong_answers: Vec<String>,
+    /// The cluster whose history an operation has removed, and until when.
+    removed: Option<(Site, i64)>,
 }
 
 struct PanelState {
@@ -77,6 +79,11 @@ impl Dashboards {
     /// Reloads all panels at once, as people do when something breaks.
     pub(crate) fn reload(&self) {
         self.reload.send_replace(());
+    }
+
+    /// Lets the history of a cluster be missing from the answers to queries that are sent until then.
+    pub(crate) fn allow_missing(&self, site: Site, until_ms: i64) {
+        self.results.lock().removed = Some((site, until_ms));
     }
 
     /// Returns an error unless every panel of a kind got an answer to a query that it sent since then.
@@ -151,10 +158,34 @@ impl Panel {
         let end_ms = sums[sums.len() - 1].0;
         let step_ms = sums.get(1).map_or(1000, |(time_ms, _)| time_ms - start_ms);
         let answer = self.querier.range(&query, start_ms, end_ms, step_ms).await?;
-        if !matches!(answer.as_slice(), [(_, samples)] if *samples == sums) {
+        let is_right = match answer.as_slice() {
+            [(_, samples)] => *samples == sums || self.lacks_only_removed(asked_ms, samples),
+            [] => self.lacks_only_removed(asked_ms, &[]),
+            _ => false,
+        };
+        if !is_right {
             let wrong = format!("at {} {query} gave {answer:?}, not {sums:?}", clock(asked_ms));
             self.results.lock().wrong_answers.push(wrong);
         }
         Ok(())
+    }
+
+    /// Returns whether an answer is right but for history that was removed when it was asked. Shards delete one by one.
+    fn lacks_only_removed(&self, asked_ms: i64, samples: &[ResultSample]) -> bool {
+        let removed = self.results.lock().removed.filter(|(_, until_ms)| asked_ms <= *until_ms);
+        let Some((removed, _)) = removed else { return false };
+        let (least, most) = match self.kind {
+            PanelKind::OwnHistory if removed == self.site => {
+                (self.history.sums(&[]), self.history.sums(&[removed]))
+            }
+            PanelKind::GlobalHistory => {
+                (self.history.sums(&[removed.other()]), self.history.sums(&Site::BOTH))
+            }
+            PanelKind::OwnHistory | PanelKind::Recent => return false,
+        };
+        least.iter().zip(most).all(|((time_ms, least), (_, most))| {
+            let found = samples.iter().find(|(at_ms, _)| at_ms == time_ms);
+            (*least..=most).contains(&found.map_or(0.0, |(_, value)| *value))
+        })
     }
 }

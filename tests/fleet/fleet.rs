@@ -6,21 +6,26 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use serde_json::Value;
+
 use crate::configuration::{self, Configuration, Listeners, Programs, REFERENCE, SiteAddresses};
 use crate::dashboards::Dashboards;
 use crate::fault::{Action, BUCKET, Fault, PROMETHEUS_PAIR, Part, Site};
 use crate::harness::{ApiClient, LinkQuality, NetworkRelay, NornProcess, api_at, now_ms, until};
 use crate::history::History;
 use crate::ledger::WriteLedger;
+use crate::promise::PROMISE_MS;
 use crate::receivers::Receivers;
 use crate::target::Target;
 
 /// All processes end when it is dropped.
 pub(crate) struct Fleet {
-    dir: PathBuf,
-    listeners: BTreeMap<String, Listeners>,
+    pub(crate) dir: PathBuf,
+    norn: PathBuf,
+    pub(crate) listeners: BTreeMap<String, Listeners>,
     commands: BTreeMap<String, Command>,
-    running: BTreeMap<String, NornProcess>,
+    running: Mutex<BTreeMap<String, NornProcess>>,
     sites: [Surroundings; 2],
     pub(crate) history: History,
     pub(crate) started_ms: i64,
@@ -49,9 +54,10 @@ impl Fleet {
         let commands = Configuration { dir, programs, listeners: &listeners }.commands(addresses.each_ref());
         let started_ms = now_ms();
         let history = History::until(started_ms);
-        let running = BTreeMap::new();
-        let mut fleet =
-            Self { dir: dir.to_owned(), listeners, commands, running, sites, history, started_ms };
+        let running = Mutex::default();
+        let norn = programs.norn.clone();
+        let fleet =
+            Self { dir: dir.to_owned(), norn, listeners, commands, running, sites, history, started_ms };
 
         fleet.start_and_wait(&[BUCKET]).await;
         let clusters: Vec<String> =
@@ -59,7 +65,7 @@ impl Fleet {
         fleet.start_and_wait(&clusters).await;
         // Before any live sample, which would make the history too old to be accepted.
         for site in Site::BOTH {
-            history.write(site, &fleet.site(site).ledger).await;
+            history.write(site, &fleet.site(site).ledger, 0).await;
         }
         fleet.start_and_wait(&PROMETHEUS_PAIR).await;
         for site in Site::BOTH {
@@ -82,12 +88,12 @@ impl Fleet {
     }
 
     /// Starts the reference Prometheus, which is empty, and returns its address.
-    pub(crate) async fn start_reference(&mut self) -> String {
+    pub(crate) async fn start_reference(&self) -> String {
         self.start_and_wait(&[REFERENCE]).await;
         self.listeners[REFERENCE].http.clone()
     }
 
-    pub(crate) fn inject(&mut self, fault: &Fault) {
+    pub(crate) fn inject(&self, fault: &Fault) {
         let quality = match fault.action {
             Action::Break => LinkQuality::Cut,
             Action::Freeze => LinkQuality::Stalled,
@@ -95,8 +101,8 @@ impl Fleet {
         self.links(&fault.part).iter().for_each(|link| link.set(quality));
         for name in fault.processes() {
             match fault.action {
-                Action::Break => drop(self.running.remove(name)),
-                Action::Freeze => self.running[name].signal("STOP"),
+                Action::Break => self.kill(name),
+                Action::Freeze => self.running.lock()[name].signal("STOP"),
             }
         }
         if let Part::Chat(site) = fault.part {
@@ -105,7 +111,7 @@ impl Fleet {
         }
     }
 
-    pub(crate) fn heal(&mut self, fault: &Fault) {
+    pub(crate) fn heal(&self, fault: &Fault) {
         self.links(&fault.part).iter().for_each(|link| link.set(LinkQuality::Open(Duration::ZERO)));
         for name in fault.processes() {
             match fault.action {
@@ -120,13 +126,14 @@ impl Fleet {
     }
 
     /// Returns the first process that has exited or is not ready.
-    pub(crate) async fn ready(&mut self) -> Result<(), String> {
-        for (name, process) in &mut self.running {
-            if !process.runs() {
-                return Err(format!("{name} has exited"));
-            }
+    pub(crate) async fn ready(&self) -> Result<(), String> {
+        if let Some((name, _)) = self.exited() {
+            return Err(format!("{name} has exited"));
+        }
+        let names: Vec<String> = self.running.lock().keys().cloned().collect();
+        for name in names {
             let path = if name == BUCKET { "/minio/health/cluster" } else { "/-/ready" };
-            match api_at(&process.address).get(path).await {
+            match self.api(&name).get(path).await {
                 Ok((200, _)) => {}
                 answer => return Err(format!("{name} is not ready: {answer:?}")),
             }
@@ -134,8 +141,58 @@ impl Fleet {
         Ok(())
     }
 
+    pub(crate) fn api(&self, name: &str) -> ApiClient {
+        api_at(&self.listeners[name].http)
+    }
+
+    /// Returns the queriers of both clusters, each with its name.
+    pub(crate) fn queriers(&self) -> Vec<(String, ApiClient)> {
+        let names = Site::BOTH.into_iter().flat_map(|site| site.processes("querier"));
+        names.map(|name| (name.clone(), self.api(&name))).collect()
+    }
+
+    pub(crate) fn kill(&self, name: &str) {
+        self.running.lock().remove(name);
+    }
+
+    /// Stops a process with SIGTERM, and starts it again.
+    pub(crate) async fn restart(&self, name: &str) {
+        let mut process = self.running.lock().remove(name).expect("a running process");
+        process.signal("TERM");
+        process.ended().await;
+        self.spawn(name);
+    }
+
+    /// Changes the configuration file of one of Norn's processes.
+    pub(crate) fn edit_file(&self, name: &str, edit: impl FnOnce(&mut Value)) {
+        let path = self.dir.join(format!("{name}.yml"));
+        let mut file = serde_json::from_slice(&fs::read(&path).expect("a file")).expect("it is JSON");
+        edit(&mut file);
+        fs::write(path, format!("{file:#}\n")).expect("a file");
+    }
+
+    /// Runs a command of `norn` in a cluster's directory, with an ingester's certificate. Returns what it printed.
+    pub(crate) async fn command(&self, site: Site, line: &str) -> Result<String, String> {
+        let mut command = tokio::process::Command::new(&self.norn);
+        command.args(line.split(' ')).current_dir(self.dir.join(site.name()));
+        command.env("NORN_CONFIG_FILE", "ingester-0.yml").kill_on_drop(true);
+        let output = tokio::time::timeout(Duration::from_millis(PROMISE_MS as u64), command.output()).await;
+        let output = output.map_err(|_| format!("norn {line} hangs"))?.expect("the binary starts");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(text) } else { Err(format!("norn {line} failed: {text}")) }
+    }
+
+    /// Returns the name and the log of the first process that has exited.
+    fn exited(&self) -> Option<(String, String)> {
+        let mut running = self.running.lock();
+        running
+            .iter_mut()
+            .find_map(|(name, process)| (!process.runs()).then(|| (name.clone(), process.log_text())))
+    }
+
     fn thaw(&self, name: &str) {
-        let process = &self.running[name];
+        let running = self.running.lock();
+        let process = &running[name];
         // The kernel continues stopped processes when the shell that started the test in the background exits.
         let status = fs::read_to_string(format!("/proc/{}/status", process.pid())).expect("a child's status");
         assert!(status.contains("(stopped)"), "{name} did not stay frozen: run the test in the foreground");
@@ -150,26 +207,26 @@ impl Fleet {
         }
     }
 
-    async fn start_and_wait(&mut self, names: &[impl AsRef<str>]) {
+    async fn start_and_wait(&self, names: &[impl AsRef<str>]) {
         for name in names {
             self.spawn(name.as_ref());
         }
         until("the start of the fleet", async || {
-            for (name, process) in &mut self.running {
-                assert!(process.runs(), "{name} has exited: {}", process.log_text());
+            if let Some((name, log)) = self.exited() {
+                panic!("{name} has exited: {log}");
             }
             self.ready().await
         })
         .await;
     }
 
-    fn spawn(&mut self, name: &str) {
+    pub(crate) fn spawn(&self, name: &str) {
         let template = &self.commands[name];
         let mut command = Command::new(template.get_program());
         command.args(template.get_args());
         command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
         let process = NornProcess::spawn(&self.dir, name, &self.listeners[name].http, command);
-        self.running.insert(name.to_owned(), process);
+        self.running.lock().insert(name.to_owned(), process);
     }
 }
 

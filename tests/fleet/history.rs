@@ -1,14 +1,14 @@
-//! Some hours of samples before the run, whose first window is read from the bucket alone.
+//! Some hours of samples before the run, whose first two windows are read from the bucket alone.
 
 use crate::fault::Site;
-use crate::harness::{ApiClient, ResultSample, series, until, writer_to};
+use crate::harness::{ApiClient, ResultLabels, ResultSample, series, until, writer_to};
 use crate::ledger::WriteLedger;
 
-const MINUTE_MS: i64 = 60_000;
+pub(crate) const MINUTE_MS: i64 = 60_000;
 /// The default length of a block.
 const WINDOW_MS: i64 = 120 * MINUTE_MS;
 /// Enough for every shard to have some.
-const SERIES: usize = 8;
+pub(crate) const SERIES: usize = 8;
 
 /// A sample each minute. Its value is the minutes since the start, times the cluster's weight.
 #[derive(Clone, Copy)]
@@ -19,13 +19,17 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) fn until(end_ms: i64) -> Self {
-        Self { start_ms: (end_ms / WINDOW_MS - 2) * WINDOW_MS, end_ms }
+        Self { start_ms: (end_ms / WINDOW_MS - 3) * WINDOW_MS, end_ms }
     }
 
-    pub(crate) async fn write(self, site: Site, ledger: &WriteLedger) {
+    /// Writes the samples, each `shift_ms` after its minute. Only unshifted ones show in [`Self::sums`].
+    pub(crate) async fn write(self, site: Site, ledger: &WriteLedger, shift_ms: i64) {
         let writer = writer_to(&ledger.address);
         let minutes = 0..(self.end_ms - self.start_ms) / MINUTE_MS;
-        let samples: Vec<ResultSample> = minutes.map(|minute| self.sample(minute, site.weight())).collect();
+        let shifted =
+            |(time_ms, value): ResultSample| (time_ms + shift_ms, value + shift_ms as f64 / MINUTE_MS as f64);
+        let samples: Vec<ResultSample> =
+            minutes.map(|minute| shifted(self.sample(minute, site.weight()))).collect();
         // Less than the out-of-order window at a time, so that a retry is accepted.
         for samples in samples.chunks(20) {
             let one = |id: usize| series("fleet_history", &[("id", &id.to_string())], samples.to_vec());
@@ -39,7 +43,7 @@ impl History {
             let status = querier.data("/api/v1/status/cluster", &[]).await?;
             let shards = status["shards"].as_array().ok_or("no shards")?;
             let is_published = |shard: &serde_json::Value| {
-                shard["publishedUntil"].as_i64().is_some_and(|until_ms| until_ms > self.start_ms)
+                shard["publishedUntil"].as_i64().is_some_and(|until_ms| until_ms > self.start_ms + WINDOW_MS)
             };
             if shards.iter().all(is_published) { Ok(()) } else { Err(format!("{shards:?}")) }
         })
@@ -50,6 +54,16 @@ impl History {
     pub(crate) fn sums(self, sites: &[Site]) -> Vec<ResultSample> {
         let weight: f64 = sites.iter().map(|site| site.weight() * SERIES as f64).sum();
         (1..=4).map(|step| self.sample(step * 10, weight)).collect()
+    }
+
+    /// Evaluates a query at the times of [`Self::sums`].
+    pub(crate) async fn ask(
+        self,
+        querier: &ApiClient,
+        query: &str,
+    ) -> Result<Vec<(ResultLabels, Vec<ResultSample>)>, String> {
+        let step_ms = 10 * MINUTE_MS;
+        querier.range(query, self.start_ms + step_ms, self.start_ms + 4 * step_ms, step_ms).await
     }
 
     fn sample(self, minute: i64, weight: f64) -> ResultSample {

@@ -14,7 +14,7 @@ use proto::prometheus::WriteRequest;
 use tokio::sync::RwLock;
 
 use crate::fault::Site;
-use crate::harness::{RemoteWriter, ResultLabels, serve, writer_to};
+use crate::harness::{RemoteWriter, ResultLabels, now_ms, serve, writer_to};
 
 /// How long an ingester may be silent before the next one is used.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,8 +25,8 @@ pub(crate) type SentSamples = BTreeMap<ResultLabels, BTreeMap<i64, SentSample>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentSample {
     pub(crate) value: f64,
-    /// If not, the write failed, and the sample may or may not be stored.
-    pub(crate) is_acknowledged: bool,
+    /// When it was first acknowledged. Without that it may or may not be stored.
+    pub(crate) acknowledged_ms: Option<i64>,
 }
 
 pub(crate) struct WriteLedger {
@@ -64,7 +64,18 @@ impl WriteLedger {
     /// Refuses all further writes, waits for those in flight, and returns what was sent.
     pub(crate) async fn close(&self) -> SentSamples {
         *self.balancer.is_closed.write().await = true;
+        self.sent()
+    }
+
+    pub(crate) fn sent(&self) -> SentSamples {
         self.balancer.sent.lock().clone()
+    }
+
+    /// Takes back the acknowledgements since then, whose samples may rightly be lost.
+    pub(crate) fn allow_loss_since(&self, since_ms: i64) {
+        for sample in self.balancer.sent.lock().values_mut().flat_map(BTreeMap::values_mut) {
+            sample.acknowledged_ms.take_if(|at_ms| *at_ms >= since_ms);
+        }
     }
 }
 
@@ -93,6 +104,7 @@ impl Balancer {
     fn record(&self, body: &[u8], status: StatusCode) {
         let bytes = snap::raw::Decoder::new().decompress_vec(body).expect("snappy");
         let request = WriteRequest::decode(bytes.as_slice()).expect("remote write 1.0");
+        let acknowledged_ms = (status.is_success() && status != StatusCode::ACCEPTED).then(now_ms);
         let mut sent = self.sent.lock();
         for series in request.timeseries {
             let mut labels: ResultLabels =
@@ -101,9 +113,9 @@ impl Balancer {
             labels.insert("cluster".to_owned(), self.site.to_string());
             let samples = sent.entry(labels).or_default();
             for sample in series.samples {
-                let unacknowledged = SentSample { value: sample.value, is_acknowledged: false };
-                samples.entry(sample.timestamp).or_insert(unacknowledged).is_acknowledged |=
-                    status.is_success() && status != StatusCode::ACCEPTED;
+                let unacknowledged = SentSample { value: sample.value, acknowledged_ms: None };
+                let entry = samples.entry(sample.timestamp).or_insert(unacknowledged);
+                entry.acknowledged_ms = entry.acknowledged_ms.or(acknowledged_ms);
             }
         }
     }

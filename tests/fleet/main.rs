@@ -1,9 +1,9 @@
-//! The fleet test: two clusters that read each other, with real peers and load, under a seeded schedule of faults.
+//! The fleet test: two clusters that read each other, with real peers and load, under a seeded schedule of faults and operations.
 //!
 //! It looks for faults between features that are tested apart. `docs/fleet-test.md` says what it checks and how to run it.
 //!
-//! Order of reading: [`fault`], [`schedule`], [`fleet`], [`configuration`], [`step`], [`promise`], [`reference`]. The load is
-//! in [`target`], [`ledger`], [`history`] and [`dashboards`]; notifications arrive at [`receivers`].
+//! Order of reading: [`fault`], [`operation`], [`schedule`], [`fleet`], [`configuration`], [`step`], [`promise`], [`reference`].
+//! The load is in [`target`], [`ledger`], [`history`] and [`dashboards`]; notifications arrive at [`receivers`].
 
 mod configuration;
 mod dashboards;
@@ -12,6 +12,7 @@ mod fleet;
 mod harness;
 mod history;
 mod ledger;
+mod operation;
 mod promise;
 mod receivers;
 mod reference;
@@ -50,8 +51,8 @@ async fn the_fleet_keeps_its_promises() {
     let run = format!("seed {seed}, NORN_FLEET_FAULTS={}, logs in {}", names.join(","), dir.display());
     tell(&run);
 
-    let mut fleet = Fleet::start(&dir, &programs).await;
-    let mut violations = run_steps(&mut fleet, &steps).await;
+    let fleet = Fleet::start(&dir, &programs).await;
+    let mut violations = run_steps(&fleet, &steps).await;
     violations.extend(refused_calls(&dir));
     // Before the assertion, or each process would print the end of its log.
     drop(fleet);
@@ -60,7 +61,7 @@ async fn the_fleet_keeps_its_promises() {
 }
 
 /// Returns all violations, each with its time and fault. Stops early only if the fleet does not recover.
-async fn run_steps(fleet: &mut Fleet, steps: &[Step]) -> Vec<String> {
+async fn run_steps(fleet: &Fleet, steps: &[Step]) -> Vec<String> {
     let mut violations = Vec::new();
     let mut report = |at_ms: i64, when: &str, found: Vec<String>| {
         for violation in found {

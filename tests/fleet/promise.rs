@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fault::Site;
 use crate::harness::clock;
+use crate::operation::{ADDED_LABEL, OperationKind};
 use crate::receivers::Page;
 use crate::schedule::{Impact, Step};
 use crate::target::{Probe, STEADY_IDS};
@@ -24,6 +25,7 @@ pub(crate) struct StepRecord {
     pub(crate) began_ms: i64,
     pub(crate) healed_ms: i64,
     pub(crate) ended_ms: i64,
+    pub(crate) failed_operations: Vec<String>,
     pub(crate) recovery: Result<(), String>,
     pub(crate) sites: [SiteRecord; 2],
 }
@@ -62,7 +64,8 @@ pub(crate) fn pager_health(
     since_ms: i64,
 ) -> Result<(), String> {
     for (name, id) in true_alerts(probes) {
-        if !pages.iter().rfind(|page| is_alert(page, site, name, id)).is_some_and(|page| page.is_firing) {
+        let latest = pages.iter().rfind(|page| is_alert(page, site, name, id) && !is_relabelled(page));
+        if !latest.is_some_and(|page| page.is_firing) {
             return Err(format!("{name} {id} is not firing at the pager"));
         }
     }
@@ -79,7 +82,7 @@ pub(crate) fn pager_health(
 
 /// Returns the violations of a step.
 pub(crate) fn judge(step: &Step, record: &StepRecord) -> Vec<String> {
-    let mut violations = Vec::new();
+    let mut violations = record.failed_operations.clone();
     for at in &record.sites {
         let found = [
             late_probe(step, record, at),
@@ -152,8 +155,12 @@ fn false_resolution(step: &Step, at: &SiteRecord) -> Option<String> {
     if step.is_long && !step.survives(at.site, "ruler") {
         return None;
     }
+    // An alert under other labels is another alert, and the one before it ends.
+    if step.has(OperationKind::LabelChange, at.site) {
+        return None;
+    }
     let is_true = |page: &Page| true_alerts(&at.probes).any(|(name, id)| is_alert(page, at.site, name, id));
-    let page = at.pages.iter().find(|page| !page.is_firing && is_true(page))?;
+    let page = at.pages.iter().find(|page| !page.is_firing && is_true(page) && !is_relabelled(page))?;
     Some(format!("{} {} was falsely resolved at {}", page.name(), page.label("id"), clock(page.at_ms)))
 }
 
@@ -174,7 +181,12 @@ fn outage_alarms(at: &SiteRecord) -> impl Iterator<Item = &Page> {
 
 fn last_heartbeat_ms(pages: &[Page], before_ms: i64) -> Option<i64> {
     let is_heartbeat = |page: &&Page| page.is_firing && page.name() == "Watchdog" && page.at_ms < before_ms;
-    pages.iter().rfind(is_heartbeat).map(|page| page.at_ms)
+    pages.iter().filter(|page| !is_relabelled(page)).rfind(is_heartbeat).map(|page| page.at_ms)
+}
+
+/// Returns whether a page is of an alert from during a label change. Such an alert may end minutes after the change back.
+fn is_relabelled(page: &Page) -> bool {
+    page.labels.contains_key(ADDED_LABEL)
 }
 
 fn is_alarm(page: &Page) -> bool {

@@ -1,5 +1,5 @@
-//! The checks at the end of a run: stored samples against the ledger, the scope of rules, and answers against a Prometheus
-//! that is given the ledger's samples.
+//! The checks at the end of a run: stored samples against the ledger, counter resets, the scope of rules, and answers against
+//! a Prometheus that is given the ledger's samples.
 
 use std::collections::BTreeMap;
 
@@ -26,14 +26,18 @@ const RELATIVE_ERROR_MAX: f64 = 1e-9;
 type Matrix = BTreeMap<ResultLabels, Vec<ResultSample>>;
 
 /// Ends the writes, and returns the violations.
-pub(crate) async fn compare(fleet: &mut Fleet) -> Vec<String> {
+pub(crate) async fn compare(fleet: &Fleet) -> Vec<String> {
     let address = fleet.start_reference().await;
     let mut violations = Vec::new();
     for site in Site::BOTH {
         let sent = fleet.site(site).ledger.close().await;
         let stored = stored_samples(fleet, site, "fleet_.*").await;
-        let found =
-            [lost_samples(&sent, &stored), unsent_samples(&sent, &stored), rule_scope(fleet, site).await];
+        let found = [
+            lost_samples(&sent, &stored),
+            check_resets(fleet, site).await.err(),
+            unsent_samples(&sent, &stored),
+            rule_scope(fleet, site).await,
+        ];
         violations.extend(found.into_iter().flatten().map(|violation| format!("{site}: {violation}")));
         writer_to(&address)
             .write(&expected_series(&sent, &stored))
@@ -59,6 +63,23 @@ pub(crate) async fn compare(fleet: &mut Fleet) -> Vec<String> {
     violations
 }
 
+/// Returns an error unless every sample that was acknowledged so far can be read.
+pub(crate) async fn check_nothing_lost(fleet: &Fleet, site: Site) -> Result<(), String> {
+    let sent = fleet.site(site).ledger.sent();
+    lost_samples(&sent, &stored_samples(fleet, site, "fleet_.*").await).map_or(Ok(()), Err)
+}
+
+/// Returns an error if a counter of the target went down in this run.
+pub(crate) async fn check_resets(fleet: &Fleet, site: Site) -> Result<(), String> {
+    let range_ms = now_ms() - fleet.history.start_ms;
+    let query = format!("sum(resets(fleet_errors_total{{cluster=\"{site}\"}}[{range_ms}ms]))");
+    let querier = &fleet.site(site).queriers[0];
+    match until(&query, async || querier.instant(&query, None).await).await.as_slice() {
+        [(_, 0.0)] => Ok(()),
+        answer => Err(format!("false counter resets: {query} gave {answer:?}")),
+    }
+}
+
 async fn stored_samples(fleet: &Fleet, site: Site, names: &str) -> Matrix {
     let end_ms = now_ms();
     let range_ms = end_ms - fleet.history.start_ms + 1;
@@ -70,8 +91,9 @@ async fn stored_samples(fleet: &Fleet, site: Site, names: &str) -> Matrix {
 fn lost_samples(sent: &SentSamples, stored: &Matrix) -> Option<String> {
     let mut lost = sent.iter().flat_map(|(labels, samples)| {
         let is_lost = move |time_ms, value| stored_value(stored, labels, time_ms) != Some(value);
-        let lost =
-            samples.iter().filter(move |(at, sample)| sample.is_acknowledged && is_lost(**at, sample.value));
+        let lost = samples
+            .iter()
+            .filter(move |(at, sample)| sample.acknowledged_ms.is_some() && is_lost(**at, sample.value));
         lost.map(move |(time_ms, _)| (labels, *time_ms))
     });
     let (labels, time_ms) = lost.next()?;
@@ -114,7 +136,7 @@ fn expected_series(sent: &SentSamples, stored: &Matrix) -> Vec<WrittenSeries> {
         samples: samples
             .iter()
             .filter(|(time_ms, sample)| {
-                sample.is_acknowledged || stored_value(stored, labels, **time_ms).is_some()
+                sample.acknowledged_ms.is_some() || stored_value(stored, labels, **time_ms).is_some()
             })
             .map(|(time_ms, sample)| (*time_ms, sample.value))
             .collect(),

@@ -8,6 +8,7 @@ use std::fmt;
 
 use self::random::RandomNumbers;
 use crate::fault::{BUCKET, Fault, PROMETHEUS_PAIR, Part, Site, catalogue};
+use crate::operation::{Operation, OperationKind};
 
 /// Every drawn schedule begins with the faults that must not touch alerts at all.
 const FIRST_STEPS: &str = "kill:us/all,freeze:bucket,freeze:eu/chat";
@@ -17,10 +18,11 @@ const LONG_STEP_SECONDS: u64 = 320;
 /// Every so many steps one is long, so that long steps take about half of a run.
 const LONG_STEP_PERIOD: usize = 8;
 
-/// Faults that are injected together and healed together.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Faults that are injected together and healed together, or operations that run at the same time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) faults: Vec<Fault>,
+    pub(crate) operations: Vec<Operation>,
     /// Whether it lasts until the alarm must have come and Watchdog must have stopped.
     pub(crate) is_long: bool,
 }
@@ -39,15 +41,23 @@ pub(crate) enum Impact {
 impl Step {
     pub(crate) fn impact(&self, site: Site) -> Impact {
         let roles = ["ingester", "querier", "ruler", "alertmanager"];
-        if self.down(site, "ingester") >= 2 || roles.iter().any(|role| !self.survives(site, role)) {
+        if self.down(site, "ingester") >= 2
+            || self.has(OperationKind::Recovery, site)
+            || roles.iter().any(|role| !self.survives(site, role))
+        {
             Impact::Outage
         } else if roles.iter().any(|role| self.down(site, role) > 0)
             || PROMETHEUS_PAIR.iter().any(|name| self.stops(name))
+            || self.operations.iter().any(|operation| operation.kind == OperationKind::Failover)
         {
             Impact::Degraded
         } else {
             Impact::Unaffected
         }
+    }
+
+    pub(crate) fn has(&self, kind: OperationKind, site: Site) -> bool {
+        self.operations.contains(&Operation { kind, site })
     }
 
     /// Returns whether at least one process of a role keeps running.
@@ -76,7 +86,8 @@ impl Step {
 
 impl fmt::Display for Step {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<&str> = self.faults.iter().map(|fault| fault.name.as_str()).collect();
+        let faults = self.faults.iter().map(|fault| fault.name.clone());
+        let names: Vec<String> = faults.chain(self.operations.iter().map(Operation::to_string)).collect();
         write!(formatter, "{}{}", names.join("+"), if self.is_long { "@long" } else { "" })
     }
 }
@@ -85,8 +96,14 @@ impl fmt::Display for Step {
 pub(crate) fn parse(text: &str) -> Result<Vec<Step>, String> {
     let catalogue = catalogue();
     let step = |text: &str| {
+        if let Some(operations) = text.split('+').map(Operation::named).collect() {
+            return step_of(operations);
+        }
         let mut faults: Vec<Fault> = Vec::new();
         for name in text.trim_end_matches("@long").split('+') {
+            if Operation::named(name).is_some() {
+                return Err(format!("{name} is an operation: it takes neither a fault nor @long"));
+            }
             let fault = catalogue.iter().find(|fault| fault.name == name);
             let fault = fault.ok_or_else(|| format!("unknown fault {name:?}: see docs/fleet-test.md"))?;
             if let Some(other) = faults.iter().find(|other| !other.goes_with(fault)) {
@@ -94,13 +111,48 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Step>, String> {
             }
             faults.push(fault.clone());
         }
-        Ok(Step { faults, is_long: text.ends_with("@long") })
+        Ok(Step { faults, is_long: text.ends_with("@long"), ..Step::default() })
     };
     text.split(',').map(str::trim).map(step).collect()
 }
 
-/// Draws steps for about this many minutes. A longer run begins with the steps of a shorter one.
+fn step_of(operations: Vec<Operation>) -> Result<Step, String> {
+    for (index, operation) in operations.iter().enumerate() {
+        if let Some(other) = operations[..index].iter().find(|other| !other.kind.goes_with(operation.kind)) {
+            return Err(format!("{other} and {operation} cannot be combined: use two steps"));
+        }
+    }
+    Ok(Step { operations, ..Step::default() })
+}
+
+/// Draws each operation once, and faults for about this many minutes. A longer run begins with the steps of a shorter one.
 pub(crate) fn draw(seed: u64, minutes: u64) -> Vec<Step> {
+    let mut steps = draw_faults(seed, minutes);
+    // The drawn faults come last, so that they meet a recovered cluster and late samples.
+    let drawn = steps.split_off(FIRST_STEPS.split(',').count());
+    steps.into_iter().chain(draw_operations(seed)).chain(drawn).collect()
+}
+
+/// The recovery comes last, and in the cluster that has a backup: it has to bring back what the others left.
+fn draw_operations(seed: u64) -> Vec<Step> {
+    use OperationKind::{Backup, CatchUp, Failover, LabelChange, Recovery, RetentionTypo, WrongDelete};
+    let mut random = RandomNumbers::new(!seed);
+    let recovered = Site::BOTH[random.below(2)];
+    let mut groups: Vec<&[OperationKind]> =
+        vec![&[LabelChange, CatchUp], &[RetentionTypo, Failover], &[WrongDelete, Backup]];
+    for index in 1..groups.len() {
+        groups.swap(index, random.below(index + 1));
+    }
+    groups.push(&[Recovery]);
+    let mut operation = |&kind: &OperationKind| {
+        let site = if matches!(kind, Backup | Recovery) { recovered } else { Site::BOTH[random.below(2)] };
+        Operation { kind, site }
+    };
+    let step = |kinds: &[OperationKind]| step_of(kinds.iter().map(&mut operation).collect());
+    groups.into_iter().map(step).collect::<Result<_, _>>().expect("each group goes together")
+}
+
+fn draw_faults(seed: u64, minutes: u64) -> Vec<Step> {
     let mut random = RandomNumbers::new(seed);
     let catalogue = catalogue();
     let mut steps = parse(FIRST_STEPS).expect("names of the catalogue");
@@ -117,12 +169,12 @@ pub(crate) fn draw(seed: u64, minutes: u64) -> Vec<Step> {
             let seconds: Vec<&Fault> = catalogue.iter().filter(|fault| fault.goes_with(&faults[0])).collect();
             faults.push(random.pick(&seconds).clone());
         }
-        steps.push(Step { faults, is_long });
+        steps.push(Step { faults, is_long, ..Step::default() });
     }
 }
 
 fn is_outage(fault: &Fault) -> bool {
-    let alone = Step { faults: vec![fault.clone()], is_long: false };
+    let alone = Step { faults: vec![fault.clone()], ..Step::default() };
     Site::BOTH.iter().any(|site| alone.impact(*site) == Impact::Outage)
 }
 
@@ -133,5 +185,15 @@ fn a_printed_schedule_reproduces_the_run() {
         let names: Vec<String> = steps.iter().map(Step::to_string).collect();
         assert_eq!(parse(&names.join(",")).as_ref(), Ok(&steps));
         assert!(steps.starts_with(&draw(seed, 4)) && steps.iter().any(|step| step.is_long));
+    }
+}
+
+#[test]
+fn the_shortest_schedule_has_each_operation_once() {
+    for seed in 0..20 {
+        let operations = draw(seed, 0).into_iter().flat_map(|step| step.operations);
+        let mut kinds: Vec<OperationKind> = operations.map(|operation| operation.kind).collect();
+        kinds.sort();
+        assert_eq!(kinds, OperationKind::ALL);
     }
 }

@@ -1,11 +1,14 @@
 //! Runs one step, and records what happened for [`crate::promise`] to judge.
 //!
-//! 1. Inject the faults, and reload the dashboards.
-//! 2. Switch probes on in both clusters while the faults last.
+//! 1. Inject the faults or start the operations, and reload the dashboards.
+//! 2. Switch probes on in both clusters while they last.
 //! 3. Keep the faults until each probe that can arrive has arrived or is overdue: a busy machine makes a step longer.
 //! 4. Heal the faults, and wait until everything works again.
 
+use std::cell::Cell;
 use std::time::Duration;
+
+use futures::future::join_all;
 
 use crate::dashboards::PanelKind;
 use crate::fault::{Part, Site};
@@ -24,7 +27,7 @@ const PROBE_INTERVAL_MS: i64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs a step. Pages after `judged_ms` belong to it.
-pub(crate) async fn run(fleet: &mut Fleet, step: &Step, judged_ms: i64) -> StepRecord {
+pub(crate) async fn run(fleet: &Fleet, step: &Step, judged_ms: i64) -> StepRecord {
     for fault in &step.faults {
         fleet.inject(fault);
     }
@@ -32,7 +35,13 @@ pub(crate) async fn run(fleet: &mut Fleet, step: &Step, judged_ms: i64) -> StepR
     for site in Site::BOTH {
         fleet.site(site).dashboards.reload();
     }
-    hold(fleet, step, began_ms).await;
+    let is_operating = Cell::new(true);
+    let operate = async {
+        let results = join_all(step.operations.iter().map(|operation| operation.run(fleet))).await;
+        is_operating.set(false);
+        results.into_iter().filter_map(Result::err).collect()
+    };
+    let (failed_operations, ()) = tokio::join!(operate, hold(fleet, step, began_ms, &is_operating));
     let mut problems = Site::BOTH.map(|site| load_problems(fleet, step, site, began_ms));
     let healed_ms = now_ms();
     for fault in &step.faults {
@@ -51,11 +60,11 @@ pub(crate) async fn run(fleet: &mut Fleet, step: &Step, judged_ms: i64) -> StepR
         });
         SiteRecord { site, probes, pages, problems }
     });
-    StepRecord { began_ms, healed_ms, ended_ms, recovery, sites }
+    StepRecord { began_ms, healed_ms, ended_ms, failed_operations, recovery, sites }
 }
 
 /// Switches a probe on in each cluster, and waits until it has arrived and all else works too.
-pub(crate) async fn wait_until_healthy(fleet: &mut Fleet) -> Result<(), String> {
+pub(crate) async fn wait_until_healthy(fleet: &Fleet) -> Result<(), String> {
     let since_ms = now_ms();
     for site in Site::BOTH {
         fleet.site(site).target.add_probe();
@@ -81,15 +90,19 @@ fn site_health(fleet: &Fleet, site: Site, since_ms: i64) -> Result<(), String> {
     paged.and_then(|()| around.dashboards.all_work()).map_err(|reason| format!("{site}: {reason}"))
 }
 
-async fn hold(fleet: &Fleet, step: &Step, began_ms: i64) {
+async fn hold(fleet: &Fleet, step: &Step, began_ms: i64, is_operating: &Cell<bool>) {
     // A probe tests the isolation of receivers only once the crowd is being notified.
     while !is_crowd_notified(fleet, step) && now_ms() < began_ms + PROMISE_MS {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let mut next_probe_ms = now_ms() + FIRST_PROBE_MS;
     let duration_ms = if step.is_long { LONG_FAULT_MS } else { SHORT_FAULT_MS };
-    let end_ms = (began_ms + duration_ms).max(next_probe_ms + 1);
-    while next_probe_ms < end_ms || now_ms() < end_ms || is_awaited(fleet, step, began_ms) {
+    let mut end_ms = (began_ms + duration_ms).max(next_probe_ms + 1);
+    while is_operating.get()
+        || next_probe_ms < end_ms
+        || now_ms() < end_ms
+        || is_awaited(fleet, step, began_ms)
+    {
         if next_probe_ms < end_ms && next_probe_ms <= now_ms() {
             for site in Site::BOTH {
                 fleet.site(site).target.add_probe();
@@ -97,6 +110,9 @@ async fn hold(fleet: &Fleet, step: &Step, began_ms: i64) {
             next_probe_ms += PROBE_INTERVAL_MS;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        if is_operating.get() {
+            end_ms = end_ms.max(now_ms());
+        }
     }
 }
 

@@ -1,19 +1,23 @@
 //! The scrape target of one cluster, by which the test switches alerts on.
 //!
 //! Samples carry timestamps, so that a slow scrape writes no staleness marker, which would rightly resolve an alert.
+//! They are those of the scraping replica's clock, so a counter goes down where samples of the two are mixed.
 
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::Uri;
 use parking_lot::Mutex;
 
-use crate::fault::Site;
+use crate::fault::{PROMETHEUS_PAIR, Site};
 use crate::harness::{now_ms, serve};
 
 /// The `id`s of the counters whose alerts fire all along.
 pub(crate) const STEADY_IDS: [&str; 3] = ["a", "b", "c"];
 /// Alerts, each a group, that go to the chat receiver during its fault.
 const CROWD_SIZE: usize = 300;
+/// How far the second replica's clock is behind: more than a scrape interval, and less than Norn allows for.
+const CLOCK_LAG_MS: i64 = 5_000;
 
 pub(crate) struct Target {
     pub(crate) address: String,
@@ -39,7 +43,7 @@ impl Target {
     pub(crate) async fn start(site: Site) -> Self {
         let switches = Arc::<Mutex<Switches>>::default();
         let shown = Arc::clone(&switches);
-        let metrics = move || std::future::ready(exposition(site, &shown.lock()));
+        let metrics = move |uri: Uri| std::future::ready(exposition(site, uri.path(), &shown.lock()));
         Self { address: serve(Router::new().fallback(metrics)).await, switches }
     }
 
@@ -69,9 +73,11 @@ impl Target {
     }
 }
 
-fn exposition(site: Site, switches: &Switches) -> String {
+fn exposition(site: Site, path: &str, switches: &Switches) -> String {
     let now_ms = now_ms();
-    let line = |name: &str, id: &str, value: f64| format!("{name}{{id=\"{id}\"}} {value} {now_ms}\n");
+    // Odd and even, so that the ledger never has two values for one time.
+    let time_ms = if path.ends_with(PROMETHEUS_PAIR[1]) { (now_ms - CLOCK_LAG_MS) | 1 } else { now_ms & !1 };
+    let line = |name: &str, id: &str, value: f64| format!("{name}{{id=\"{id}\"}} {value} {time_ms}\n");
     let errors = (now_ms / 1000) as f64 * site.weight();
     let mut lines = vec![line("fleet_weight", "a", site.weight())];
     lines.extend(STEADY_IDS.map(|id| line("fleet_errors_total", id, errors)));
