@@ -22,6 +22,11 @@ impl History {
         Self { start_ms: (end_ms / WINDOW_MS - 3) * WINDOW_MS, end_ms }
     }
 
+    /// Returns the part that is in published blocks once [`Self::wait_until_published`] has returned.
+    pub(crate) fn published(self) -> Self {
+        Self { end_ms: self.start_ms + 2 * WINDOW_MS, ..self }
+    }
+
     /// Writes the samples, each `shift_ms` after its minute. Only unshifted ones show in [`Self::sums`].
     pub(crate) async fn write(self, site: Site, ledger: &WriteLedger, shift_ms: i64) {
         let writer = writer_to(&ledger.address);

@@ -17,9 +17,9 @@ const LOSS_MS_MAX: i64 = SHIPPING_INTERVAL_MS * 3 / 2;
 /// Makes a backup or continues the last one, and verifies it.
 pub(super) async fn back_up(fleet: &Fleet, site: Site) -> Result<(), String> {
     let is_first = !fleet.dir.join(site.name()).join(BACKUP_DIR).exists();
-    let address = &fleet.listeners[&site.processes("ingester")[0]].grpc;
-    let line =
-        format!("backup --objstore.config-file=bucket.yml --cluster.address={address} --to.dir={BACKUP_DIR}");
+    let flag = |name: &String| format!("--cluster.address={}", fleet.listeners[name].grpc);
+    let cluster = site.processes("ingester").iter().map(flag).collect::<Vec<String>>().join(" ");
+    let line = format!("backup --objstore.config-file=bucket.yml {cluster} --to.dir={BACKUP_DIR}");
     let printed = fleet.command(site, &line).await?;
     let is_right = block_counts(&printed).is_some_and(|(all, copied)| all > 0 && (copied == all) == is_first);
     if !is_right {

@@ -8,8 +8,8 @@ use crate::history::{MINUTE_MS, SERIES};
 use crate::reference;
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-/// The hours in which a backlog is counted. The first four are behind published blocks.
-const COUNTED_HOURS: i64 = 5;
+/// The length of the published history.
+const BACKLOG_HOURS: i64 = 4;
 
 /// Kills the replica that this cluster has elected, until the cluster stores the other one's samples.
 pub(super) async fn fail_over(fleet: &Fleet, site: Site) -> Result<(), String> {
@@ -35,12 +35,14 @@ async fn elected(fleet: &Fleet, site: Site) -> Result<String, String> {
     pair.and_then(|pair| pair["elected"].as_str()).map(str::to_owned).ok_or_else(|| status.to_string())
 }
 
-/// Sends one more sample for each minute of the history. The first answer of every querier must have them all.
+/// Sends one more sample for each minute of the published history. The first answer of every querier must have them all.
+///
+/// It leaves the open window alone, where an earlier delete hides late samples even if it was cancelled (`docs/not-supported.md`).
 pub(super) async fn catch_up(fleet: &Fleet, site: Site) -> Result<(), String> {
     let before = hourly_counts(fleet, site).await?;
     // Differs from that of an earlier catch-up.
     let shift_ms = 1 + now_ms() % (MINUTE_MS - 1);
-    fleet.history.write(site, &fleet.site(site).ledger, shift_ms).await;
+    fleet.history.published().write(site, &fleet.site(site).ledger, shift_ms).await;
     let added = (60 * SERIES) as f64;
     for ((what, found), (_, before)) in hourly_counts(fleet, site).await?.iter().zip(before) {
         let expected = before.iter().map(|(time_ms, count)| (*time_ms, count + added)).collect();
@@ -58,7 +60,7 @@ async fn hourly_counts(fleet: &Fleet, site: Site) -> Result<Vec<(String, Vec<Res
             let query = format!("sum(count_over_time(fleet_history{{{scope}}}[1h]))");
             let what = format!("{query} at {name}");
             let ask = async || {
-                querier.range(&query, start_ms + HOUR_MS, start_ms + COUNTED_HOURS * HOUR_MS, HOUR_MS).await
+                querier.range(&query, start_ms + HOUR_MS, start_ms + BACKLOG_HOURS * HOUR_MS, HOUR_MS).await
             };
             let (_, samples) =
                 wait_for(&what, ask).await?.pop().ok_or_else(|| format!("{what} gave nothing"))?;
