@@ -11,6 +11,7 @@ pub(crate) mod alerts;
 pub mod bucket_content;
 pub(crate) mod feed;
 pub mod founding;
+mod ha_spans;
 pub(crate) mod key_rule;
 pub(crate) mod leader;
 pub(crate) mod leases;

@@ -19,6 +19,7 @@ use tracing::{debug, error, info, warn};
 use super::bucket_content::{BLOCKS, has_objects};
 use super::feed::ControlFeed;
 use super::founding::{self, BucketState};
+use super::ha_spans;
 use super::key_rule::KeyRule;
 use super::leases::LeaseTable;
 use super::level::LevelKeeper;
@@ -185,7 +186,11 @@ impl ControlLeader {
     /// Notes in a manifest where the shipped logs end, and restores the shipped alert states.
     async fn add_shipped(&self, manifest: &mut ControlState) -> Result<(), ShippingError> {
         let objects = &*self.bucket.objects;
-        let origin = shipping::survey(objects, manifest).await?.origin;
+        let shipped = shipping::survey(objects, manifest).await?;
+        if let Some(until_ms) = shipped.shards_at_ms.values().max() {
+            ha_spans::extend(&mut manifest.ha_pairs, *until_ms);
+        }
+        let origin = shipped.origin;
         // In a drill the owner goes on: its logs may lack samples by now that only a later manifest has blocks for.
         let newest = founding::list_manifests(objects).await?.pop().map(|object| object.location);
         if newest != Some(founding::manifest_path(manifest.version)) {

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 
 use super::feed::ControlFeed;
 use super::founding::{self, manifest_path};
+use super::ha_spans;
 use crate::bucket::FenceError;
 use crate::bucket::fence::BucketFence;
 
@@ -36,7 +37,7 @@ const LEADER_ROUND: Duration = Duration::from_secs(1);
 /// Which changes call for a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ManifestScope {
-    /// See [`ControlState::is_same_for_recovery`].
+    /// See [`ControlState::is_same_for_recovery`]; also new spans of HA pairs.
     Lasting,
     /// Those, and changes of pushed groups.
     WithPushed,
@@ -44,7 +45,9 @@ pub(crate) enum ManifestScope {
 
 impl ManifestScope {
     fn is_same(self, manifest: &ControlState, state: &ControlState) -> bool {
-        manifest.is_same_for_recovery(state) && (self == Self::Lasting || manifest.pushed == state.pushed)
+        manifest.is_same_for_recovery(state)
+            && ha_spans::begin_alike(&manifest.ha_pairs, &state.ha_pairs)
+            && (self == Self::Lasting || manifest.pushed == state.pushed)
     }
 }
 
