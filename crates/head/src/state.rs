@@ -423,6 +423,11 @@ impl HeadState {
         if is_late && !is_in_window {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
+        // Readers would skip it. Logs from before the late window accepted it, and must replay as they were applied.
+        let is_masked = || self.tombstones.of(series_ref).is_some_and(|ranges| ranges.contains(time_ms));
+        if is_late && (self.late_window_ms.is_some() || self.config == HeadConfig::LATE) && is_masked() {
+            return Some(SampleVerdict::Refused(RefusalKind::OutOfOrder));
+        }
         if sample.is_too_wide(series, &self.limits) {
             return Some(SampleVerdict::Refused(RefusalKind::HeadsFull));
         }

@@ -164,6 +164,15 @@ fn the_blocks_of_a_frozen_head_omit_only_earlier_deletes() {
 }
 
 #[test]
+fn a_sample_that_a_delete_would_hide_is_refused() {
+    let mut shard = TestShard::new(Some(5000));
+    shard.append("m", &[6000, 7000, 9200, 9400]);
+    shard.delete("m");
+    let refusals = [6500, 9300, 7500, 9500].map(|time_ms| shard.refusal("m", time_ms));
+    assert_eq!(refusals, [Some(RefusalKind::OutOfOrder), Some(RefusalKind::OutOfOrder), None, None]);
+}
+
+#[test]
 fn repeated_cuts_and_drops_lose_nothing() {
     let mut shard = TestShard::new(Some(5000));
     shard.append("first", &[6000]);
