@@ -6,7 +6,8 @@
 //!     NORN_TEST_STORES=PATH cargo test -p norn --test end_to_end -- --ignored stores_a_directory
 //!
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
-//! is raised first, and series are limited, so that everything new is in it.
+//! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
+//! sample and a delete that can be undone.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use std::process::Command;
 use proto::prometheus::{BucketSpan, Histogram, Label, TimeSeries, WriteRequest};
 use serde_json::{Value, json};
 
-use crate::harness::{ApiClient, BinaryRelease, NornProcess, free_ports, series, until};
+use crate::harness::{ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_ports, series, until};
 
 /// When the first stored sample was taken, ms: the start of a window.
 const START_MS: i64 = 1_750_000_000_000;
@@ -37,6 +38,7 @@ const QUERIES: [&str; 5] = [
     "histogram",
     "histogram_quantile(0.9, histogram)",
 ];
+const LEVEL_4_QUERIES: [&str; 3] = ["paired", "delta_total", "late"];
 const DATA: &str = "data.tar.zst";
 const ANSWERS: &str = "answers.json";
 
@@ -112,7 +114,7 @@ fn histogram(step: i64) -> Histogram {
 
 /// Sends one sample of each series.
 async fn write(norn: &NornProcess, step: i64) {
-    let remote = crate::harness::RemoteWriter::new(&norn.address);
+    let remote = RemoteWriter::new(&norn.address);
     let at = START_MS + step * STEP_MS;
     let mut all = vec![series("deleted", &[], vec![(at, step as f64)])];
     // Enough for the log to compress them.
@@ -128,6 +130,26 @@ async fn write(norn: &NornProcess, step: i64) {
         TimeSeries { labels: vec![label], histograms: vec![histogram(step)], ..TimeSeries::default() };
     let request = WriteRequest { timeseries: vec![histograms], ..WriteRequest::default() };
     until("an acknowledgement", async || remote.write_request(&request).await).await;
+}
+
+/// Sends a sample of an HA pair, and a delta.
+async fn write_pair_and_delta(norn: &NornProcess) {
+    let paired = series("paired", &[("cluster", "pair"), ("__replica__", "a")], vec![(START_MS, 1.0)]);
+    RemoteWriter::new(&norn.address).write(&[paired]).await.expect("acknowledged");
+    let nanos = |time_ms: i64| (time_ms * 1_000_000).to_string();
+    let point =
+        json!({"startTimeUnixNano": nanos(START_MS), "timeUnixNano": nanos(START_MS + 1000), "asInt": "3"});
+    let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+    let request =
+        json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "delta", "sum": sum}]}]}]});
+    let answer = norn.api().post_json("/api/v1/otlp/v1/metrics", &request).await;
+    assert_eq!(answer.map(|(status, _)| status), Ok(200));
+}
+
+async fn administer(api: &ApiClient, action: &str, parameters: &[(&str, &str)]) {
+    let (status, text) =
+        api.post(&format!("/api/v1/admin/tsdb/{action}"), parameters).await.expect("an answer");
+    assert!((200..300).contains(&status), "{text}");
 }
 
 #[tokio::test]
@@ -156,12 +178,17 @@ async fn stores_a_directory() {
     }
     let push = reqwest::Client::new().post(format!("http://{}/metrics/job/batch", norn.address));
     assert!(push.body("pushed 3\n").send().await.expect("an answer").status().is_success());
+    if level >= 4 {
+        write_pair_and_delta(&norn).await;
+    }
     for step in 0..STEPS {
         write(&norn, step).await;
     }
-    let delete = [("match[]", "deleted"), ("end", "1750000040")];
-    let (status, text) = api.post("/api/v1/admin/tsdb/delete_series", &delete).await.expect("an answer");
-    assert!((200..300).contains(&status), "{text}");
+    administer(&api, "delete_series", &[("match[]", "deleted"), ("end", "1750000040")]).await;
+    if level >= 4 {
+        // No merge crosses a delete that can be undone.
+        administer(&api, "clean_tombstones", &[]).await;
+    }
     until("a merged block", async || {
         let blocks = api.data("/api/v1/status/blocks", &[]).await?;
         let is_merged = |block: &Value| block["level"].as_u64() > Some(0) && block["tombstoned"].is_null();
@@ -169,16 +196,24 @@ async fn stores_a_directory() {
         if merged { Ok(()) } else { Err(blocks.to_string()) }
     })
     .await;
+    if level >= 4 {
+        let late = series("late", &[], vec![(START_MS + 1, 1.0)]);
+        RemoteWriter::new(&norn.address).write(&[late]).await.expect("acknowledged");
+        administer(&api, "delete_series", &[("match[]", "deleted"), ("start", "1750000100")]).await;
+    }
     let mut answers = json!({});
-    for query in QUERIES {
+    for query in QUERIES.into_iter().chain(LEVEL_4_QUERIES.into_iter().filter(|_| level >= 4)) {
         answers[query] = ask(&api, query).await.expect("an answer");
     }
     drop(norn);
-    let target = stored().join(format!("{release}-level-{level}"));
-    fs::create_dir_all(&target).expect("a directory");
+    pack(dir.path(), &answers, &stored().join(format!("{release}-level-{level}")));
+}
+
+fn pack(dir: &Path, answers: &Value, target: &Path) {
+    fs::create_dir_all(target).expect("a directory");
     let packed = File::create(target.join(DATA)).expect("a file");
     let mut archive = tar::Builder::new(zstd::Encoder::new(packed, 3).expect("a writer"));
-    archive.append_dir_all("data", dir.path().join("data")).expect("the directory is readable");
+    archive.append_dir_all("data", dir.join("data")).expect("the directory is readable");
     archive.into_inner().and_then(zstd::Encoder::finish).expect("it is written");
     fs::write(target.join(ANSWERS), format!("{answers:#}\n")).expect("a file");
 }

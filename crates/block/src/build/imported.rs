@@ -34,6 +34,7 @@ pub struct SeriesAggregates {
 
 /// The data of one series, within the block's range.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "one series at a time is in memory")]
 pub enum ImportedSeries {
     /// For a raw block.
     Raw(Samples),
