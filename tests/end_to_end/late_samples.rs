@@ -30,6 +30,12 @@ impl ExpectedSamples {
         Self { start_ms: (now_ms() / HOUR_MS - 3) * HOUR_MS, samples: BTreeSet::new() }
     }
 
+    /// Starts where four hours are merged. Two windows that end such a span become one block, which is too new to be downsampled.
+    fn at_start_of_merge() -> Self {
+        let merge_ms = 4 * HOUR_MS;
+        Self { start_ms: Self::new().start_ms / merge_ms * merge_ms, samples: BTreeSet::new() }
+    }
+
     async fn write(&mut self, remote: &RemoteWriter, numbers: Range<usize>, seconds: &[i64]) {
         let samples: Vec<(i64, f64)> =
             seconds.iter().map(|second| (self.start_ms + second * 1000, 1.0)).collect();
@@ -188,7 +194,7 @@ async fn queries_that_prefer_slots_count_them_once() {
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
-    let mut expected = ExpectedSamples::new();
+    let mut expected = ExpectedSamples::at_start_of_merge();
     // The second window makes the first one old enough.
     expected.write(&remote, 0..1, &[3601]).await;
     expected.publish_first(&remote, &api).await;

@@ -122,7 +122,7 @@ async fn an_increase_over_slots_begins_at_a_late_sample_before_its_window() {
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
-    let mut expected = ExpectedSamples::new();
+    let mut expected = ExpectedSamples::at_start_of_merge();
     let start_ms = expected.start_ms;
     let write = async |minutes: Vec<i64>| {
         let samples = minutes.into_iter().map(|minute| (start_ms + minute * 60_000, minute as f64)).collect();
