@@ -32,6 +32,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from wire import field, varint
+
 WAIT_SECONDS_MAX = 900
 # A late head is cut after a quiet minute, unless it is small.
 BLOCKS_WAIT_SECONDS_MAX = 120
@@ -83,14 +85,6 @@ def running(command: list[str], log: Path) -> Iterator[subprocess.Popen[bytes]]:
     finally:
         process.terminate()
         process.wait()
-
-
-def varint(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
-
-
-def field(number: int, data: bytes) -> bytes:
-    return varint(number << 3 | 2) + varint(len(data)) + data
 
 
 def write_steady(address: str, seconds: float) -> None:

@@ -28,6 +28,8 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from wire import field, varint
+
 STEP_SECONDS = 30
 # As many as a browser asks at a time.
 CONNECTIONS = 6
@@ -166,14 +168,6 @@ def cost(servers: list[Server], idle: float, work: Callable[[], Any]) -> tuple[A
     before, began = cpu_seconds(servers), time.monotonic()
     result = work()
     return result, cpu_seconds(servers) - before - idle * (time.monotonic() - began)
-
-
-def varint(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
-
-
-def field(number: int, data: bytes) -> bytes:
-    return varint(number << 3 | 2) + varint(len(data)) + data
 
 
 def encoded_labels(count: int) -> list[bytes]:

@@ -27,7 +27,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from history_blocks import BLOCK_MS, CHUNK_SAMPLES, SERIES_PER_POD, varint, write_blocks
+from history_blocks import BLOCK_MS, CHUNK_SAMPLES, SERIES_PER_POD, write_blocks
+from wire import field, varint
 
 HOUR = 3600
 DAY = 24 * HOUR
@@ -183,10 +184,6 @@ class Norn:
 
     def publish_a_block(self) -> None:
         """Writes samples that are hours apart: a shard's compaction begins with its first block."""
-
-        def field(number: int, content: bytes) -> bytes:
-            return bytes([number << 3 | 2]) + varint(len(content)) + content
-
         times_ms = [(int(time.time()) - hours * HOUR) * 1000 for hours in (4, 0)]
         for time_ms in times_ms:
             sample = field(2, b"\x09" + struct.pack("<d", 1) + b"\x10" + varint(time_ms))

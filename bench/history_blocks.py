@@ -14,6 +14,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from wire import varint
+
 BLOCK_MS = 2 * 86_400_000
 CHUNK_SAMPLES = 120
 CURVES = 64
@@ -67,10 +69,6 @@ def crc_shift(length: int) -> list[list[int]]:
             table += [known ^ shifted for known in table]
         tables.append(table)
     return tables
-
-
-def varint(number: int) -> bytes:
-    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
 
 
 def body_of(values: Sequence[float]) -> Body:
