@@ -13,7 +13,7 @@ use cluster::{
     BlockEntry, BlockState, ControlCommand, ControlState, DeleteAssessment, DeleteOrder, JobDelete,
     MemberRole, rendezvous,
 };
-use model::{BlockId, InsertAll as _, LabelSet, TimeRanges};
+use model::{BlockId, LabelSet, TimeRanges};
 use selection::{DeleteSet, SeriesDelete};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ impl JobErase {
             let delete = compile(state, order)?.at_resolution(resolution_ms);
             inputs.iter().for_each(|input| of_block.entry(*input).or_default().push(Arc::clone(&delete)));
         }
-        Ok(Self(of_block.into_iter().map(|(block, all)| (block, DeleteSet::new(all))).insert_all()))
+        Ok(Self(of_block.into_iter().map(|(block, all)| (block, DeleteSet::new(all))).collect()))
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) use round::{COMMAND_BLOCKS_MAX, tombstones};
 pub use round::{RetentionRound, retention_round};
 
 use cluster::{BlockState, Catalogue};
-use model::{BlockId, BlockMeta, SharedSort as _, TimestampMs};
+use model::{BlockId, BlockMeta, TimestampMs};
 
 /// Returns the blocks whose objects may be deleted, longest tombstoned first, and the number of blocks that wait only
 /// for a query.
@@ -41,7 +41,7 @@ pub fn deletable(
     let is_unread =
         |(_, version, _): &(TimestampMs, u64, _)| oldest_read.is_some_and(|oldest| *version <= oldest);
     let (mut due, waiting): (Vec<_>, Vec<_>) = tombstoned.filter(is_due).partition(is_unread);
-    due.sort_shared_by_key(|(at_ms, _, entry)| (*at_ms, entry.meta.id));
+    due.sort_by_key(|(at_ms, _, entry)| (*at_ms, entry.meta.id));
     (due.into_iter().map(|(_, _, entry)| entry.meta.clone()).collect(), waiting.len())
 }
 

@@ -7,10 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use block::{BlockDeletions, BlockError, BlockSeries, SelectLimits, SelectedSeries};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::{
-    BlockId, BlockMeta, ErrorKind, InsertAll as _, LabelSet, Matcher, SharedSort as _, SlotAggregate,
-    TimeRange, TimeRanges,
-};
+use model::{BlockId, BlockMeta, ErrorKind, LabelSet, Matcher, SlotAggregate, TimeRange, TimeRanges};
 use proto::error::{kind_of_status, status};
 use selection::{ChosenBlock, CoveredElsewhere, DeleteSet, choose};
 use storage::{MemoryError, QueryMemory, ResolutionRange, StorageError};
@@ -142,7 +139,7 @@ impl SelectQuery {
     /// Returns the parts to read.
     fn parts(&self, asked: &[AskedBlock]) -> Vec<BlockPart> {
         let deletes: BTreeMap<BlockId, &DeleteSet> =
-            asked.iter().map(|asked| (asked.meta.id, &asked.deletes)).insert_all();
+            asked.iter().map(|asked| (asked.meta.id, &asked.deletes)).collect();
         let part = |ChosenBlock { meta, range, others }: ChosenBlock<'_>| {
             let deletes = deletes[&meta.id].clone();
             BlockPart { meta: meta.clone(), range, others, deletes }
@@ -198,7 +195,7 @@ impl SelectQuery {
 /// Merges sorted parts; chunks of a label set are ordered by block id, and so by the end of the blocks' ranges.
 /// On equal timestamps, readers use the same sample as [`block::merge()`].
 fn merge(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
-    parts.sort_shared_by_key(|(block, _)| *block);
+    parts.sort_by_key(|(block, _)| *block);
     let mut all: Vec<BlockSeries> = parts.into_iter().flat_map(|(_, series)| series).collect();
     // Stable, and fast for sorted runs.
     all.sort_by(|a, b| a.labels.cmp(&b.labels));

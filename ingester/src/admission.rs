@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster::command::FirstIngester;
 use futures::future::join_all;
-use model::{ErrorKind, NodeId, SharedSort as _};
+use model::{ErrorKind, NodeId};
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient as GeneratedControlClient;
 use proto::control::control_server::{Control, ControlServer};
@@ -107,7 +107,7 @@ impl AdmissionService<'_> {
 
     /// Returns the id of a founding: the same for all founders, and different if any disk differs.
     fn founding(&self, mut disks: Vec<Vec<u8>>) -> u64 {
-        disks.sort_shared();
+        disks.sort();
         disks.push(self.own.cluster.clone().into_bytes());
         xxhash_rust::xxh3::xxh3_64(&disks.concat())
     }

@@ -24,7 +24,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use jiff::Timestamp;
-use model::{InsertAll as _, TimestampMs};
+use model::TimestampMs;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -173,7 +173,7 @@ impl HidingState<'_> {
 fn shown_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], receivers: &[&str]) -> Value {
     let is_active = hidden.silenced_by.is_empty() && hidden.inhibited_by.is_empty() && muted_by.is_empty();
     let labels: message::TextMap =
-        alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all();
+        alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let mut shown = json!({
         "annotations": *alert.annotations,
         "endsAt": time(alert.ends_at),

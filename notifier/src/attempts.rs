@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use alertmanager::DueNotification;
 use alertmanager::receivers::DeliveryVerdict;
-use model::{SharedSort as _, TimestampMs};
+use model::TimestampMs;
 use tokio::time::Instant;
 
 use crate::answer::FailureKind;
@@ -129,7 +129,7 @@ impl DeliveryAttempts {
         expired.extend(earlier.values().filter_map(|attempt| self.held_back_by(attempt)));
         self.groups.extend(earlier.into_iter().filter(|(_, attempt)| attempt.started_at().is_some()));
         self.places_taken = self.groups.values().filter_map(DeliveryAttempt::started_at).count();
-        ready.sort_shared();
+        ready.sort();
         self.queue = ready.into_iter().take(QUEUED_MAX).map(|(_, _, index)| index).collect();
         if self.queue.is_empty() {
             self.paused_until.take_if(|until| *until <= now);

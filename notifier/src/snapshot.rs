@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alertmanager::{LastSteps, PlannerInput, PostedAlert, SilenceIndex};
-use model::{SharedSort as _, TimestampMs};
+use model::TimestampMs;
 
 use crate::book::BookView;
 use crate::setup::NotifierSetup;
@@ -23,7 +23,7 @@ impl NotifierSnapshot {
         let mut all: Vec<&Arc<PostedAlert>> =
             over.into_iter().chain(view.state.alerts()).chain(firing).collect();
         // The sort is stable, and fast on mostly sorted input.
-        all.sort_shared_by(|left, right| left.labels.cmp(&right.labels));
+        all.sort_by(|left, right| left.labels.cmp(&right.labels));
         let same = all.chunk_by(|left, right| left.labels == right.labels);
         let alerts = same.filter_map(|same| same.last().copied().cloned()).collect();
         Self { view, setup, now, alerts }

@@ -27,7 +27,7 @@ use http::header::{
 };
 use http::{HeaderValue, Method, StatusCode};
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection};
-use model::{ErrorKind, SharedSort as _};
+use model::ErrorKind;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
@@ -221,7 +221,7 @@ impl PushForwarder {
         }
         let mut silent = self.silent.lock();
         silent.retain(|_, at| at.elapsed() < SILENT_FOR);
-        members.sort_shared_by_key(|member| {
+        members.sort_by_key(|member| {
             let is_silent = silent.contains_key(&member.http_address);
             (is_silent, notifies != Some(member.node), member.zone != *zone)
         });

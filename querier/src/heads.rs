@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, SharedSort as _, TimeRange};
+use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
 use proto::connect::Channel;
 use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_wire};
 use proto::store::store_client::StoreClient;
@@ -55,7 +55,7 @@ pub(crate) async fn exemplars(
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
     found.retain(|series| request.selectors.iter().any(|m| ExternalLabels::accepts(m, &series.labels)));
-    found.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
+    found.sort_by(|a, b| a.labels.cmp(&b.labels));
     // A series may be in two shards: after a split, or in two forms.
     found.dedup_by(|next, last| {
         let is_same = next.labels == last.labels;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BlockMeta, InsertAll as _, ShardId, TimeRange, TimestampMs};
+use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 
 use crate::families::families;
 use crate::plan::{HeadScope, ReadPlan};
@@ -19,7 +19,7 @@ impl KeptSamples {
     pub(crate) fn new(view: &ClusterView, heads: &[HeadScope]) -> Self {
         let kept_ms = view.state.settings.as_ref().map_or(0, |settings| settings.kept_after_publishing_ms());
         let ends: BTreeMap<ShardId, TimestampMs> =
-            heads.iter().map(|head| (head.shard, head.from_ms)).insert_all();
+            heads.iter().map(|head| (head.shard, head.from_ms)).collect();
         let is_imported = |meta: &&BlockMeta| {
             let end_ms = ends.get(&meta.shard);
             // A block that was cut from heads alone has the index of a cut.

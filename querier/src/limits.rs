@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 
 use api::{LimitedValue, SeriesLimits};
-use model::SharedSort as _;
 use proto::connect::Channel;
 use proto::store::store_client::StoreClient;
 use proto::store::{LimitUseRequest, LimitUseResponse, NameCount, ValueUse};
@@ -96,14 +95,14 @@ fn merge(parts: Vec<LimitUseResponse>, values_max: usize) -> Vec<LimitedValue> {
     }
     let mut values: Vec<LimitedValue> =
         merged.into_iter().map(|(value, merged)| merged.finish(value)).collect();
-    values.sort_shared_by_key(|value| std::cmp::Reverse(value.series));
+    values.sort_by_key(|value| std::cmp::Reverse(value.series));
     values.truncate(values_max);
     values
 }
 
 fn largest(counts: HashMap<String, u64>) -> Vec<(String, u64)> {
     let mut counts: Vec<(String, u64)> = counts.into_iter().collect();
-    counts.sort_shared_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+    counts.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
     counts.truncate(NAMES_MAX);
     counts
 }

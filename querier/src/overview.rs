@@ -12,7 +12,7 @@ use api::{
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
 use futures::future::join_all;
-use model::{NodeId, ShardId, SharedSort as _, TimestampMs};
+use model::{NodeId, ShardId, TimestampMs};
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient;
 use proto::control::{GroupStatus, MemberSoftware, StatusRequest, StatusResponse};
@@ -142,7 +142,7 @@ impl ClusterSource for ClusterOverview {
     fn blocks(&self, offset: usize, limit: usize) -> BlocksPage {
         let state = self.session.state();
         let mut entries: Vec<_> = state.catalogue.iter().collect();
-        entries.sort_shared_by_key(|entry| std::cmp::Reverse((entry.meta.range.end, entry.meta.id)));
+        entries.sort_by_key(|entry| std::cmp::Reverse((entry.meta.range.end, entry.meta.id)));
         let total = entries.len();
         let blocks = entries.into_iter().skip(offset).take(limit).map(|entry| BlockStatus {
             meta: entry.meta.clone(),

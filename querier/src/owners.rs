@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cluster::{ControlState, MemberRole, rendezvous};
-use model::{NodeId, ShardId, SharedSort as _};
+use model::{NodeId, ShardId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -62,7 +62,7 @@ impl BlockOwners {
         let now = Instant::now();
         let mut failed = self.failed.lock();
         failed.retain(|_, at| now.duration_since(*at) < FAILED_FOR);
-        order.sort_shared_by_key(|gateway| failed.contains_key(gateway));
+        order.sort_by_key(|gateway| failed.contains_key(gateway));
         order
     }
 }

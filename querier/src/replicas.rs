@@ -17,7 +17,7 @@ use cluster::ControlState;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{ErrorKind, NodeId, ShardId, SharedSort as _, TimestampMs};
+use model::{ErrorKind, NodeId, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::connect::{Channel, noticing};
 use proto::error::leader_address;
@@ -89,7 +89,7 @@ impl DataFleet {
     pub(crate) fn replicas_of(&self, shard: ShardId) -> Vec<String> {
         let state = self.session.state();
         let mut replicas: Vec<_> = self.ranked_replicas(&state, shard).collect();
-        replicas.sort_shared_by_key(|(rank, _)| *rank);
+        replicas.sort_by_key(|(rank, _)| *rank);
         replicas.iter().map(|(_, address)| (*address).to_owned()).collect()
     }
 
@@ -258,7 +258,7 @@ impl DataFleet {
         };
         // A replica that is not the leader may still be up to date, so the first one is tried again.
         let mut others: Vec<&String> = replicas.iter().skip(1).chain([first]).collect();
-        others.sort_shared_by_key(|address| self.replicas.is_silent(address));
+        others.sort_by_key(|address| self.replicas.is_silent(address));
         let mut others = others.into_iter();
         let mut last = String::new();
         let mut latest = None;

@@ -7,7 +7,7 @@ use api::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, Ru
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
-use model::{LabelSet, SharedSort as _, TimestampMs};
+use model::{LabelSet, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::rules::rules_client::RulesClient;
 use proto::rules::{
@@ -65,7 +65,7 @@ impl RulersPort {
                 None => found.push(group),
             }
         }
-        found.sort_shared_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
+        found.sort_by(|a, b| (&a.file, &a.name).cmp(&(&b.file, &b.name)));
         (found, warnings)
     }
 }

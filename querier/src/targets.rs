@@ -11,7 +11,7 @@ use api::{
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
-use model::{ErrorKind, Matcher, MetricMetadata, MetricType, SharedSort as _, TimestampMs};
+use model::{ErrorKind, Matcher, MetricMetadata, MetricType, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::convert::target_matchers_to_wire;
 use proto::scrape::scrape_client::ScrapeClient;
@@ -131,7 +131,7 @@ impl TargetsSource for ScrapersPort {
             }
         }
         // Families of one target stay together.
-        found.entries.sort_shared_by(|a, b| (&a.labels, &a.metadata).cmp(&(&b.labels, &b.metadata)));
+        found.entries.sort_by(|a, b| (&a.labels, &a.metadata).cmp(&(&b.labels, &b.metadata)));
         Ok(found)
     }
 

@@ -16,7 +16,7 @@ use alerts::{BookCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory}
 use cluster::{ClusterLevel, StateError};
 use config::rules::{AlertingRule, RuleConfig};
 use futures::{StreamExt, TryStreamExt};
-use model::{Epoch, InsertAll as _, LabelSet, TimestampMs};
+use model::{Epoch, LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
@@ -126,7 +126,7 @@ impl GroupAlerts {
                 let memory = RuleMemory::from_book(rule);
                 (*id, Arc::new(Mutex::new(memory)))
             });
-            left.memories = memories.insert_all();
+            left.memories = memories.collect();
         }
         self.left = left;
         let place = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(place, _)| *place);

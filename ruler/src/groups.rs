@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::InsertAll as _;
 use parking_lot::Mutex;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -128,8 +127,7 @@ impl GroupWorkers {
     /// Starts and ends workers to match the configured rules.
     fn apply(&self, rules: &mut RunningRules) {
         let known = std::mem::take(&mut rules.running).into_iter();
-        let mut known: BTreeMap<String, RunningGroup> =
-            known.map(|old| (old.group.lease(), old)).insert_all();
+        let mut known: BTreeMap<String, RunningGroup> = known.map(|old| (old.group.lease(), old)).collect();
         let files = rules.files.iter().chain(&*rules.resources);
         for group in files.flat_map(|file| resolve(file, &rules.config)) {
             let running = match known.remove(&group.lease()) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use alerts::{AlertAnnotations, AlertState, RuleMemory, RuleTerms};
 use config::rules::{RuleConfig, RuleFile};
-use model::{LabelSet, SampleValue, SharedSort as _, TimestampMs, stale_nan};
+use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
 use promql::notation::MemoryStorage;
 use promql::{Engine, QueryOptions, QueryValue};
 use selection::ExternalLabels;
@@ -118,7 +118,7 @@ impl RuleRehearsal {
             }));
         }
         let rank = |group: &LoadedGroup| order.iter().position(|name| *name == group.name).unwrap_or(0);
-        groups.sort_shared_by_key(|(group, _)| rank(group));
+        groups.sort_by_key(|(group, _)| rank(group));
         Self { engine, memory, terms, groups, slot_ms: TimestampMs::MIN }
     }
 

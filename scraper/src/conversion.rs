@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use model::{FloatHistogram, SharedSort as _, TimestampMs};
+use model::{FloatHistogram, TimestampMs};
 use scrape::SampleExemplar;
 use scrape::classic::{ClassicHistogram, ClassicPart};
 use session::SeriesHandle;
@@ -89,7 +89,7 @@ impl HistogramAssembly {
     /// Returns the current histogram and clears it; `None` if its series contradict each other.
     pub(crate) fn take(&mut self) -> Option<ConvertedHistogram> {
         let Self { whole, mut parts, time_ms, start_ms, mut exemplars } = std::mem::take(self);
-        exemplars.sort_shared_by_key(|exemplar| exemplar.time_ms);
+        exemplars.sort_by_key(|exemplar| exemplar.time_ms);
         Some(ConvertedHistogram { whole: whole?, histogram: parts.take()?, time_ms, start_ms, exemplars })
     }
 }

@@ -3,7 +3,7 @@
 
 use config::{NameValidation, ScrapeConfig, ScrapeLimits};
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
-use model::{LabelSet, LabelSetBuilder, SharedSort as _};
+use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
 
 use crate::ScraperError;
@@ -51,7 +51,7 @@ fn add_target_labels(labels: &mut LabelSetBuilder, target: &LabelSet) {
         }
         labels.set(name, value);
     }
-    displaced.sort_shared_by_key(|(name, _)| name.len());
+    displaced.sort_by_key(|(name, _)| name.len());
     for (mut name, value) in displaced {
         while !labels.get(&name).is_empty() {
             name.insert_str(0, EXPORTED_PREFIX);

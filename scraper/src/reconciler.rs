@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use model::InsertAll as _;
 use service::{ReadyGate, ServiceContext};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -162,7 +161,7 @@ impl LoopReconciler {
     fn show(&self, ownership: &TargetOwnership, targets: &TargetList) {
         let dropped = targets.dropped.iter().filter(|dropped| ownership.owns(dropped.identity));
         let active = self.running.iter().map(|(identity, running)| (*identity, running.status.clone()));
-        self.board.show(ReportedTargets { active: active.insert_all(), dropped: dropped.cloned().collect() });
+        self.board.show(ReportedTargets { active: active.collect(), dropped: dropped.cloned().collect() });
         let mut owned: HashMap<&str, usize> = HashMap::new();
         for running in self.running.values() {
             *owned.entry(&running.status.target.job.job_name).or_default() += 1;

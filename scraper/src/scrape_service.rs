@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::RelabelRule;
-use model::{LabelSet, MetricMetadata, SharedSort as _};
+use model::{LabelSet, MetricMetadata};
 use proto::scrape::scrape_server::Scrape;
 use proto::scrape::{
     DroppedTarget, RelabelRule as WireRule, RelabelStep as WireStep, RelabelStepsRequest,
@@ -36,7 +36,7 @@ impl Scrape for ScrapeService {
     async fn targets(&self, _request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
         let shown = self.board.shown();
         let mut active: Vec<WireTarget> = shown.active.values().map(|status| self.active(status)).collect();
-        active.sort_shared_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
+        active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
         let dropped = shown.dropped.iter().map(dropped).collect();
         Ok(Response::new(TargetsResponse { active, dropped, ..TargetsResponse::default() }))
     }
@@ -51,7 +51,7 @@ impl Scrape for ScrapeService {
         let mut shown: Vec<Arc<TargetStatus>> = self.board.shown().active.into_values().collect();
         let is_meant = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
         shown.retain(|status| is_meant(&status.target.labels));
-        shown.sort_shared_by(|a, b| a.target.labels.cmp(&b.target.labels));
+        shown.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));
         let mut entries = Vec::new();
         for status in shown {
             // The metadata of a target are returned completely or not at all.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::{HistogramRules, HttpClient, HttpUrl, ScrapeConfig};
 use discovery::TargetGroup;
 use http_client::HttpClientSettings;
-use model::{InsertAll as _, LabelSet};
+use model::LabelSet;
 
 /// A job with its HTTP client.
 #[derive(Clone, Debug)]
@@ -75,5 +75,5 @@ impl ScrapeTarget {
 
 /// Returns labels as a map.
 pub(crate) fn label_map(labels: &LabelSet) -> BTreeMap<String, String> {
-    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all()
+    labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }

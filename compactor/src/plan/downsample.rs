@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::job::JOB_INPUTS_MAX;
 use cluster::{BlockEntry, BlockState, Catalogue, DownsamplingOrder, JobOrder};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, SharedSort as _, TimeRanges, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, TimeRanges, TimestampMs};
 
 use super::RetentionRules;
 
@@ -90,7 +90,7 @@ pub fn downsamplings(
             found.push((window, JobOrder { inputs, level: meta.level.max(1), outputs: 1, downsample }));
         }
     }
-    found.sort_shared_by_key(|(window, order)| (*window, order.inputs[0]));
+    found.sort_by_key(|(window, order)| (*window, order.inputs[0]));
     found.into_iter().map(|(_, order)| order).filter(|order| !catalogue.awaits_delete(order)).collect()
 }
 
@@ -110,7 +110,7 @@ impl<'a> ShardBlocks<'a> {
             shard.blocks.push(meta);
             shard.longest_ms = shard.longest_ms.max(meta.range.end.ms_since(meta.range.start));
         }
-        shards.values_mut().for_each(|shard| shard.blocks.sort_shared_by_key(|meta| meta.range.start));
+        shards.values_mut().for_each(|shard| shard.blocks.sort_by_key(|meta| meta.range.start));
         shards
     }
 

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use block::SplitLimits;
 use cluster::{BlockEntry, BlockState, Catalogue, JobOrder, job};
-use model::{BlockId, BlockMeta, BlockRange, ShardId, SharedSort as _, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 
 use super::RetentionRules;
 
@@ -60,7 +60,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         let taken = busy.clone();
         found.extend(MergePlanner { catalogue, rules, retention_ms, until_ms, taken, blocks }.plan());
     }
-    found.sort_shared_by_key(|merge| (!merge.overlap, usize::MAX - merge.order.inputs.len(), merge.start_ms));
+    found.sort_by_key(|merge| (!merge.overlap, usize::MAX - merge.order.inputs.len(), merge.start_ms));
     found.into_iter().map(|merge| merge.order).filter(|order| !catalogue.awaits_delete(order)).collect()
 }
 
@@ -86,7 +86,7 @@ struct MergePlanner<'a> {
 
 impl<'a> MergePlanner<'a> {
     fn plan(mut self) -> Vec<PlannedMerge> {
-        self.blocks.sort_shared_by_key(|meta| (meta.range, meta.id));
+        self.blocks.sort_by_key(|meta| (meta.range, meta.id));
         let mut merges = Vec::new();
         for group in overlapping(&self.blocks) {
             let level = group.iter().map(|meta| meta.level).max().unwrap_or_default().max(1);
@@ -189,8 +189,8 @@ fn groups<'a>(
         joined.push(meta);
         groups.push(joined);
     }
-    groups.iter_mut().for_each(|group| group.sort_shared_by_key(|meta| (meta.range, meta.id)));
-    groups.sort_shared_by_key(|group| group.first().map(|meta| (meta.range, meta.id)));
+    groups.iter_mut().for_each(|group| group.sort_by_key(|meta| (meta.range, meta.id)));
+    groups.sort_by_key(|group| group.first().map(|meta| (meta.range, meta.id)));
     groups
 }
 

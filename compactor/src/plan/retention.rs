@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster::{BlockEntry, BlockState, Catalogue, ClusterRetention, KeptFor, RetentionRules};
-use model::{BlockId, BlockMeta, BlockRange, SharedSort as _, TimestampMs};
+use model::{BlockId, BlockMeta, BlockRange, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS};
 
@@ -66,7 +66,7 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
         }
     }
     kept.drain(..expired.by_size.len());
-    kept.sort_shared_by_key(|meta| (-meta.resolution_ms, meta.id));
+    kept.sort_by_key(|meta| (-meta.resolution_ms, meta.id));
     let is_retired = |id: &BlockId| catalogue.get(*id).is_some_and(|entry| entry.is_retired);
     expired.revived = kept.iter().map(|meta| meta.id).filter(is_retired).collect();
     expired.by_time.retain(|(id, _)| !is_retired(id));
@@ -121,7 +121,7 @@ pub fn dropped_share(catalogue: &Catalogue, now_ms: TimestampMs, retention: Clus
 fn stored(catalogue: &Catalogue) -> Vec<&BlockEntry> {
     let is_stored = |entry: &&BlockEntry| entry.state == BlockState::Active || entry.is_retired;
     let mut blocks: Vec<&BlockEntry> = catalogue.iter().map(AsRef::as_ref).filter(is_stored).collect();
-    blocks.sort_shared_by_key(|entry| (entry.meta.range.end, entry.meta.id));
+    blocks.sort_by_key(|entry| (entry.meta.range.end, entry.meta.id));
     blocks
 }
 

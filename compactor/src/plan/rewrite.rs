@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::{BlockEntry, BlockState, Catalogue, DeleteId, DeleteRequest, JobOrder, delete};
-use model::{BlockId, SharedSort as _};
+use model::BlockId;
 
 /// A block is rewritten if more than one in this many samples is deleted: 5 %, as in Prometheus (`tsdb/compact.go`).
 const REWRITE_SHARE: u64 = 20;
@@ -34,7 +34,7 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
             due.push((deleted, entry));
         }
     }
-    due.sort_shared_by_key(|(deleted, entry)| (u64::MAX - deleted, entry.meta.id));
+    due.sort_by_key(|(deleted, entry)| (u64::MAX - deleted, entry.meta.id));
     let order = |(_, entry): (u64, &BlockEntry)| JobOrder {
         inputs: vec![entry.meta.id],
         level: entry.meta.level,

@@ -15,7 +15,7 @@ mod told;
 use std::collections::{HashMap, HashSet};
 
 use config::alertmanager::AlertmanagerConfig;
-use model::{LabelSet, SharedSort as _, TimestampMs};
+use model::{LabelSet, TimestampMs};
 
 use self::group::GroupDraft;
 pub use self::steps::LastSteps;
@@ -171,7 +171,7 @@ pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
         .into_iter()
         .map(|((route, labels), alerts)| GroupDraft::new(look, &inhibitors, route, labels, alerts))
         .collect();
-    drafts.sort_shared_by(|left, right| left.compare(right, look));
+    drafts.sort_by(|left, right| left.compare(right, look));
     let mut plan = NotificationPlan::default();
     let mut keys = HashSet::new();
     let mut is_open = vec![false; look.alerts.len()];

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::InsertAll as _;
 use promql::function::FunctionSpec;
 use promql::{EngineConfig, FeatureGate};
 
@@ -157,7 +156,7 @@ fn categories(config: &EngineConfig) -> BTreeMap<&'static str, Category> {
     let is_open = |gate: FeatureGate| gate == FeatureGate::Open;
     let parser = &config.parser;
     let is_experimental_on = is_open(parser.experimental_functions);
-    let mut language: Category = LANGUAGE.iter().map(|name| (*name, true)).insert_all();
+    let mut language: Category = LANGUAGE.iter().map(|name| (*name, true)).collect();
     language.extend(["fill", "fill_left", "fill_right"].map(|name| (name, is_open(parser.fill_modifiers))));
     language.extend([
         ("delayed_name_removal", config.delayed_name_removal),
@@ -167,15 +166,15 @@ fn categories(config: &EngineConfig) -> BTreeMap<&'static str, Category> {
     ]);
     let functions = FunctionSpec::all().iter();
     let functions = functions.map(|function| (function.name, is_experimental_on || !function.experimental));
-    let mut operators: Category = OPERATORS.iter().map(|name| (*name, true)).insert_all();
+    let mut operators: Category = OPERATORS.iter().map(|name| (*name, true)).collect();
     operators.extend(EXPERIMENTAL_OPERATORS.map(|name| (name, is_experimental_on)));
     let mut categories: BTreeMap<&'static str, Category> =
-        FIXED.iter().map(|(name, features)| (*name, features.iter().copied().insert_all())).insert_all();
+        FIXED.iter().map(|(name, features)| (*name, features.iter().copied().collect())).collect();
     categories.extend([
         ("promql", language),
-        ("promql_functions", functions.insert_all()),
+        ("promql_functions", functions.collect()),
         ("promql_operators", operators),
-        ("service_discovery_providers", DISCOVERY.iter().map(|name| (*name, true)).insert_all()),
+        ("service_discovery_providers", DISCOVERY.iter().map(|name| (*name, true)).collect()),
     ]);
     categories
 }

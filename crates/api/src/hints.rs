@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::labels::{METRIC_NAME, quote};
 use model::time::format_duration_ms;
-use model::{MatchOp, Matcher, SharedSort as _, TimeRange, TimestampMs};
+use model::{MatchOp, Matcher, TimeRange, TimestampMs};
 use promql::ast::{NodeId, NodeKind, ValueType};
 use promql::function::FunctionSpec;
 use promql::{Expr, QueryError, QueryOptions, QueryValue};
@@ -329,7 +329,7 @@ fn alike<'a>(written: &str, known: &'a [String]) -> Vec<&'a str> {
     };
     let mut found: Vec<(f64, &String)> = known.iter().map(|name| (likeness(name), name)).collect();
     found.retain(|(likeness, _)| !written.is_empty() && *likeness >= LIKENESS_MIN);
-    found.sort_shared_by(|(a, name), (b, other)| {
+    found.sort_by(|(a, name), (b, other)| {
         b.total_cmp(a).then_with(|| name.len().cmp(&other.len())).then_with(|| name.cmp(other))
     });
     found.into_iter().take(HINTS_MAX).map(|(_, name)| name.as_str()).collect()

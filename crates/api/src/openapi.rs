@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use axum::routing::{MethodRouter, get};
 use http::header;
-use model::InsertAll as _;
 use serde_json::{Map, Value, json};
 
 use crate::query_api::QueryApi;
@@ -330,7 +329,7 @@ pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
 
 fn document(external_url: &str) -> Value {
     let paths: Map<String, Value> =
-        ENDPOINTS.iter().map(|endpoint| (endpoint.path.to_owned(), path(endpoint))).insert_all();
+        ENDPOINTS.iter().map(|endpoint| (endpoint.path.to_owned(), path(endpoint))).collect();
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -359,7 +358,7 @@ fn path(endpoint: &Endpoint) -> Value {
         Methods::Changes => &["post", "put"],
     };
     let mut item: Map<String, Value> =
-        methods.iter().map(|method| ((*method).to_owned(), operation(endpoint, method))).insert_all();
+        methods.iter().map(|method| ((*method).to_owned(), operation(endpoint, method))).collect();
     let in_path = endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path: Vec<Value> = in_path
         .map(|name| json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "minLength": 1}}))
@@ -396,11 +395,8 @@ fn operation(endpoint: &Endpoint, method: &str) -> Value {
         let parameter = |(name, kind, required): &(&str, Kind, bool)| json!({"name": name, "in": "query", "required": required, "schema": schema(*kind)});
         operation["parameters"] = endpoint.parameters.iter().map(parameter).collect();
     } else if !endpoint.parameters.is_empty() {
-        let properties: Map<String, Value> = endpoint
-            .parameters
-            .iter()
-            .map(|(name, kind, _)| ((*name).to_owned(), schema(*kind)))
-            .insert_all();
+        let properties: Map<String, Value> =
+            endpoint.parameters.iter().map(|(name, kind, _)| ((*name).to_owned(), schema(*kind))).collect();
         let required: Vec<&str> =
             endpoint.parameters.iter().filter(|(_, _, required)| *required).map(|(name, ..)| *name).collect();
         let form = json!({"type": "object", "properties": properties, "required": required});

@@ -15,7 +15,7 @@ use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use http::header;
 use json_writer::JsonWriter;
-use model::{MatchOp, Matcher, SharedSort as _, TimeRange, regexp};
+use model::{MatchOp, Matcher, TimeRange, regexp};
 use storage::{LabelRequest, LabelResponse, Queryable};
 
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
@@ -139,7 +139,7 @@ async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Re
         let metadata = served.queries.read(reach(params), run).await?;
         families = Families::new(metadata.values);
         warnings.extend(metadata.warnings);
-        warnings.sort_shared();
+        warnings.sort();
         warnings.dedup();
     }
     let answer = move || {
@@ -302,7 +302,7 @@ impl Terms {
             Order::Ascending => {}
             Order::Descending => hits.reverse(),
             // Equal scores stay in name order.
-            Order::BestFirst => hits.sort_shared_by(|a, b| b.1.total_cmp(&a.1)),
+            Order::BestFirst => hits.sort_by(|a, b| b.1.total_cmp(&a.1)),
         }
         hits
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use json_writer::JsonWriter;
+use model::SeriesCardinality;
 use model::cardinality::NameCount;
-use model::{SeriesCardinality, SharedSort as _};
 
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
@@ -56,7 +56,7 @@ fn write(json: &mut JsonWriter, found: &SeriesCardinality, limit: usize) {
             found.labels.iter().map(|label| (label.name.clone(), label.values.count())).collect();
         let mut bytes: Vec<_> =
             found.labels.iter().map(|label| (label.name.clone(), label.value_bytes)).collect();
-        bytes.sort_shared_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+        bytes.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         for (key, stats) in [
             ("seriesCountByMetricName", named(&found.metrics)),
             ("labelValueCountByLabelName", values),

@@ -6,8 +6,8 @@
 //! metric would touch most of the metric's pages.
 
 use hashbrown::{HashSet, HashTable};
+use model::LabelSet;
 use model::labels::METRIC_NAME;
-use model::{LabelSet, SharedSort as _};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A label that occurs in this many metrics identifies targets ...
@@ -222,7 +222,7 @@ impl LabelTable {
             count >= TARGET_LABEL_METRICS_MIN || count * TARGET_LABEL_METRICS_SHARE >= metrics.len()
         };
         let mut order: Vec<u32> = (0..self.names.len() as u32).collect();
-        order.sort_shared_by_key(|name| {
+        order.sort_by_key(|name| {
             (Some(*name) != metric_name, !is_target_label(*name), self.values[*name as usize].len(), *name)
         });
         order

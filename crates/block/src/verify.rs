@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use model::{BlockMeta, ErrorKind, SharedSort as _};
+use model::{BlockMeta, ErrorKind};
 
 use crate::blocking::on_blocking_thread;
 use crate::chunks::{ColumnPage, PageTable};
@@ -176,7 +176,7 @@ impl BlockVerification {
 /// Divides an object into pieces that follow one another, pages whole.
 fn pieces<'a>(pages: impl Iterator<Item = &'a ColumnPage>, size_bytes: u64) -> Vec<Piece> {
     let mut pages: Vec<&ColumnPage> = pages.collect();
-    pages.sort_shared_by_key(|page| page.bytes.start);
+    pages.sort_by_key(|page| page.bytes.start);
     let groups = coalesce(pages.iter().map(|page| page.bytes.clone()));
     let mut pieces: Vec<Piece> = Vec::new();
     let mut next: u64 = 0;

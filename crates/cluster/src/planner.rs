@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{InsertAll as _, NodeId, SharedSort as _};
+use model::NodeId;
 
 use crate::placement::{GroupName, GroupPlacement};
 use crate::{ClusterMember, ControlCommand, ControlState, MemberRole, ShardMap};
@@ -54,7 +54,7 @@ pub fn plan(state: &ControlState, is_lost: &dyn Fn(NodeId) -> bool) -> Vec<Contr
 /// Plans the replicas of `shard_count` new shards: `replica_count` each (fewer if there are fewer ingesters), in
 /// different zones if possible. Replicas and first replicas are spread evenly. Deterministic.
 pub fn place(shard_count: usize, replica_count: usize, ingesters: &[&ClusterMember]) -> Vec<Vec<NodeId>> {
-    let mut load: BTreeMap<NodeId, usize> = ingesters.iter().map(|member| (member.node, 0)).insert_all();
+    let mut load: BTreeMap<NodeId, usize> = ingesters.iter().map(|member| (member.node, 0)).collect();
     let mut leads = load.clone();
     let place_one = |_| {
         let mut replicas: Vec<&ClusterMember> = Vec::new();
@@ -64,7 +64,7 @@ pub fn place(shard_count: usize, replica_count: usize, ingesters: &[&ClusterMemb
         }
         let mut replicas: Vec<NodeId> = replicas.into_iter().map(|member| member.node).collect();
         replicas.iter().for_each(|node| *load.entry(*node).or_default() += 1);
-        replicas.sort_shared_by_key(|node| leads[node]);
+        replicas.sort_by_key(|node| leads[node]);
         replicas.first().map(|node| leads.entry(*node).and_modify(|count| *count += 1));
         replicas
     };
@@ -242,7 +242,7 @@ impl<'a> PlacementPlanner<'a> {
     /// Orders the replicas of shards so that the preferred leaders are spread over the nodes.
     fn spread_leaders(&self, map: &ShardMap) -> Vec<(GroupName, u64, Vec<NodeId>)> {
         // A node that may soon return keeps its position.
-        let mut leads: BTreeMap<NodeId, usize> = self.staying().map(|member| (member.node, 0)).insert_all();
+        let mut leads: BTreeMap<NodeId, usize> = self.staying().map(|member| (member.node, 0)).collect();
         for first in map.shards.values().filter_map(|shard| shard.replicas.first()) {
             leads.entry(*first).and_modify(|count| *count += 1);
         }

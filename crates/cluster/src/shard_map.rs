@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::ids::SLOT_COUNT;
-use model::{HashSlot, InsertAll as _, LabelSet, NodeId, ShardId};
+use model::{HashSlot, LabelSet, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::placement::GroupPlacement;
@@ -38,7 +38,7 @@ impl ShardMap {
                 .into_iter()
                 .enumerate()
                 .map(|(i, replicas)| (id(i), GroupPlacement::first(replicas)))
-                .insert_all(),
+                .collect(),
         }
     }
 

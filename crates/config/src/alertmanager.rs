@@ -19,7 +19,6 @@ mod tree;
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
 
-use model::SharedSort as _;
 use model::labels::quote;
 
 pub use self::inhibition::InhibitRule;
@@ -141,7 +140,7 @@ impl WrittenMatchers {
             }
             matchers.extend(parsed.matchers);
         }
-        matchers.sort_shared();
+        matchers.sort();
         matchers
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use model::InsertAll as _;
 use model::labels::quote;
 
 use crate::ValueSources;
@@ -86,7 +85,7 @@ fn build(
         message_bytes_max: raw.chunked_read_limit.unwrap_or(MESSAGE_BYTES_MAX),
         request_headers,
         reads_recent: raw.read_recent.unwrap_or(false),
-        required_labels: required.map(|(name, value)| (name, value.value)).insert_all(),
+        required_labels: required.map(|(name, value)| (name, value.value)).collect(),
         filters_external_labels: raw.filter_external_labels.unwrap_or(true),
         http,
     })

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{InsertAll as _, TimestampMs};
+use model::TimestampMs;
 use serde_saphyr::Spanned;
 
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
@@ -187,7 +187,7 @@ fn text(text: Option<SpannedText>) -> String {
 }
 
 fn labels(labels: Option<RawLabels>) -> BTreeMap<String, String> {
-    labels.into_iter().flatten().map(|(name, value)| (name, value.value)).insert_all()
+    labels.into_iter().flatten().map(|(name, value)| (name, value.value)).collect()
 }
 
 /// Reads a number as YAML has it, `.inf` and `.nan` included.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use granit_parser::{Event, Parser};
-use model::InsertAll as _;
 
 /// The keys whose values are secret, including everything nested in them.
 const SECRETS: [&str; 16] = [
@@ -103,7 +102,7 @@ impl RedactedConfig {
                 _ => {}
             }
         }
-        let jobs = found.into_iter().map(|(name, range)| (name, edits.apart(text, range))).insert_all();
+        let jobs = found.into_iter().map(|(name, range)| (name, edits.apart(text, range))).collect();
         Some(Self { yaml: edits.applied(text, 0..text.len()), jobs })
     }
 }

@@ -8,8 +8,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use model::InsertAll as _;
-
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::yaml::{self, YamlDocument};
 use crate::{ConfigError, Secret, SecretSource, TlsVersion, raw};
@@ -108,7 +106,7 @@ pub fn parse(text: &str, base_dir: &Path) -> Result<WebConfig, ConfigError> {
         tls,
         http2: http.http2.unwrap_or(true),
         headers: headers(http.headers.unwrap_or_default(), &mut faults),
-        users: users.into_iter().map(|(user, hash)| (user, Secret::new(hash.value))).insert_all(),
+        users: users.into_iter().map(|(user, hash)| (user, Secret::new(hash.value))).collect(),
         rate_limit,
         warnings: faults.take_warnings(),
     };
@@ -131,7 +129,7 @@ fn headers(raw: BTreeMap<String, SpannedText>, faults: &mut ConfigFaults) -> BTr
         }
     }
     let given = raw.into_iter().filter(|(_, value)| !value.value.is_empty());
-    given.map(|(name, value)| (name, value.value)).insert_all()
+    given.map(|(name, value)| (name, value.value)).collect()
 }
 
 impl raw::TlsServer {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{InsertAll as _, NodeId};
+use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -164,7 +164,7 @@ fn followers_of(
         let disk_is_full = follower_reports.disk_is_full(*node);
         (NodeId(*node), FollowerStatus { matched_index, silence, disk_is_full })
     };
-    matched.map(status).insert_all()
+    matched.map(status).collect()
 }
 
 impl RaftGroup {

@@ -10,7 +10,6 @@ use std::io::{self, BufReader, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use model::SharedSort as _;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use wal::disk::{Disk, DiskFile};
@@ -188,7 +187,7 @@ impl SnapshotStore {
         for name in others.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
             snapshots.directory.remove(name)?;
         }
-        finished.sort_shared();
+        finished.sort();
         let check = |name: &String| match snapshots.check(name) {
             Ok(snapshot) => Some(snapshot),
             Err(error) => {

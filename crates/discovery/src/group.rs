@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use config::StaticConfig;
-use model::{InsertAll as _, LabelSet};
+use model::LabelSet;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
 /// The label with a target's address.
@@ -115,7 +115,7 @@ impl LabelMap {
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for LabelMap {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        Self(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).insert_all())
+        Self(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
     }
 }
 
@@ -221,7 +221,7 @@ impl<'de> Visitor<'de> for JsonGroupVisitor {
             } else if key.eq_ignore_ascii_case("labels") {
                 let labels: Option<BTreeMap<String, Option<String>>> = entries.next_value()?;
                 let text = |(name, value): (String, Option<String>)| (name, value.unwrap_or_default());
-                group.labels = labels.into_iter().flatten().map(text).insert_all();
+                group.labels = labels.into_iter().flatten().map(text).collect();
             } else {
                 return Err(A::Error::unknown_field(&key, &["targets", "labels"]));
             }

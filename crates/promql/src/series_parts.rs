@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 
-use model::{LabelSet, Matcher, SharedSort as _};
+use model::{LabelSet, Matcher};
 
 use crate::ast::{Expr, NodeId, NodeKind, ValueType};
 use crate::function::FunctionKind;
@@ -53,7 +53,7 @@ impl Expr {
                 parts.push(SeriesPart { node: self.unwrap_parens(id), selector });
             }
         }
-        parts.sort_shared_by_key(|part| self.node(part.node).span);
+        parts.sort_by_key(|part| self.node(part.node).span);
         let mut texts = HashSet::new();
         parts.retain(|part| texts.insert(self.text_of(part.node)));
         parts

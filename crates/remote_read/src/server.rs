@@ -10,7 +10,7 @@ use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession};
-use model::{LabelSet, MatchOp, Matcher, SharedSort as _, TimeRange, TimestampMs};
+use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
@@ -102,7 +102,7 @@ impl ReadServer {
         };
         let mut series: Vec<QuerySeries> = series.into_iter().map(with_labels).collect();
         series.retain(|series| ExternalLabels::accepts(&request.matchers, &series.labels));
-        series.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
+        series.sort_by(|a, b| a.labels.cmp(&b.labels));
         Ok(unique(&series))
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Write;
 
 use model::labels::METRIC_NAME;
-use model::{LabelSet, MetricType, SharedSort as _};
+use model::{LabelSet, MetricType};
 
 use crate::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
@@ -98,7 +98,7 @@ impl LintedExposition {
             problems.into_iter().map(|problem| (name.clone(), problem))
         });
         let mut problems: Vec<LintProblem> = told.collect();
-        problems.sort_shared();
+        problems.sort();
         problems
     }
 
@@ -106,7 +106,7 @@ impl LintedExposition {
     pub fn cardinality(&self) -> String {
         let mut families: Vec<(&str, usize)> =
             self.0.iter().map(|(name, family)| (name.as_str(), family.series.len())).collect();
-        families.sort_shared_by_key(|(_, series)| std::cmp::Reverse(*series));
+        families.sort_by_key(|(_, series)| std::cmp::Reverse(*series));
         let total: usize = families.iter().map(|(_, series)| series).sum();
         let width = families.iter().map(|(name, _)| name.len()).max().unwrap_or(0).max("Metric".len()) + 4;
         let mut text = format!("{:<width$}{:<15}Percentage    \n", "Metric", "Cardinality");

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::SharedSort as _;
-
 use crate::functions::{ArgumentKind, FunctionArguments, TemplateFunction, notifications};
 use crate::time::ZonedTime;
 use crate::value::{ContainerType, ElementKind, TemplateValue};
@@ -209,7 +207,7 @@ fn pairs(value: &TemplateValue) -> &[TemplateValue] {
 fn sorted_pairs(value: &TemplateValue) -> TemplateValue {
     let TemplateValue::Map(labels) = value else { unreachable!("labels are a map") };
     let mut sorted: Vec<_> = labels.iter().collect();
-    sorted.sort_shared_by_key(|(name, _)| *name != "alertname");
+    sorted.sort_by_key(|(name, _)| *name != "alertname");
     let pair = |(name, value): (&String, &TemplateValue)| {
         TemplateValue::record_of(&PAIR, vec![("Name", name.as_str().into()), ("Value", value.clone())])
     };

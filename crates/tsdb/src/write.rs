@@ -13,7 +13,7 @@ use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use model::varint::{push_bytes, push_signed, push_unsigned};
-use model::{BlockId, BlockRange, LabelSet, Samples, SharedSort as _};
+use model::{BlockId, BlockRange, LabelSet, Samples};
 
 use crate::chunk;
 use crate::error::TsdbError;
@@ -99,7 +99,7 @@ impl BlockWriter {
     /// When two series with the same labels were added.
     pub fn finish(mut self) -> Result<WrittenBlock, TsdbError> {
         self.segments.finish()?;
-        self.series.sort_shared_by(|a, b| a.0.cmp(&b.0));
+        self.series.sort_by(|a, b| a.0.cmp(&b.0));
         assert!(self.series.is_sorted_by(|a, b| a.0 < b.0), "each series is added once");
         write_index(&self.dir, &self.series)?;
         let path = self.dir.join(TOMBSTONES_FILE);

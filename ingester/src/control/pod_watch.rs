@@ -13,7 +13,7 @@ use cluster::{ClusterMember, ControlState, MemberRole};
 use consensus::RaftGroup;
 use discovery::kubernetes::OwnSet;
 use futures::future::join_all;
-use model::{Epoch, InsertAll as _, NodeId};
+use model::{Epoch, NodeId};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +84,7 @@ async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
     let members: BTreeMap<(NodeId, Epoch), &ClusterMember> = behind_services
         .filter(|member| member.node != own)
         .map(|member| ((member.node, member.epoch), member))
-        .insert_all();
+        .collect();
     places.retain(|key, _| members.contains_key(key));
     for (key, member) in members {
         if places.contains_key(&key) {

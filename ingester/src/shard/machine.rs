@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cluster::{ClusterLevel, ShardLimits};
 use consensus::{FoundFile, FrozenState, NewerFormat, SnapshotFiles, StateMachine};
 use head::{ChunkSchedule, Head, HeadConfig, HeadLimits, SealedFile};
-use model::{BlockRange, InsertAll as _, ShardId, TimestampMs};
+use model::{BlockRange, ShardId, TimestampMs};
 use selection::ExternalLabels;
 use tokio::sync::watch;
 
@@ -200,7 +200,7 @@ fn head_limits(of: &ShardLimits) -> HeadLimits {
     HeadLimits {
         label: of.limits.label.clone(),
         series_max: of.part(of.limits.series),
-        overrides: overrides.map(|(value, limit)| (value.clone(), of.part(*limit))).insert_all(),
+        overrides: overrides.map(|(value, limit)| (value.clone(), of.part(*limit))).collect(),
         total_max: of.part(of.limits.total),
         is_full: of.is_full,
     }

@@ -7,7 +7,7 @@ use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use config::alertmanager::AlertMatcher;
 use model::labels::quote;
-use model::{LabelSet, SharedSort as _, TimestampMs};
+use model::{LabelSet, TimestampMs};
 use serde_json::Value;
 use service::WorkSize;
 
@@ -85,7 +85,7 @@ fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Respons
         }
         found
     });
-    found.sort_shared_by_key(|(fingerprint, _)| *fingerprint);
+    found.sort_by_key(|(fingerprint, _)| *fingerprint);
     Ok(answer(&found.into_iter().map(|(_, alert)| alert).collect::<Vec<_>>()))
 }
 

@@ -7,7 +7,6 @@ use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
 use axum::response::Response;
-use model::InsertAll as _;
 use serde_json::{Value, json};
 
 use super::alerts::AlertFilter;
@@ -67,7 +66,7 @@ fn groups(
             shown_alert(look.alerts[*place], hidden, &group.muted_by, &receivers[place])
         });
         let labels: TextMap =
-            group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all();
+            group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         json!({
             "alerts": shown.collect::<Vec<_>>(),
             "labels": labels,

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use config::alertmanager::AlertMatcher;
 use model::labels::quote;
-use model::{MatchOp, SharedSort as _, TimestampMs};
+use model::{MatchOp, TimestampMs};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Respons
     };
     let mut found: Vec<&Arc<StoredSilence>> = state.silences().filter(is_wanted).collect();
     // Active silences that end soonest, pending ones that begin soonest, and those that expired last come first.
-    found.sort_shared_by_key(|silence| match silence.draft.state(now) {
+    found.sort_by_key(|silence| match silence.draft.state(now) {
         SilenceState::Active => (SilenceState::Active, silence.draft.ends_at.0),
         SilenceState::Pending => (SilenceState::Pending, silence.draft.starts_at.0),
         SilenceState::Expired => (SilenceState::Expired, -silence.draft.ends_at.0),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::ReadCluster;
 use model::labels::quote;
-use model::{InsertAll as _, Matcher, SharedSort as _, TimeRange, TimestampMs};
+use model::{Matcher, TimeRange, TimestampMs};
 use proto::clusters as wire;
 use storage::SelectRequest;
 
@@ -133,7 +133,7 @@ impl From<&KnownCluster> for wire::Cluster {
 
 impl From<wire::Cluster> for KnownCluster {
     fn from(wire: wire::Cluster) -> Self {
-        let own = |own: wire::OwnValues| (own.name, (!own.many).then(|| own.values.into_iter().insert_all()));
+        let own = |own: wire::OwnValues| (own.name, (!own.many).then(|| own.values.into_iter().collect()));
         Self {
             uuid: wire.uuid,
             name: wire.name,
@@ -171,7 +171,7 @@ pub(super) fn ways(
         let clusters = clusters.iter().filter(|known| !known.path.iter().any(|passed| passed == name));
         found.extend(clusters.map(|known| ((is_unreachable, known.path.len(), entry), known)));
     }
-    found.sort_shared_by_key(|(order, _)| *order);
+    found.sort_by_key(|(order, _)| *order);
     let mut taken: BTreeSet<&str> = own.into_iter().collect();
     for ((_, _, entry), known) in found {
         if taken.insert(&known.uuid) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::Completeness;
 use cluster::ControlState;
-use model::{InsertAll as _, TimeRange, TimestampMs};
+use model::{TimeRange, TimestampMs};
 use parking_lot::RwLock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -51,7 +51,7 @@ impl OwnCluster {
         let state = self.views.fleet.session.state();
         let settings = state.settings.as_ref()?;
         let external: BTreeMap<_, _> =
-            settings.external_labels.clone().into_iter().filter(|(_, value)| !value.is_empty()).insert_all();
+            settings.external_labels.clone().into_iter().filter(|(_, value)| !value.is_empty()).collect();
         let known = self.own_values.read();
         let own = |name: &String| (name.clone(), known.get(name).cloned().flatten());
         // A head that published nothing yet may have samples of any time.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::TryStreamExt as _;
-use model::{ErrorKind, LabelSet, Samples, SharedSort as _, SlotAggregate, TimeRange};
+use model::{ErrorKind, LabelSet, Samples, SlotAggregate, TimeRange};
 use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{Aggr, AggrChunk, Chunk, Series, SeriesBatch, SeriesRequest, SeriesResponse, ShardInfo};
@@ -94,7 +94,7 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
     if !request.without_replica_labels.is_empty() {
         let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
         series.iter_mut().for_each(|(labels, _)| *labels = labels.filtered(|name| !dropped.contains(name)));
-        series.sort_shared_by(|(a, _), (b, _)| a.cmp(b));
+        series.sort_by(|(a, _), (b, _)| a.cmp(b));
     }
     if let Some(shard) = request.shard_info.as_ref().filter(|shard| shard.total_shards > 0) {
         let counted: BTreeSet<&str> = shard.labels.iter().map(String::as_str).collect();

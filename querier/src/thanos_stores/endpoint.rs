@@ -7,7 +7,7 @@ use std::time::Duration;
 use api::{OtherCluster, ReadCluster};
 use config::norn::ThanosSource;
 use futures::future::join_all;
-use model::{InsertAll as _, LabelSet, Matcher, TimeRange};
+use model::{LabelSet, Matcher, TimeRange};
 use proto::connect::{Channel, Connector, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use proto::thanos as wire;
@@ -179,7 +179,7 @@ impl FollowedSource {
             fault: endpoints.iter().find_map(fault).unwrap_or_default(),
             clusters: vec![ReadCluster {
                 name: self.config.name.clone(),
-                labels: shared.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all(),
+                labels: shared.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                 start_ms: start_ms.filter(|start_ms| (1..i64::MAX).contains(&start_ms.0)),
             }],
             release: String::new(),

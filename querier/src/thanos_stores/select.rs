@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::Completeness;
 use config::norn::ThanosDedup;
 use futures::future::join_all;
-use model::{ErrorKind, LabelSet, MatchOp, Matcher, Samples, SharedSort as _, SlotAggregate, TimeRange};
+use model::{ErrorKind, LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
 use proto::error::kind_of_status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
@@ -264,7 +264,7 @@ fn merge(
         let counted = range.intersect(&times);
         let mut runs = Vec::with_capacity(replicas.len());
         for (replica, chunks) in &mut replicas {
-            chunks.sort_shared_by_key(|chunk| chunk.min_time);
+            chunks.sort_by_key(|chunk| chunk.min_time);
             let read = samples::read(chunks, aggregate).map_err(|error| {
                 let text = format!("a chunk of {replica} cannot be read: {error}");
                 StorageError::with_source(ErrorKind::Corrupt, text, error)
@@ -277,7 +277,7 @@ fn merge(
             memory.grow(within.len() as u64 * SAMPLE_BYTES).map_err(StorageError::from)?;
             runs.push((chunks.first().map_or(i64::MAX, |chunk| chunk.min_time), within));
         }
-        runs.sort_shared_by_key(|(first_ms, _)| *first_ms);
+        runs.sort_by_key(|(first_ms, _)| *first_ms);
         let mut samples = merge_replicas(runs.into_iter().map(|(_, samples)| samples).collect(), dedup, kind);
         // Norn continues from there, with the counter's raw value.
         if kind == SeriesKind::Counter

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use config::alertmanager::AlertMatcher;
-use model::{LabelSet, MatchOp, SharedSort as _, TimestampMs};
+use model::{LabelSet, MatchOp, TimestampMs};
 
 use crate::silence::SilenceId;
 
@@ -48,7 +48,7 @@ pub(super) struct SetLookup {
 
 impl SetLookup {
     pub(super) fn new(mut sets: Vec<CompiledSet>) -> Self {
-        sets.sort_shared_by_key(|set| (std::cmp::Reverse(set.ends_at), set.id));
+        sets.sort_by_key(|set| (std::cmp::Reverse(set.ends_at), set.id));
         // Thousands of silences may share their first matcher, such as the alert's name, and differ in another.
         let mut uses: HashMap<LabelKey<'_>, usize> = HashMap::new();
         for key in sets.iter().flat_map(|set| set.matchers.iter()).flat_map(keys) {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use config::EscapingScheme;
 use model::histogram::CounterResetHint;
-use model::{FloatHistogram, LabelSet, SampleValue, SharedSort as _, TimestampMs};
+use model::{FloatHistogram, LabelSet, SampleValue, TimestampMs};
 
 use crate::escape::escape;
 
@@ -48,7 +48,7 @@ pub(super) struct FederatedFamily<'a> {
 /// Sorts samples so that families are whole; those without a name are left out.
 pub(super) fn in_order(mut newest: Vec<Newest>) -> Vec<Newest> {
     newest.retain(|sample| !sample.labels.metric_name().is_empty());
-    newest.sort_shared_by(|a, b| {
+    newest.sort_by(|a, b| {
         let by_name = a.labels.metric_name().cmp(b.labels.metric_name());
         let by_kind = || FamilyKind::of(&a.value).cmp(&FamilyKind::of(&b.value));
         by_name.then_with(by_kind).then_with(|| a.labels.cmp(&b.labels))

@@ -4,7 +4,6 @@
 
 use config::EscapingScheme;
 use http::{HeaderMap, header};
-use model::SharedSort as _;
 
 /// How the samples are encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +74,7 @@ impl FederateFormat {
         let mut ranges: Vec<MediaRange<'_>> =
             accepted.flat_map(|value| value.split(',')).map(MediaRange::read).collect();
         ranges.retain(|range| range.quality() > 0.0);
-        ranges.sort_shared_by(|a, b| b.quality().total_cmp(&a.quality()));
+        ranges.sort_by(|a, b| b.quality().total_cmp(&a.quality()));
         let mut format = Self { wire: Wire::Text, escaping: EscapingScheme::Underscores };
         for range in &ranges {
             // Ranges before the one that is served count as well.

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse, Response};
 use model::float::format_general;
 use model::labels::METRIC_NAME;
 use model::pushed::{GroupLabels, PushedFamily, PushedGroup};
-use model::{InsertAll as _, LabelSet, MetricType, SampleValue, TimestampMs};
+use model::{LabelSet, MetricType, SampleValue, TimestampMs};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm};
 use serde_json::{Map, Value, json};
 
@@ -93,7 +93,7 @@ fn metrics(name: &str, family: &PushedFamily) -> Value {
     }
     let shown = metrics.into_iter().map(|(labels, mut metric)| {
         let labels: GroupLabels =
-            labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all();
+            labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         metric.insert("labels".to_owned(), json!(own_labels(&labels)));
         Value::Object(metric)
     });

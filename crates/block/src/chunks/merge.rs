@@ -4,7 +4,7 @@
 //! merged by time and encoded again, whatever they hold: floats, histograms and start timestamps alike.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{BlockRange, Samples, SharedSort as _, TimestampMs};
+use model::{BlockRange, Samples, TimestampMs};
 
 use super::value::{CHUNK_SAMPLES_MAX, seal_chunks};
 
@@ -18,7 +18,7 @@ const FULL_SAMPLES_MIN: usize = CHUNK_SAMPLES_MAX / 2;
 /// [`ChunkError`] when a chunk that must be decoded is damaged.
 pub(crate) fn merge_chunks(chunks: &[EncodedChunk]) -> Result<Vec<EncodedChunk>, ChunkError> {
     let mut order: Vec<usize> = (0..chunks.len()).collect();
-    order.sort_shared_by_key(|at| chunks[*at].start_ms);
+    order.sort_by_key(|at| chunks[*at].start_ms);
     let mut merged = Vec::with_capacity(chunks.len());
     let mut loose: Vec<usize> = Vec::new();
     let mut rest = order.as_slice();

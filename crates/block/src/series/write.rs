@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::{LabelSet, MetricMetadata, SharedSort as _, TimestampMs, varint};
+use model::{LabelSet, MetricMetadata, TimestampMs, varint};
 use parquet::basic::{
     Compression, ConvertedType, Encoding, LogicalType, Repetition, Type as PhysicalType, ZstdLevel,
 };
@@ -60,11 +60,9 @@ impl LabelColumns {
         let frequencies = table.frequencies();
         let is_metric_name = |name: u32| *table.names[name as usize] == *model::labels::METRIC_NAME;
         let mut own: Vec<u32> = (0..table.names.len() as u32).collect();
-        own.sort_shared_by_key(|name| {
-            (!is_metric_name(*name), usize::MAX - frequencies[*name as usize], *name)
-        });
+        own.sort_by_key(|name| (!is_metric_name(*name), usize::MAX - frequencies[*name as usize], *name));
         own.truncate(layout::LABEL_COLUMNS_MAX);
-        own.sort_shared_by_key(|name| (!is_metric_name(*name), *name));
+        own.sort_by_key(|name| (!is_metric_name(*name), *name));
         let mut has_column = vec![false; table.names.len()];
         own.iter().for_each(|name| has_column[*name as usize] = true);
         Self { own, has_column }

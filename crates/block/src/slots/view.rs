@@ -1,7 +1,7 @@
 //! Converts slots for queries: into chunks like those of raw samples, built from one, two or three columns.
 
 use chunk::{ChunkError, EncodedChunk};
-use model::{Samples, SharedSort as _, SlotAggregate, TimestampMs};
+use model::{Samples, SlotAggregate, TimestampMs};
 
 use super::SlotColumns;
 use crate::chunks::seal_chunks;
@@ -32,7 +32,7 @@ pub(crate) fn view(
 ) -> Result<Vec<EncodedChunk>, ChunkError> {
     if !matches!(aggregate, SlotAggregate::Resets | SlotAggregate::Count | SlotAggregate::Average) {
         let mut chunks: Vec<EncodedChunk> = columns.into_iter().flat_map(|(_, chunks)| chunks).collect();
-        chunks.sort_shared_by_key(|chunk| chunk.start_ms);
+        chunks.sort_by_key(|chunk| chunk.start_ms);
         return Ok(chunks);
     }
     let mut slots = SlotColumns::default();

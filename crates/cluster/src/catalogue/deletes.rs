@@ -3,7 +3,7 @@
 //! Invariant: every block in the catalogue, even a tombstoned one, has a note for each request that deletes any of its
 //! samples. So readers at any version since the request omit them.
 
-use model::{InsertAll as _, SharedSort as _, TimestampMs};
+use model::TimestampMs;
 
 use super::*;
 use crate::delete::{
@@ -16,7 +16,7 @@ impl Catalogue {
     /// Returns the requests that concern, or will concern, some block, oldest first.
     pub fn deletes(&self) -> impl Iterator<Item = &DeleteRequest> {
         let mut requests: Vec<&DeleteRequest> = self.deletes.values().collect();
-        requests.sort_shared_by_key(|request| (request.at_ms, request.order.id));
+        requests.sort_by_key(|request| (request.at_ms, request.order.id));
         requests.into_iter()
     }
 
@@ -85,7 +85,7 @@ impl Catalogue {
         let awaited = shards.iter().filter(unpublished);
         let awaits = awaited.filter_map(|taken| Some((taken.shard, (taken.index, taken.frozen_until_ms?))));
         let id = order.id;
-        let awaits = awaits.insert_all();
+        let awaits = awaits.collect();
         let request = opened.unwrap_or_else(|| DeleteRequest::new(order, at_ms));
         let request = DeleteRequest { awaits, is_open: false, ..request };
         self.deletes.insert(id, request);
@@ -162,7 +162,7 @@ impl Catalogue {
     pub(crate) fn deletes_of_inputs(&self, order: &JobOrder) -> BTreeMap<BlockId, BTreeSet<DeleteId>> {
         let noted = |id: &BlockId| {
             let noted = self.blocks.get(id)?.deletes.keys().copied();
-            let deletes: BTreeSet<DeleteId> = noted.filter(|id| !self.is_undoable(*id)).insert_all();
+            let deletes: BTreeSet<DeleteId> = noted.filter(|id| !self.is_undoable(*id)).collect();
             (!deletes.is_empty()).then_some((*id, deletes))
         };
         order.inputs.iter().filter_map(noted).collect()

@@ -1,6 +1,6 @@
 //! Imports in the catalogue: claiming a unit, committing its blocks.
 
-use model::{SharedSort as _, TimestampMs};
+use model::TimestampMs;
 
 use super::*;
 use crate::import::{IMPORT_NOTES_MAX, IMPORTS_MAX, ImportState, ImportUnit};
@@ -39,7 +39,7 @@ impl Catalogue {
         }
         let done = self.imports.iter().filter(|(_, import)| **import == ImportState::Done);
         let mut texts: Vec<String> = done.map(|(text, _)| text.clone()).collect();
-        texts.sort_shared_by_key(|text| ImportUnit::end_of(text));
+        texts.sort_by_key(|text| ImportUnit::end_of(text));
         texts.iter().take(excess).for_each(|text| self.forget_import(text));
     }
 

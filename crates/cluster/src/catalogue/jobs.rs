@@ -1,6 +1,6 @@
 //! Jobs and orphans in the catalogue: claiming, committing, aborting.
 
-use model::{InsertAll as _, TimestampMs};
+use model::TimestampMs;
 
 use super::*;
 use crate::job::{DownsamplingOrder, JOBS_MAX, ORPHANS_MAX};
@@ -106,7 +106,7 @@ impl Catalogue {
             let range_of = |id: &DeleteId| self.deletes.get(id).map(|request| request.order.range());
             let concerning =
                 since.iter().filter(|id| range_of(id).is_some_and(|range| meta.range.overlaps(&range)));
-            let deletes = concerning.map(|id| (*id, None)).insert_all();
+            let deletes = concerning.map(|id| (*id, None)).collect();
             let entry = BlockEntry { deletes, is_late, ..BlockEntry::active(meta) };
             self.blocks.insert(entry.meta.id, Arc::new(entry));
         }

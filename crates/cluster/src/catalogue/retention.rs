@@ -2,8 +2,6 @@
 //!
 //! Invariant: objects are deleted only after their block is discarded, and a discarded block is never revived.
 
-use model::SharedSort as _;
-
 use super::*;
 
 impl Catalogue {
@@ -42,7 +40,7 @@ impl Catalogue {
         let retired = ids.iter().filter_map(|id| self.get(*id)).filter(|entry| entry.is_retired);
         let mut metas: Vec<BlockMeta> = retired.map(|entry| entry.meta.clone()).collect();
         // Coarsest first, so that blocks that come back together do not make one another late.
-        metas.sort_shared_by_key(|meta| (-meta.resolution_ms, meta.id));
+        metas.sort_by_key(|meta| (-meta.resolution_ms, meta.id));
         for meta in metas {
             // These may have been imported while the block was away.
             let finer =

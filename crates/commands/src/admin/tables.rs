@@ -4,7 +4,6 @@ use std::io::Write;
 
 use api::{ClusterStatus, HaPairStatus, MemberStatus, ReplicaStatus, ShardStatus};
 use cluster::ClusterLevel;
-use model::InsertAll as _;
 use serde_json::{Map, Value};
 
 use crate::cli::OutputFormat;
@@ -32,7 +31,7 @@ impl AdminTable {
         let key = |name: &&str| name.to_lowercase().replace(' ', "_");
         let value =
             |cell: &String| cell.parse::<u64>().map_or_else(|_| Value::from(cell.as_str()), Value::from);
-        let object = |row: &Vec<String>| self.heading.iter().map(key).zip(row.iter().map(value)).insert_all();
+        let object = |row: &Vec<String>| self.heading.iter().map(key).zip(row.iter().map(value)).collect();
         self.rows.iter().map(object).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::io::{IsTerminal as _, Write};
 use std::time::Instant;
 
 use api::{ClusterStatus, ReplicaStatus, ShardStatus};
-use model::{InsertAll as _, TimestampMs};
+use model::TimestampMs;
 
 use super::{AdminClient, tables};
 use crate::cli::{OutputFormat, TopFlags};
@@ -120,7 +120,7 @@ fn square(replica: &ReplicaStatus) -> &'static str {
 
 /// Returns how many samples the head of each shard has.
 fn samples(status: &ClusterStatus) -> BTreeMap<u32, u64> {
-    status.shards.iter().map(|shard| (shard.shard, newest(shard, |raft| raft.samples))).insert_all()
+    status.shards.iter().map(|shard| (shard.shard, newest(shard, |raft| raft.samples))).collect()
 }
 
 /// Returns a value from the status of the replica that has applied the most.

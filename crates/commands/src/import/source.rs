@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use model::SharedSort as _;
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use storage::DownsampledSpan;
@@ -82,7 +81,7 @@ impl BlockSource {
         let entries = fs::read_dir(place).map_err(cannot)?.collect::<Result<Vec<_>, _>>().map_err(cannot)?;
         let mut dirs: Vec<PathBuf> =
             entries.iter().map(fs::DirEntry::path).filter(|dir| dir.join(META_FILE).is_file()).collect();
-        dirs.sort_shared();
+        dirs.sort();
         Ok(Self::Dirs(dirs))
     }
 
@@ -106,9 +105,7 @@ impl BlockSource {
                 ListedBlock::Found(block) => listing.found.push(block),
             }
         }
-        listing
-            .found
-            .sort_shared_by(|a, b| (a.meta.min_time, &a.meta.ulid).cmp(&(b.meta.min_time, &b.meta.ulid)));
+        listing.found.sort_by(|a, b| (a.meta.min_time, &a.meta.ulid).cmp(&(b.meta.min_time, &b.meta.ulid)));
         Ok(listing)
     }
 

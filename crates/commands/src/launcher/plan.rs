@@ -10,7 +10,6 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use cluster::MemberRole;
-use model::InsertAll as _;
 use model::time::format_duration_ms;
 
 use crate::cli::ClusterFlags;
@@ -117,7 +116,7 @@ impl ClusterPlan {
         let mut sections: BTreeMap<PathBuf, String> = nodes
             .iter()
             .map(|node| (node.directory.join("norn.yml"), section(flags, node, &nodes, &objstore)))
-            .insert_all();
+            .collect();
         if flags.config_file.is_none() {
             sections.insert(own_config, scrape_itself(&nodes, doors));
         } else {

@@ -1,6 +1,6 @@
 //! A server's response to a query.
 
-use model::{LabelSet, SharedSort as _, TimestampMs};
+use model::{LabelSet, TimestampMs};
 use serde_json::Value;
 
 /// A series of a result.
@@ -48,7 +48,7 @@ fn series(value: &Value) -> Result<ResultSeries, String> {
     let one = ["value", "histogram"].iter().map(|key| &value[key]).filter(|value| value.is_array());
     let mut samples = several.chain(one).map(sample).collect::<Result<Vec<_>, _>>()?;
     // The floats and histograms of one series arrive separately.
-    samples.sort_shared_by_key(|(time_ms, _)| *time_ms);
+    samples.sort_by_key(|(time_ms, _)| *time_ms);
     Ok(ResultSeries { labels: LabelSet::from_pairs(labels), samples })
 }
 

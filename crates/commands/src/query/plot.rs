@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::io::IsTerminal as _;
 
-use model::{SharedSort as _, TimestampMs};
+use model::TimestampMs;
 
 use super::answer::ResultSeries;
 use crate::tools::screen;
@@ -113,7 +113,7 @@ pub(super) fn draw(series: &[ResultSeries], frame: &PlotFrame) -> String {
     let mut lines: Vec<PlottedSeries<'_>> = series.iter().map(|series| (series, points(series))).collect();
     let peak =
         |(_, points): &PlottedSeries<'_>| points.iter().map(|(_, value)| value.abs()).fold(0.0, f64::max);
-    lines.sort_shared_by(|a, b| peak(b).total_cmp(&peak(a)));
+    lines.sort_by(|a, b| peak(b).total_cmp(&peak(a)));
     lines.truncate(frame.lines.min(COLOURS.len()));
     let drawn: Vec<&Vec<(TimestampMs, f64)>> = lines.iter().map(|(_, points)| points).collect();
     let values = || drawn.iter().copied().flatten().map(|(_, value)| *value);

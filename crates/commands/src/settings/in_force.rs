@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use model::InsertAll as _;
 use model::time::format_duration_ms;
 
 use super::ProcessSettings;
@@ -44,6 +43,6 @@ impl ProcessSettings {
             ("web.route-prefix", route_prefix.to_owned()),
         ];
         let known = known.into_iter().map(|(name, value)| (name.to_owned(), value));
-        self.flags.clone().into_iter().chain(known).chain(self.retention.status().flags).insert_all()
+        self.flags.clone().into_iter().chain(known).chain(self.retention.status().flags).collect()
     }
 }

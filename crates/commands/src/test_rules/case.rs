@@ -6,7 +6,6 @@ use std::time::Instant;
 use config::rule_tests::{AlertCase, QueryCase, RuleTest, RuleTestFile};
 use config::rules::RuleFile;
 use model::time::format_duration_ms;
-use model::{InsertAll as _, SharedSort as _};
 use promql::notation::{
     LoadedSeries, MemoryStorage, SequenceValue, histogram_text, parse_metric, parse_series, parse_values,
 };
@@ -135,12 +134,12 @@ impl EvaluatedTest<'_> {
             .firing(&case.alertname)
             .into_iter()
             .map(|(labels, annotations)| ShownAlert {
-                labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).insert_all(),
+                labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                 annotations: (*annotations).clone(),
             })
             .collect();
-        expected.sort_shared();
-        got.sort_shared();
+        expected.sort();
+        got.sort();
         if expected == got {
             return None;
         }
@@ -163,8 +162,8 @@ impl EvaluatedTest<'_> {
             Ok(expected) => expected,
             Err(reason) => return Some(format!("{head} err: {reason}")),
         };
-        expected.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
-        got.sort_shared_by(|a, b| a.labels.cmp(&b.labels));
+        expected.sort_by(|a, b| a.labels.cmp(&b.labels));
+        got.sort_by(|a, b| a.labels.cmp(&b.labels));
         let is_same = |(a, b): (&ShownSample, &ShownSample)| a.equals(b, self.is_fuzzy);
         if expected.len() == got.len() && expected.iter().zip(&got).all(is_same) {
             return None;

@@ -11,7 +11,7 @@ use block::{BlockReader, BlockSeries, ObjectStoreConfig, ObjectStoreReader};
 use model::float::format_plain;
 use model::histogram::HistogramSpan;
 use model::labels::METRIC_NAME;
-use model::{BlockId, BlockMeta, FloatHistogram, InsertAll as _, Matcher, Samples, TimeRange, TimestampMs};
+use model::{BlockId, BlockMeta, FloatHistogram, Matcher, Samples, TimeRange, TimestampMs};
 use serde_json::{Value, json};
 
 use super::EarlyStop;
@@ -94,7 +94,7 @@ fn print_series(series: &BlockSeries, output: OutputFormat, out: &mut dyn Write)
         }
         OutputFormat::Json => {
             let labels: serde_json::Map<String, Value> =
-                series.labels.into_iter().map(|(name, value)| (name.to_owned(), value.into())).insert_all();
+                series.labels.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
             let samples: Vec<Value> = values.map(|(time_ms, value)| json!([time_ms, value])).collect();
             writeln!(out, "{}", json!({ "labels": labels, "samples": samples }))?;
         }

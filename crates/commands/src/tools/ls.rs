@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use model::{BlockMeta, SharedSort as _, TimestampMs};
+use model::{BlockMeta, TimestampMs};
 use serde::Serialize;
 
 use super::place::{BlockStore, FoundBlock};
@@ -56,7 +56,7 @@ fn bytes(meta: &BlockMeta) -> u64 {
 pub(super) async fn run(flags: &LsFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let mut blocks = BlockStore::open(&flags.place).await?.blocks().await?;
     let order = |found: &FoundBlock| found.meta.as_ref().map(|meta| (meta.range, meta.shard, meta.level));
-    blocks.sort_shared_by_key(|found| (order(found), found.id));
+    blocks.sort_by_key(|found| (order(found), found.id));
     if flags.output == OutputFormat::Json {
         return print_json(out, &blocks.iter().map(ListedBlock::new).collect::<Vec<_>>());
     }

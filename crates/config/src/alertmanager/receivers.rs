@@ -11,7 +11,6 @@ mod webhook;
 
 use std::collections::{BTreeMap, HashSet};
 
-use model::InsertAll as _;
 use model::labels::quote;
 
 pub use self::chat::{
@@ -123,7 +122,7 @@ pub(super) fn build_all(
             faults.at(&place.key("name"), &name, message);
         }
         let mut labels: BTreeMap<String, String> =
-            raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).insert_all();
+            raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).collect();
         if let Some(other) = labels.insert("name".to_owned(), name.value.clone())
             && other != name.value
         {

@@ -8,8 +8,6 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
-use model::{InsertAll as _, SharedSort as _};
-
 use self::keys::{ShownKey, ShownValue};
 use self::yaml::YamlOutput;
 use super::{AlertMatcher, YamlTree, intervals, parse_matchers};
@@ -155,7 +153,7 @@ fn hidden(values: &Values) -> Values {
         };
         (key.clone(), shown)
     };
-    values.iter().map(hide).insert_all()
+    values.iter().map(hide).collect()
 }
 
 /// Hides the passwords of URLs at any depth in the value of a key.
@@ -190,6 +188,6 @@ fn matchers(given: &YamlTree) -> Vec<YamlOutput> {
         _ => Vec::new(),
     };
     let mut all: Vec<AlertMatcher> = texts.iter().flat_map(parse).collect();
-    all.sort_shared();
+    all.sort();
     all.iter().map(|matcher| YamlOutput::text(&matcher.to_string())).collect()
 }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::InsertAll as _;
 use serde::Deserialize;
 use serde::de::{Deserializer, Visitor};
 use serde_saphyr::Spanned;
@@ -160,7 +159,7 @@ impl<T: YamlValue> YamlValue for BTreeMap<String, T> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         let entries: Option<BTreeMap<String, YamlItem<T>>> = Option::deserialize(deserializer)?;
         let given = |(name, item): (String, YamlItem<T>)| Some((name, item.0?));
-        Ok(entries.map(|entries| entries.into_iter().filter_map(given).insert_all()))
+        Ok(entries.map(|entries| entries.into_iter().filter_map(given).collect()))
     }
 }
 

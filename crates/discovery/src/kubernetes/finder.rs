@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use config::discovery::{KubernetesDiscovery, KubernetesRole};
 use futures::future::select_all;
-use model::SharedSort as _;
 use tokio::sync::watch;
 
 use super::cluster::{KubernetesCluster, KubernetesClusters};
@@ -105,7 +104,7 @@ impl DiscoveryView {
         if names.is_empty() || discovery.role == KubernetesRole::Node {
             names = vec![None];
         }
-        names.sort_shared();
+        names.sort();
         names.dedup();
         let places = names.into_iter().map(|name| NamespaceWatches::new(&discovery, cluster, name)).collect();
         let mut changes = Vec::new();

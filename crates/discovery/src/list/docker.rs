@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use config::discovery::ListFilter;
-use model::InsertAll as _;
 
 use super::{ListClient, ListedTarget, docker_filters};
 use crate::group::{ADDRESS, LabelMap, TargetTotals, join_host_port, sanitized};
@@ -126,7 +125,7 @@ pub(super) async fn look(
 
 /// Of containers with the same id, the first one counts.
 fn by_id(containers: &[Container]) -> BTreeMap<&str, &Container> {
-    containers.iter().rev().map(|container| (container.id.as_str(), container)).insert_all()
+    containers.iter().rev().map(|container| (container.id.as_str(), container)).collect()
 }
 
 /// Returns the network endpoints of a container: its own, or those of the container whose network it shares.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use config::http_url::escape_query;
-use model::InsertAll as _;
 use serde_json::Value;
 
 use super::{ListClient, ListedTarget, PAGES_MAX, add_map, found, items, text, text_of};
@@ -34,7 +33,7 @@ pub(super) async fn cloud(
     let servers = all(asker, "servers", &condition).await?;
     let networks = all(asker, "networks", "").await?;
     let names: BTreeMap<String, &str> =
-        networks.iter().map(|network| (text_of(&network["id"]), text(&network["name"]))).insert_all();
+        networks.iter().map(|network| (text_of(&network["id"]), text(&network["name"]))).collect();
     Ok(servers.iter().map(|server| cloud_target(server, &names, port)).collect())
 }
 

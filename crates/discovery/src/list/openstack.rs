@@ -8,7 +8,6 @@ use config::discovery::{OpenStackLogin, OpenStackRole};
 use http::Method;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http_client::read_source;
-use model::InsertAll as _;
 use serde_json::{Value, json};
 
 use super::{ListClient, ListedTarget, PAGES_MAX, add_map, found, items, text};
@@ -161,13 +160,13 @@ struct FloatingAddresses<'a> {
 impl<'a> FloatingAddresses<'a> {
     fn new(ports: &'a [Value], floating: &'a [Value]) -> Self {
         let devices: BTreeMap<&str, &str> =
-            ports.iter().map(|port| (text(&port["id"]), text(&port["device_id"]))).insert_all();
+            ports.iter().map(|port| (text(&port["id"]), text(&port["device_id"]))).collect();
         let known = |ip: &'a Value| {
             let device = devices.get(text(&ip["port_id"]))?;
             let fixed = text(&ip["fixed_ip_address"]);
             (!fixed.is_empty()).then(|| ((*device, fixed), text(&ip["floating_ip_address"])))
         };
-        let by_fixed: BTreeMap<_, _> = floating.iter().filter_map(known).insert_all();
+        let by_fixed: BTreeMap<_, _> = floating.iter().filter_map(known).collect();
         Self { all: by_fixed.values().copied().collect(), by_fixed }
     }
 }

@@ -6,7 +6,6 @@ use std::collections::btree_map::Entry;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::Api;
-use model::InsertAll as _;
 use serde_json::Value;
 use tracing::warn;
 
@@ -127,7 +126,7 @@ async fn read(
             let secret = in_time(Api::<Secret>::namespaced(client, namespace).get(name)).await?;
             let text =
                 |(key, bytes): (String, ByteString)| (key, String::from_utf8_lossy(&bytes.0).into_owned());
-            Ok(secret.data.unwrap_or_default().into_iter().map(text).insert_all())
+            Ok(secret.data.unwrap_or_default().into_iter().map(text).collect())
         }
         TextStore::ConfigMap => {
             let map = in_time(Api::<ConfigMap>::namespaced(client, namespace).get(name)).await?;

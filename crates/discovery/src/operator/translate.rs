@@ -4,7 +4,6 @@
 
 use config::discovery::KubernetesRole;
 use config::operator::{EnforcedLimits, LabelOperator, LabelSelector};
-use model::InsertAll as _;
 use serde_json::{Map, Value, json};
 
 use super::keys::{convert, is_blank};
@@ -242,7 +241,7 @@ pub(super) fn scrape_config(resource: &ResourceFacts, secrets: &ReadSecrets) -> 
 fn probe_params(spec: &Value) -> Value {
     let given = spec["params"].as_array().into_iter().flatten();
     let param = |param: &Value| Some((param["name"].as_str()?.to_owned(), param["values"].clone()));
-    let mut params: Map<String, Value> = given.filter_map(param).insert_all();
+    let mut params: Map<String, Value> = given.filter_map(param).collect();
     if let Some(module) = spec["module"].as_str().filter(|module| !module.is_empty()) {
         params.insert("module".to_owned(), json!([module]));
     }

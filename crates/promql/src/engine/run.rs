@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use model::SharedSort as _;
 use storage::{ClusterLabels, Queryable, SeriesPartition, SeriesSet};
 
 use super::workers::on_workers;
@@ -222,7 +221,7 @@ impl QueryRun<'_> {
         }
         // The series and samples that other processes read are known only now.
         self.budget.within_cost(stats.series, stats.samples_read)?;
-        warnings.sort_shared();
+        warnings.sort();
         warnings.dedup();
         let (notes, infos) = annotations.into_texts(text, engine.config.annotations_max);
         warnings.extend(notes);

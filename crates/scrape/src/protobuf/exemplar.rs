@@ -2,7 +2,7 @@
 
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
 use model::sample::NORMAL_NAN_BITS;
-use model::{LabelSetBuilder, SharedSort as _, TimestampMs};
+use model::{LabelSetBuilder, TimestampMs};
 
 use crate::entry::SampleExemplar;
 use crate::limits::LABELS_MAX;
@@ -46,7 +46,7 @@ pub(super) fn read_all(histogram: &[u8]) -> Vec<SampleExemplar> {
     let meant = if own.is_empty() { of_buckets } else { own };
     let mut read: Vec<SampleExemplar> =
         meant.into_iter().filter_map(read).filter(|exemplar| exemplar.time_ms.is_some()).collect();
-    read.sort_shared_by(|a, b| a.time_ms.cmp(&b.time_ms).then(a.value.total_cmp(&b.value)));
+    read.sort_by(|a, b| a.time_ms.cmp(&b.time_ms).then(a.value.total_cmp(&b.value)));
     read
 }
 

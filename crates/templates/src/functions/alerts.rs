@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::SharedSort as _;
-
 use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
@@ -136,7 +134,7 @@ fn label<'v>(series: &'v TemplateValue, name: &str) -> Result<&'v str, &'static 
 
 fn sort_by_label(args: &FunctionArguments<'_>) -> CallResult {
     let mut series = args.items(1).to_vec();
-    series.sort_shared_by(|one, other| label(one, args.text(0)).cmp(&label(other, args.text(0))));
+    series.sort_by(|one, other| label(one, args.text(0)).cmp(&label(other, args.text(0))));
     Ok(TemplateValue::list_of(&SAMPLES, series))
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::InsertAll as _;
 use model::labels::quote;
 
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, defaults, text, text_or};
@@ -218,12 +217,7 @@ impl IntegrationContext<'_, '_> {
                 message: default(raw.message, "message"),
                 description: default(raw.description, "description"),
                 source: default(raw.source, "source"),
-                details: raw
-                    .details
-                    .into_iter()
-                    .flatten()
-                    .map(|(name, text)| (name, text.value))
-                    .insert_all(),
+                details: raw.details.into_iter().flatten().map(|(name, text)| (name, text.value)).collect(),
                 entity: text(raw.entity),
                 responders: responders.into_iter().map(|(place, raw)| self.responder(raw, &place)).collect(),
                 actions: text(raw.actions),

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::InsertAll as _;
-
 use super::{IntegrationConfig, IntegrationContext, IntegrationTarget, check_url, text, text_or};
 use crate::check::KeyPath;
 use crate::http_client::sigv4;
@@ -100,7 +98,7 @@ impl IntegrationContext<'_, '_> {
                 destination,
                 subject: text_or(raw.subject, SnsConfig::SUBJECT),
                 message: text_or(raw.message, SnsConfig::MESSAGE),
-                attributes: attributes.map(|(name, value)| (name, value.value)).insert_all(),
+                attributes: attributes.map(|(name, value)| (name, value.value)).collect(),
             }),
         })
     }

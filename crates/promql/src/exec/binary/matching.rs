@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
+use model::LabelSet;
 use model::labels::NameFilter;
-use model::{LabelSet, SharedSort as _};
 use smallvec::SmallVec;
 use storage::MemoryReservation;
 
@@ -345,7 +345,7 @@ impl GroupMatcher<'_> {
                 }
                 let mut texts =
                     [first, second].map(|row| labels_text(&self.one.series[*row as usize].labels));
-                texts.sort_shared();
+                texts.sort();
                 let side = if self.swapped { "left" } else { "right" };
                 return Err(QueryError::Execution(format!(
                     "found duplicate series for the match group {} on the {side} hand-side of the operation: [{}, {}];many-to-many matching not allowed: matching labels must be unique on one side",

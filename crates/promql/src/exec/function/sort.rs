@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::HashSet;
 
-use model::{LabelSet, SharedSort as _};
+use model::LabelSet;
 
 use crate::exec::vector::VectorRows;
 use crate::function::FunctionKind as K;
@@ -19,14 +19,14 @@ pub(in super::super) fn evaluate(kind: K, vector: &mut VectorRows, labels: &[Box
         by_chosen.find(|order| order.is_ne()).unwrap_or_else(|| a.cmp(b))
     };
     match kind {
-        K::Sort => order.sort_shared_by(|a, b| nan_last(vector.values[*a], vector.values[*b])),
-        K::SortDesc => order.sort_shared_by(|a, b| {
+        K::Sort => order.sort_by(|a, b| nan_last(vector.values[*a], vector.values[*b])),
+        K::SortDesc => order.sort_by(|a, b| {
             let a = vector.values[*a];
             let b = vector.values[*b];
             if a.is_nan() || b.is_nan() { nan_last(a, b) } else { nan_last(b, a) }
         }),
-        K::SortByLabel => order.sort_shared_by(by_label),
-        _ => order.sort_shared_by(|a, b| by_label(b, a)),
+        K::SortByLabel => order.sort_by(by_label),
+        _ => order.sort_by(|a, b| by_label(b, a)),
     }
     vector.choose(&order);
 }
