@@ -37,7 +37,6 @@ const LAYERS: [&[&str]; 8] = [
         "tsdb",
         "alerts",
         "aws_profile",
-        "json_writer",
     ],
     &[
         "head",

@@ -15,8 +15,8 @@
 
 use std::sync::Arc;
 
-use json_writer::{JsonWriter, Members};
 
+use crate::json_writer::{JsonWriter, Members};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

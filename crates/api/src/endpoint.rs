@@ -15,8 +15,8 @@ use flate2::write::GzEncoder;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderValue};
-use json_writer::JsonWriter;
 
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::origin::RequestOrigin;
 use crate::params::Params;

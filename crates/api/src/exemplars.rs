@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
 use model::{Exemplar, SeriesExemplars};
 use storage::{LabelRequest, LabelResponse};
 
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

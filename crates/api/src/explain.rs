@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use json_writer::{JsonWriter, Members};
 use model::TimestampMs;
 use promql::{
     EvaluatedBy, ExplainedNode, ExplainedSelect, NodeStats, PushedRun, QueryExplanation, QueryOptions,
 };
 use storage::ClusterRead;
 
+use crate::json_writer::{JsonWriter, Members};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

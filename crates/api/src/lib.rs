@@ -29,6 +29,7 @@ mod form;
 mod ha_pairs;
 mod hints;
 mod intake;
+mod json_writer;
 mod joins;
 mod labels;
 mod notifications;

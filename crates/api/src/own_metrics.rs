@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use json_writer::{JsonWriter, Members};
 use model::samples::SampleValue;
 use model::{LabelSet, MatchOp, Matcher, MetricType};
 use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
 
+use crate::json_writer::{JsonWriter, Members};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::{Params, parsing};

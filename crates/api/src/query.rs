@@ -7,11 +7,11 @@ mod result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use json_writer::JsonWriter;
 use model::TimestampMs;
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
 use storage::StorageError;
 
+use crate::json_writer::JsonWriter;
 use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use json_writer::{JsonWriter, Members};
 use model::{Matcher, TimestampMs};
 
+use crate::json_writer::{JsonWriter, Members};
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

@@ -14,10 +14,10 @@ use axum::extract::Request;
 use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, MethodRouter, on};
 use http::header;
-use json_writer::JsonWriter;
 use model::{MatchOp, Matcher, TimeRange, regexp};
 use storage::{LabelRequest, LabelResponse, Queryable};
 
+use crate::json_writer::JsonWriter;
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
 use crate::params::{Params, parse_bool};
 use crate::query::reach;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
 
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

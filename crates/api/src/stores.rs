@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use json_writer::{JsonWriter, Members};
 use model::TimestampMs;
 
+use crate::json_writer::{JsonWriter, Members};
 use crate::ApiError;
 use crate::endpoint::{ApiAnswer, INLINE_WEIGHT_MAX};
 use crate::params::Params;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
 use model::{ErrorKind, TimestampMs};
 
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::{Params, parsing, selector};

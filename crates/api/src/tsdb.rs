@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
 use model::SeriesCardinality;
 use model::cardinality::NameCount;
 
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::Params;

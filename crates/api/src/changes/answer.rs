@@ -1,9 +1,9 @@
 //! What `/api/v1/query_changes` found, and its JSON.
 
-use json_writer::{JsonWriter, Members};
 use model::{LabelSet, TimestampMs};
 use promql::Expr;
 
+use crate::json_writer::{JsonWriter, Members};
 use super::spike::GraphLine;
 use super::suspects::Suspect;
 use super::tracks::{Measure, Track, Tracks};

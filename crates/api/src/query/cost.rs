@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use json_writer::JsonWriter;
 use model::TimestampMs;
 use promql::{CostEstimate, QueryOptions, QueryStats};
 use storage::Queryable;
 
 use super::{options, reach, steps};
+use crate::json_writer::JsonWriter;
 use crate::ApiError;
 use crate::endpoint::ApiAnswer;
 use crate::params::{Params, parse_bool};

@@ -1,7 +1,8 @@
 //! A query's value as Prometheus's `resultType` and `result`, in this order: readers that stream need the type first.
 
-use json_writer::{JsonWriter, write_histogram};
 use promql::{MatrixSeries, QueryValue, VectorSample};
+
+use crate::json_writer::{JsonWriter, write_histogram};
 
 /// Writes `"resultType":...,"result":...` without the object's brackets.
 pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {

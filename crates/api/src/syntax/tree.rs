@@ -3,7 +3,6 @@
 //! Members are in the order of their names, as Go writes maps. Written with a stack of pending output, so a
 //! long chain of operators causes no deep recursion.
 
-use json_writer::JsonWriter;
 use model::Matcher;
 use promql::Expr;
 use promql::ast::{
@@ -11,6 +10,8 @@ use promql::ast::{
     SubqueryExpr, UnaryOp, ValueType, VectorMatching, VectorSelector,
 };
 use promql::function::{FunctionArity, FunctionSpec};
+
+use crate::json_writer::JsonWriter;
 
 /// Output that is still to be written.
 enum Work {

@@ -6,7 +6,7 @@
 use model::FloatHistogram;
 use model::histogram::HistogramBucket;
 
-use crate::JsonWriter;
+use super::JsonWriter;
 
 const UPPER_INCLUSIVE: i64 = 0;
 const LOWER_INCLUSIVE: i64 = 1;
@@ -14,7 +14,7 @@ const OPEN: i64 = 2;
 const BOTH_INCLUSIVE: i64 = 3;
 
 /// Writes a native histogram as an object of count, sum and buckets.
-pub fn write_histogram(json: &mut JsonWriter, histogram: &FloatHistogram) {
+pub(crate) fn write_histogram(json: &mut JsonWriter, histogram: &FloatHistogram) {
     json.raw("{\"count\":");
     json.value(histogram.count);
     json.raw(",\"sum\":");

@@ -1,8 +1,6 @@
 //! JSON written straight into a byte buffer, in the forms that Prometheus gives its results.
 //!
 //! Timestamps are seconds with three decimals where there is a fraction; values are texts as Go prints them.
-//!
-//! A crate of its own, since it touches each byte of an answer and is compiled for speed, unlike the API around it.
 
 mod float;
 mod histogram;
@@ -11,11 +9,11 @@ use std::time::Duration;
 
 use model::{LabelSet, TimestampMs};
 
-pub use histogram::write_histogram;
+pub(crate) use histogram::write_histogram;
 
 /// Writes JSON. Arrays and objects put their own commas; the caller keeps brackets balanced.
 #[derive(Default)]
-pub struct JsonWriter {
+pub(crate) struct JsonWriter {
     bytes: Vec<u8>,
 }
 
@@ -28,22 +26,22 @@ fn escaped_bytes(bytes: &[u8]) -> usize {
 
 impl JsonWriter {
     /// Creates a writer with room for this many bytes.
-    pub fn with_capacity(bytes: usize) -> Self {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes) }
     }
 
     /// Returns the written bytes.
-    pub fn finish(self) -> Vec<u8> {
+    pub(crate) fn finish(self) -> Vec<u8> {
         self.bytes
     }
 
     /// Writes text that is JSON already.
-    pub fn raw(&mut self, json: &str) {
+    pub(crate) fn raw(&mut self, json: &str) {
         self.bytes.extend_from_slice(json.as_bytes());
     }
 
     /// Writes a text with quotes and escapes.
-    pub fn text(&mut self, text: &str) {
+    pub(crate) fn text(&mut self, text: &str) {
         self.bytes.push(b'"');
         let bytes = text.as_bytes();
         let mut start = 0;
@@ -74,29 +72,29 @@ impl JsonWriter {
     }
 
     /// Writes an integer.
-    pub fn integer(&mut self, value: i64) {
+    pub(crate) fn integer(&mut self, value: i64) {
         float::push_unsigned(&mut self.bytes, value < 0, value.unsigned_abs());
     }
 
     /// Writes a finite float as a JSON number, anything else as 0.
-    pub fn number(&mut self, value: f64) {
+    pub(crate) fn number(&mut self, value: f64) {
         float::push(&mut self.bytes, if value.is_finite() { value } else { 0.0 });
     }
 
     /// Writes a boolean.
-    pub fn boolean(&mut self, value: bool) {
+    pub(crate) fn boolean(&mut self, value: bool) {
         self.raw(if value { "true" } else { "false" });
     }
 
     /// Writes a sample value: a text as Go prints it, `"NaN"` and `"+Inf"` included.
-    pub fn value(&mut self, value: f64) {
+    pub(crate) fn value(&mut self, value: f64) {
         self.bytes.push(b'"');
         float::push(&mut self.bytes, value);
         self.bytes.push(b'"');
     }
 
     /// Writes milliseconds as seconds with the decimals that are needed, as Prometheus does for scalars and strings.
-    pub fn seconds(&mut self, time_ms: TimestampMs) {
+    pub(crate) fn seconds(&mut self, time_ms: TimestampMs) {
         self.timestamp(time_ms);
         if time_ms.phase_ms(1000) != 0 {
             let zeros = self.bytes.iter().rev().take_while(|byte| **byte == b'0').count();
@@ -105,12 +103,12 @@ impl JsonWriter {
     }
 
     /// Writes milliseconds as seconds with three decimals or none, as Prometheus does for all other results.
-    pub fn timestamp(&mut self, time_ms: TimestampMs) {
+    pub(crate) fn timestamp(&mut self, time_ms: TimestampMs) {
         self.span(time_ms.0);
     }
 
     /// Writes a span of time as [`Self::timestamp`] writes a time.
-    pub fn span(&mut self, span_ms: i64) {
+    pub(crate) fn span(&mut self, span_ms: i64) {
         let ms = span_ms.unsigned_abs();
         float::push_unsigned(&mut self.bytes, span_ms < 0, ms / 1000);
         let fraction = (ms % 1000) as u32;
@@ -122,7 +120,7 @@ impl JsonWriter {
     }
 
     /// Writes a sample as `[seconds,"value"]`.
-    pub fn point(&mut self, time_ms: TimestampMs, value: f64) {
+    pub(crate) fn point(&mut self, time_ms: TimestampMs, value: f64) {
         self.bytes.push(b'[');
         self.timestamp(time_ms);
         self.bytes.push(b',');
@@ -131,7 +129,7 @@ impl JsonWriter {
     }
 
     /// Writes a label set as an object.
-    pub fn labels(&mut self, labels: &LabelSet) {
+    pub(crate) fn labels(&mut self, labels: &LabelSet) {
         // Few sets need an escape, and one look at a whole set is much quicker than one at each text.
         let start = self.bytes.len();
         let mut quotes = 0;
@@ -152,7 +150,7 @@ impl JsonWriter {
     }
 
     /// Writes pairs of texts as an object.
-    pub fn text_map<'a>(&mut self, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) {
+    pub(crate) fn text_map<'a>(&mut self, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) {
         self.raw("{");
         for (at, (name, value)) in pairs.into_iter().enumerate() {
             self.comma(at);
@@ -164,21 +162,21 @@ impl JsonWriter {
     }
 
     /// Writes the name of a member and its colon; a comma before every one but the first (`at` 0).
-    pub fn key(&mut self, at: usize, name: &str) {
+    pub(crate) fn key(&mut self, at: usize, name: &str) {
         self.comma(at);
         self.text(name);
         self.raw(":");
     }
 
     /// Writes an object, its members one by one.
-    pub fn object(&mut self, write: impl FnOnce(&mut Members<'_>)) {
+    pub(crate) fn object(&mut self, write: impl FnOnce(&mut Members<'_>)) {
         self.raw("{");
         write(&mut Members { json: self, at: 0 });
         self.raw("}");
     }
 
     /// Writes an array, its elements one by one.
-    pub fn array<T>(&mut self, items: impl IntoIterator<Item = T>, mut write: impl FnMut(&mut Self, T)) {
+    pub(crate) fn array<T>(&mut self, items: impl IntoIterator<Item = T>, mut write: impl FnMut(&mut Self, T)) {
         self.raw("[");
         for (at, item) in items.into_iter().enumerate() {
             self.comma(at);
@@ -188,7 +186,7 @@ impl JsonWriter {
     }
 
     /// Writes an array of texts.
-    pub fn texts(&mut self, texts: &[String]) {
+    pub(crate) fn texts(&mut self, texts: &[String]) {
         self.array(texts, |json, text| json.text(text));
     }
 
@@ -200,32 +198,32 @@ impl JsonWriter {
 }
 
 /// Writes the members of an object.
-pub struct Members<'a> {
+pub(crate) struct Members<'a> {
     json: &'a mut JsonWriter,
     at: usize,
 }
 
 impl Members<'_> {
     /// Writes a name; the value is to be written next.
-    pub fn member(&mut self, name: &str) -> &mut JsonWriter {
+    pub(crate) fn member(&mut self, name: &str) -> &mut JsonWriter {
         self.json.key(self.at, name);
         self.at += 1;
         self.json
     }
 
     /// Writes a text.
-    pub fn text(&mut self, name: &str, text: &str) {
+    pub(crate) fn text(&mut self, name: &str, text: &str) {
         self.member(name).text(text);
     }
 
     /// Writes a count.
-    pub fn count(&mut self, name: &str, count: impl TryInto<i64>) {
+    pub(crate) fn count(&mut self, name: &str, count: impl TryInto<i64>) {
         let count = count.try_into().unwrap_or(i64::MAX);
         self.member(name).integer(count);
     }
 
     /// Writes a duration in seconds.
-    pub fn seconds(&mut self, name: &str, time: Duration) {
+    pub(crate) fn seconds(&mut self, name: &str, time: Duration) {
         self.member(name).number(time.as_secs_f64());
     }
 }
