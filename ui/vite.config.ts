@@ -32,7 +32,7 @@ export default defineConfig({
   // Relative, so that the page works below any prefix of a proxy.
   base: './',
   build: {
-    outDir: '../crates/ui/dist',
+    outDir: '../crates/query/ui/dist',
     emptyOutDir: true,
     target: 'es2022',
     // Embedded files are served with a strict policy that allows no data: scripts or styles.

@@ -1,4 +1,4 @@
-//! The program: its allocator, and the entry to `crates/commands`.
+//! The program: its allocator, and the entry to `crates/program/commands`.
 //!
 //! It is a package of its own because its optimisation level is that of the whole link (`docs/decisions/0034-release-profile.md`).
 

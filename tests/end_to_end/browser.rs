@@ -154,5 +154,5 @@ async fn a_browser_can_use_every_page() {
     run("tests/use.mjs", &[url, victim]);
     let log = fs::read_to_string(dir.path().join("data/cluster/querier/norn.log")).expect("a log");
     let refused: Vec<&str> = log.lines().filter(|line| line.contains("a route without a rule")).collect();
-    assert!(refused.is_empty(), "crates/commands/src/guard/routes.rs lacks them: {refused:#?}");
+    assert!(refused.is_empty(), "crates/program/commands/src/guard/routes.rs lacks them: {refused:#?}");
 }

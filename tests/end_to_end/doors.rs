@@ -1,6 +1,6 @@
 //! Closed doors: `--web.config.file` with TLS and users, and everybody who must still come in.
 
-#[path = "../../crates/commands/src/guard/routes.rs"]
+#[path = "../../crates/program/commands/src/guard/routes.rs"]
 mod routes;
 
 use std::collections::BTreeSet;

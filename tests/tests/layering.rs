@@ -26,18 +26,7 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 /// Lowest first; a crate may import only crates of lower layers.
 const LAYERS: [&[&str]; 8] = [
     &["model", "service"],
-    &[
-        "proto",
-        "chunk",
-        "wal",
-        "storage",
-        "batch",
-        "config",
-        "templates",
-        "tsdb",
-        "alerts",
-        "aws_profile",
-    ],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
     &[
         "head",
         "block",
@@ -243,7 +232,8 @@ fn every_field_of_the_configuration_is_read() {
     for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         if !sizes::is_test_file(&name) {
-            let fields = if name.starts_with("crates/config/") { &mut configuration } else { &mut others };
+            let fields =
+                if name.starts_with("crates/base/config/") { &mut configuration } else { &mut others };
             fields.add(&fs::read_to_string(&path).expect("a source file is readable text"));
         }
     }
@@ -266,8 +256,8 @@ fn routes(text: &str) -> impl Iterator<Item = &str> {
 fn every_route_says_who_may_call_it() {
     let metadata = metadata();
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
-    let rules =
-        fs::read_to_string(root.join("crates/commands/src/guard/routes.rs")).expect("the table of rules");
+    let rules = fs::read_to_string(root.join("crates/program/commands/src/guard/routes.rs"))
+        .expect("the table of rules");
     let mut found = 0;
     let mut faults = Vec::new();
     let files = package_dirs(&metadata).into_iter().flat_map(|dir| sizes::source_files(&dir.join("src")));
@@ -278,7 +268,7 @@ fn every_route_says_who_may_call_it() {
             found += 1;
             if !rules.contains(&format!("(\"{route}\", ")) {
                 faults.push(format!(
-                    "{}: {route} is not in crates/commands/src/guard/routes.rs",
+                    "{}: {route} is not in crates/program/commands/src/guard/routes.rs",
                     path.display()
                 ));
             }

@@ -1,0 +1,199 @@
+//! Settings by flag and by file: which of them wins, and the defaults if neither is set.
+
+use std::ffi::OsString;
+use std::fs;
+
+use super::*;
+use crate::cli::{self, CliCommand};
+
+/// Makes settings from a command line, with `text` as the file `norn.yml` in a directory of its own.
+fn settings(arguments: &str, text: &str) -> Result<ProcessSettings, String> {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("norn.yml");
+    fs::write(&file, text).expect("a file");
+    let arguments = arguments.replace("FILE", &file.display().to_string());
+    let line = cli::parse(arguments.split_whitespace().map(OsString::from));
+    let made = match line.map(|line| line.command) {
+        Ok(CliCommand::Standalone(flags)) => standalone(&flags, BTreeMap::new()),
+        Ok(CliCommand::Role(name, flags)) => role(name, &flags, BTreeMap::new()),
+        _ => panic!("{arguments} runs no role"),
+    };
+    made.map_err(|fault| fault.to_string().replace(&file.display().to_string(), "FILE"))
+}
+
+#[test]
+fn flags_win_over_the_file_and_the_file_over_defaults() {
+    let text = "storage: {tsdb: {out_of_order_time_window: 1m}}\nnorn:\n  storage: {block_duration: 1h, retention_time: 3d}\n";
+    let made =
+        settings("norn standalone --config.file=FILE --storage.block-duration=10m", text).expect("valid");
+    assert_eq!(made.cluster.block_duration_ms, 600_000);
+    assert_eq!(made.cluster.out_of_order_window_ms, 60_000);
+    let three_days_ms = 3 * 86_400_000;
+    let none = compactor::plan::ConfiguredRetention::default();
+    assert_eq!(made.retention.configured.raw_ms, Some(three_days_ms));
+    let made = settings("norn standalone", "").expect("valid");
+    assert_eq!(made.cluster.block_duration_ms, BLOCK_DURATION_MS);
+    assert_eq!(made.cluster.out_of_order_window_ms, BLOCK_DURATION_MS / 4);
+    assert_eq!(made.retention.configured, none);
+    let five_minutes_after_ms = Some(144_000_000);
+    let hour_after_ms = Some(864_000_000);
+    assert_eq!(made.downsampling, DownsamplingSettings { five_minutes_after_ms, hour_after_ms });
+    let text =
+        "norn:\n  storage: {retention_time: 3d, retention_5m: 90d, retention_size: 10GB, undo_window: 3d}\n";
+    let line = "norn standalone --config.file=FILE --retention.resolution-1h=0d";
+    let made = settings(line, text).expect("valid");
+    let expected = compactor::plan::ConfiguredRetention {
+        raw_ms: Some(three_days_ms),
+        five_minutes_ms: Some(30 * three_days_ms),
+        hour_ms: Some(0),
+        size_bytes: Some(10 << 30),
+        undo_ms: Some(three_days_ms),
+    };
+    assert_eq!(made.retention.configured, expected);
+    for (flag, text) in [
+        ("--retention.resolution-raw=0d", ""),
+        ("--config.file=FILE", "norn: {storage: {retention_time: 0d}}"),
+    ] {
+        assert_eq!(
+            settings(&format!("norn standalone {flag}"), text).expect("valid").retention.configured.raw_ms,
+            Some(0)
+        );
+    }
+    let made = settings("norn standalone", "").expect("valid");
+    assert!(made.scrapes_itself);
+}
+
+#[test]
+fn flags_are_shown_as_they_hold() {
+    let file = "norn:\n  storage: {retention_time: 30d}\n";
+    for (line, text, expected) in [
+        (
+            "norn standalone",
+            "",
+            [
+                ("storage.tsdb.retention.time", "15d"),
+                ("storage.tsdb.path", "data"),
+                ("web.route-prefix", "/"),
+            ],
+        ),
+        (
+            "norn standalone --config.file=FILE --data.dir=/x --web.external-url=http://host/a/",
+            file,
+            [("storage.tsdb.retention.time", "30d"), ("storage.tsdb.path", "/x"), ("web.route-prefix", "/a")],
+        ),
+        (
+            "norn standalone --config.file=FILE --storage.tsdb.retention=7d --web.route-prefix=b",
+            file,
+            [
+                ("storage.tsdb.retention.time", "1w"),
+                ("retention.resolution-1h", "1w"),
+                ("web.route-prefix", "/b"),
+            ],
+        ),
+    ] {
+        let shown = settings(line, text).expect("valid").flags_in_force();
+        for (flag, value) in expected {
+            assert_eq!(shown[flag], value, "{flag} of {line}");
+        }
+    }
+}
+
+#[test]
+fn a_role_says_which_key_it_misses() {
+    let ingesters = "norn:\n  cluster: {ingesters: [{name: i, address: 'a:1'}]}\n";
+    let named = format!("{ingesters}  node: {{name: x}}\n");
+    let advertised = format!("{ingesters}  node: {{name: x, advertise_address: here}}\n");
+    for (role, text, expected) in [
+        (
+            "querier",
+            String::new(),
+            "FILE: norn.cluster.ingesters is missing: name the first ingesters of the cluster, each as {name, address}",
+        ),
+        (
+            "querier",
+            ingesters.to_owned(),
+            "FILE: norn.node.name is missing: give this process a name of its own among those of its role",
+        ),
+        (
+            "querier",
+            named,
+            "FILE: norn.node.advertise_address is missing: say under which host the others reach this process",
+        ),
+        (
+            "ingester",
+            advertised.clone(),
+            "FILE: norn.objstore is missing: say where blocks are kept, or give --objstore.config-file",
+        ),
+    ] {
+        let fault = settings(&format!("norn {role} --config.file=FILE"), &text).err();
+        assert_eq!(fault.as_deref(), Some(expected), "{role}");
+    }
+    let others = "norn: {global: {clusters: [{name: eu, addresses: ['a:1']}]}}\n";
+    let made = settings("norn querier --config.file=FILE", others).expect("it needs no cluster of its own");
+    assert_eq!((made.standing, made.node.grpc.as_ref()), (ClusterStanding::Tier, None));
+    let made = settings("norn querier --config.file=FILE", &advertised).expect("valid");
+    let grpc = made.node.grpc.as_ref().expect("a querier is called");
+    assert_eq!(grpc.address, "0.0.0.0:9095");
+    assert_eq!(made.node.advertised("0.0.0.0:9095".parse().expect("an address")), "here:9095");
+    assert!(made.objects.is_none());
+}
+
+#[test]
+fn documented_defaults_are_in_force() {
+    let text = "norn: {cluster: {ingesters: [{name: a, address: 'a:1'}]}, node: {name: a, advertise_address: a}, \
+                    objstore: {type: FILESYSTEM, config: {directory: a}}}";
+    let settings = settings("norn ingester --config.file=FILE", text).expect("valid");
+    let gateway = gateway::GatewayConfig::default();
+    let cluster = settings.cluster;
+    let node = settings.node;
+    let duration = |ms: u64| model::time::format_duration_ms(ms);
+    let after = |ms: Option<u64>| duration(ms.expect("on by default"));
+    let size = |bytes: u64| match bytes >> 30 {
+        0 => format!("{}MB", bytes >> 20),
+        gigabytes => format!("{gigabytes}GB"),
+    };
+    let ha_pairs = settings.config.norn.ha_pairs.clone().unwrap_or_default();
+    let in_force = BTreeMap::from([
+        ("cluster.name", cluster.name),
+        ("cluster.shards", cluster.shards.to_string()),
+        ("cluster.split_series", cluster.split_series.to_string()),
+        ("cluster.replace_after", duration(cluster.replace_after.as_millis() as u64)),
+        ("cluster.raise_level_after", duration(cluster.raise_level_after.as_millis() as u64)),
+        ("node.http_listen_address", node.http.address),
+        ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
+        ("ha_pairs.pair_labels", format!("[{}]", ha_pairs.pair.join(", "))),
+        ("ha_pairs.replica_label", ha_pairs.replica),
+        ("storage.out_of_order_time_window", format!("{}h", cluster::settings::LATE_WINDOW_MS / 3_600_000)),
+        ("storage.path", settings.data_dir.display().to_string()),
+        ("storage.block_duration", duration(cluster.block_duration_ms)),
+        (
+            "storage.log_shipping_interval",
+            after(settings.bucket.shipping_interval.map(|time| time.as_millis() as u64)),
+        ),
+        ("storage.read_only_bucket", settings.bucket.is_read_only.to_string()),
+        ("storage.retention_time", settings.retention.status().summary),
+        ("storage.undo_window", settings.retention.status().flags["retention.undo-window"].clone()),
+        ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
+        ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
+        ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
+        ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
+        ("gateway.cache_size", size(gateway.cache_size_bytes)),
+        ("gateway.cache_memory", size(gateway.cache_memory_bytes)),
+        ("gateway.index_memory", size(gateway.open_blocks_bytes_max)),
+        ("gateway.replication_factor", gateway.replicas.to_string()),
+    ]);
+    // A default in backticks is a value. These are checked by their own enums.
+    let elsewhere = [
+        "global.thanos[].dedup",
+        "operator.alertmanager_config_matcher_strategy",
+        "operator.service_discovery_role",
+        "rules.partial_response_strategy",
+    ];
+    let documented = include_str!("../../../../../docs/configuration.md").lines().filter_map(|line| {
+        let (key, rest) = line.strip_prefix("| `norn.")?.split_once("` | `")?;
+        let value = rest.split(" | ").next()?.strip_suffix('`')?;
+        (!elsewhere.contains(&key)).then(|| (key, value.to_owned()))
+    });
+    let documented = documented.collect();
+    assert_eq!(in_force, documented);
+}

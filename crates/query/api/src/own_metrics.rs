@@ -1,0 +1,174 @@
+//! `/api/v1/status/self_metrics`: the metrics of this process, for clients that cannot wait for a scrape.
+//!
+//! The answer has the shape that protobuf's JSON gives the families of Prometheus's exposition.
+//!
+//! Source: Prometheus `web/api/v1/api.go`, `client_model/io/prometheus/client/metrics.proto`.
+
+use std::sync::Arc;
+
+use model::samples::SampleValue;
+use model::{LabelSet, MatchOp, Matcher, MetricType};
+use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, ParseError};
+
+use crate::ApiError;
+use crate::endpoint::ApiAnswer;
+use crate::json_writer::{JsonWriter, Members};
+use crate::params::{Params, parsing};
+use crate::query_api::QueryApi;
+
+const METRIC_NAME: &str = "__name__";
+/// The label of a histogram's buckets.
+const BOUND: &str = "le";
+
+/// A family with its series in their order.
+#[derive(Default)]
+struct OwnFamily {
+    name: String,
+    help: String,
+    metric_type: MetricType,
+    metrics: Vec<OwnSeries>,
+}
+
+/// A series, or all series of one histogram.
+#[derive(Default)]
+struct OwnSeries {
+    /// Without the name, and without the bound.
+    labels: LabelSet,
+    /// The value; for a histogram, its sum.
+    value: f64,
+    count: f64,
+    /// Upper bounds with their cumulative counts.
+    buckets: Vec<(f64, f64)>,
+}
+
+/// Optional `metric_name_pattern`, which must match the whole name.
+pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let pattern = match params.get("metric_name_pattern") {
+        "" => None,
+        pattern => {
+            let pattern = pattern.to_owned();
+            let compile = move || Matcher::new(MatchOp::Regex, METRIC_NAME, pattern);
+            let matcher = parsing::off_thread(compile).await?;
+            Some(matcher.map_err(|error| ApiError::parameter("metric_name_pattern", error.to_string()))?)
+        }
+    };
+    // Collectors read files, so they run off the async threads.
+    let read = tokio::task::spawn_blocking(move || families((served.metrics)().as_bytes())).await;
+    let mut families = read
+        .map_err(|error| ApiError::Internal(error.to_string()))?
+        .map_err(|error| ApiError::Internal(format!("the own metrics cannot be read: {error}")))?;
+    families.retain(|family| pattern.as_ref().is_none_or(|pattern| pattern.matches(&family.name)));
+    Ok(ApiAnswer::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
+}
+
+/// Reads an OpenMetrics text.
+fn families(text: &[u8]) -> Result<Vec<OwnFamily>, ParseError> {
+    let mut families: Vec<OwnFamily> = Vec::new();
+    let mut parser = ExpositionParser::new(ExpositionFormat::OpenMetrics, HistogramForm::Classic, text);
+    while let Some(entry) = parser.next_entry()? {
+        match entry {
+            ExpositionEntry::Type { family, metric_type } => {
+                of_name(&mut families, family).metric_type = metric_type
+            }
+            ExpositionEntry::Help { family, help } => of_name(&mut families, family).help = help.into_owned(),
+            ExpositionEntry::Sample(sample) => {
+                let Some(family) = families.last_mut() else {
+                    continue;
+                };
+                let SampleValue::Float(value) = sample.value else {
+                    continue;
+                };
+                family.add(&parser.labels()?.build(), value);
+            }
+            ExpositionEntry::Unit { .. } | ExpositionEntry::Comment => {}
+        }
+    }
+    families.iter_mut().for_each(OwnFamily::rename);
+    Ok(families)
+}
+
+/// Returns the last family if it has this name, else a new one.
+fn of_name<'a>(families: &'a mut Vec<OwnFamily>, name: &str) -> &'a mut OwnFamily {
+    if families.last().is_none_or(|last| last.name != name) {
+        families.push(OwnFamily { name: name.to_owned(), ..OwnFamily::default() });
+    }
+    families.last_mut().expect("one was just added")
+}
+
+impl OwnFamily {
+    fn add(&mut self, labels: &LabelSet, value: f64) {
+        let own = labels.without(&[METRIC_NAME, BOUND]);
+        if self.metrics.last().is_none_or(|last| last.labels != own) {
+            self.metrics.push(OwnSeries { labels: own, ..OwnSeries::default() });
+        }
+        let metric = self.metrics.last_mut().expect("one was just added");
+        let name = labels.metric_name();
+        match (self.metric_type, name.strip_prefix(&self.name)) {
+            (MetricType::Histogram, Some("_bucket")) => {
+                metric.buckets.push((labels.get(BOUND).parse().unwrap_or(f64::INFINITY), value));
+            }
+            (MetricType::Histogram, Some("_count")) => metric.count = value,
+            _ => metric.value = value,
+        }
+    }
+
+    /// Gives the family the name of its series, as in Prometheus.
+    fn rename(&mut self) {
+        match self.metric_type {
+            MetricType::Counter => self.name.push_str("_total"),
+            MetricType::Info => self.name.push_str("_info"),
+            _ => {}
+        }
+    }
+
+    fn write(json: &mut JsonWriter, family: &Self) {
+        let (kind, key) = match family.metric_type {
+            MetricType::Counter => ("COUNTER", "counter"),
+            MetricType::Histogram => ("HISTOGRAM", "histogram"),
+            MetricType::Gauge | MetricType::Info | MetricType::StateSet => ("GAUGE", "gauge"),
+            _ => ("UNTYPED", "untyped"),
+        };
+        json.object(|json| {
+            json.text("name", &family.name);
+            json.text("help", &family.help);
+            json.text("type", kind);
+            json.member("metric").array(&family.metrics, |json, metric| {
+                json.object(|json| {
+                    let labels: Vec<_> = metric.labels.iter().collect();
+                    json.member("label").array(&labels, |json, (name, value)| {
+                        json.text_map([("name", *name), ("value", *value)]);
+                    });
+                    json.member(key).object(|json| metric.write(json, family.metric_type));
+                });
+            });
+        });
+    }
+}
+
+impl OwnSeries {
+    fn write(&self, json: &mut Members<'_>, metric_type: MetricType) {
+        if metric_type != MetricType::Histogram {
+            number(json.member("value"), self.value);
+            return;
+        }
+        // Whole numbers of 64 bits are texts in protobuf's JSON.
+        json.text("sampleCount", &self.count.to_string());
+        number(json.member("sampleSum"), self.value);
+        json.member("bucket").array(&self.buckets, |json, (bound, count)| {
+            json.object(|json| {
+                json.text("cumulativeCount", &count.to_string());
+                number(json.member("upperBound"), *bound);
+            });
+        });
+    }
+}
+
+/// Writes a float; JSON has no number for NaN and the infinities.
+fn number(json: &mut JsonWriter, value: f64) {
+    match value {
+        _ if value.is_finite() => json.number(value),
+        _ if value.is_nan() => json.text("NaN"),
+        _ if value > 0.0 => json.text("Infinity"),
+        _ => json.text("-Infinity"),
+    }
+}

@@ -1,0 +1,253 @@
+//! The endpoints `query` and `query_range`.
+
+pub(crate) mod cost;
+mod options;
+mod result;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::TimestampMs;
+use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryValue};
+use storage::StorageError;
+
+use crate::endpoint::{ApiAnswer, BYTES_PER_ELEMENT};
+use crate::json_writer::JsonWriter;
+use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
+use crate::query_api::QueryApi;
+use crate::sources::{Asked, Completeness, QueryReport, Reach, Steps};
+use crate::{ApiError, TRUNCATED, explain};
+use cost::When;
+pub(crate) use options::options;
+use result::write_value;
+
+/// The first step of a query and the distance of its steps, ms.
+type Grid = (TimestampMs, i64);
+
+/// Which statistics go with a result.
+#[derive(Clone, Copy, Debug)]
+enum Stats {
+    None,
+    Totals,
+    /// Statistics for each step, too.
+    PerStep(Grid),
+}
+
+/// Extra information that is returned with a result.
+struct ResultExtras {
+    stats: Stats,
+    report: QueryReport,
+    /// The estimated cost of the query, if requested.
+    estimate: Option<CostEstimate>,
+}
+
+/// `/api/v1/query`: `query`, and optional `time`, `timeout`, `lookback_delta`, `limit`, `stats`, `cost`,
+/// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`.
+pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let limit = params.limit()?;
+    let time_ms = params.time_or("time", served.queries.now_ms())?;
+    let queries = &served.queries;
+    let query = params.get("query");
+    let (options, stats) = asked(&params, queries.engine(), (time_ms, 0))?;
+    let estimate = cost::asked(&served, &params, When::At(time_ms), &options).await?;
+    let run = async |data, options| Ok(queries.engine().instant(data, query, time_ms, &options).await?);
+    let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
+    let asked = Asked { text: query, steps: Some(steps) };
+    let (result, report) = queries.run(asked, reach(&params), options, run).await?;
+    let beside = ResultExtras { stats, report, estimate };
+    Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
+}
+
+/// `/api/v1/query_range`: `query`, `start`, `end`, `step`, and the options of `query`.
+pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let limit = params.limit()?;
+    let (start_ms, end_ms, step_ms) = steps(&params, served.queries.limits().points_max)?;
+    let queries = &served.queries;
+    let query = params.get("query");
+    let (options, stats) = asked(&params, queries.engine(), (start_ms, step_ms))?;
+    let when = When::Steps((start_ms, end_ms, step_ms));
+    let estimate = cost::asked(&served, &params, when, &options).await?;
+    let run = async |data, options| {
+        Ok(queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
+    };
+    let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
+    let (result, report) = queries.run(asked, reach(&params), options, run).await?;
+    let beside = ResultExtras { stats, report, estimate };
+    Ok(answer(result, limit, query.to_owned(), beside)?.with_warning(stats_warning(&params)))
+}
+
+/// Returns the first step, the last possible one and their distance, in ms.
+pub(crate) fn steps(params: &Params, points_max: i64) -> Result<(TimestampMs, TimestampMs, i64), ApiError> {
+    let start_ms = params.time("start")?;
+    let end_ms = params.time("end")?;
+    if end_ms < start_ms {
+        return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
+    }
+    let step_ns =
+        parse_duration_ns(params.get("step")).map_err(|reason| ApiError::parameter("step", reason))?;
+    let step_ms = step_ns / NANOS_PER_MS;
+    if step_ms <= 0 {
+        let reason = "zero or negative query resolution step widths are not accepted. Try a positive integer";
+        return Err(ApiError::parameter("step", reason));
+    }
+    if (i128::from(end_ms.0) - i128::from(start_ms.0)) / i128::from(step_ms) > i128::from(points_max) {
+        let reason = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
+        return Err(ApiError::BadData(reason.replace("11,000", &thousands(points_max))));
+    }
+    Ok((start_ms, end_ms, step_ms))
+}
+
+fn thousands(value: i64) -> String {
+    if value < 1000 { value.to_string() } else { format!("{},{:03}", thousands(value / 1000), value % 1000) }
+}
+
+/// Returns Prometheus's warning for values of `stats` that it will refuse one day.
+fn stats_warning(params: &Params) -> Option<String> {
+    let stats = params.get("stats");
+    (!matches!(stats, "" | "true" | "all")).then(|| {
+        format!(
+            "value {stats:?} for parameter \"stats\" is deprecated and will be rejected in the next major release, \
+             use \"true\" or \"all\""
+        )
+    })
+}
+
+/// Returns the options of a query including what it must report: statistics, per step or not, and its explanation.
+///
+/// Only the local engine counts samples per step, so per-step statistics disable pushdown.
+fn asked(params: &Params, engine: &Engine, grid: Grid) -> Result<(QueryOptions, Stats), ApiError> {
+    let mut options = options(params, engine)?;
+    let stats = params.get("stats");
+    let stats = match stats {
+        "" => Stats::None,
+        "all" if engine.config().per_step_stats => Stats::PerStep(grid),
+        _ => Stats::Totals,
+    };
+    options.explain = parse_bool(params.get("explain")) == Some(true);
+    options.count_steps = !matches!(stats, Stats::None);
+    if let Stats::PerStep(_) = stats {
+        options.pushdown = Some(false);
+    }
+    Ok((options, stats))
+}
+
+/// Reads `partial_response`, as in Thanos, and `clusters` (specific to Norn): names of clusters with commas between
+/// them.
+pub(crate) fn reach(params: &Params) -> Reach {
+    let completeness = match parse_bool(params.get("partial_response")) {
+        Some(true) => Completeness::Partial,
+        _ => Completeness::Strict,
+    };
+    Reach { completeness, clusters: clusters(params), is_own: false }
+}
+
+/// Returns the names of the clusters that are asked; none for all.
+pub(crate) fn clusters(params: &Params) -> Vec<String> {
+    let names = params.all("clusters").flat_map(|names| names.split(',')).map(str::trim);
+    names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
+fn answer(
+    mut result: QueryResult,
+    limit: Option<usize>,
+    query: String,
+    ResultExtras { stats, report, estimate }: ResultExtras,
+) -> Result<ApiAnswer, ApiError> {
+    let mut warnings = std::mem::take(&mut result.warnings);
+    let infos = std::mem::take(&mut result.infos);
+    if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
+        warnings.push(TRUNCATED.to_owned());
+    }
+    let weight = match &result.value {
+        QueryValue::Scalar { .. } | QueryValue::String { .. } => 1,
+        QueryValue::Vector(samples) => samples.len() * 4,
+        QueryValue::Matrix(series) => {
+            series.iter().map(|s| 4 + s.points.len() + s.histograms.len() * 8).sum()
+        }
+    };
+    // The text is reserved beside the value, and both are released when it is written.
+    let text = result.memory.beside((weight * BYTES_PER_ELEMENT) as u64).map_err(StorageError::from)?;
+    let write = move |json: &mut JsonWriter| {
+        let _held = text;
+        json.raw("{");
+        write_value(json, &result.value);
+        if !matches!(stats, Stats::None) {
+            json.raw(",\"stats\":");
+            write_stats(json, &result, &report, stats);
+        }
+        if let Some(estimate) = &estimate {
+            json.raw(",\"cost\":");
+            cost::write(json, estimate, &result.stats);
+        }
+        if let Some(explanation) = &result.explanation {
+            json.raw(",\"explain\":");
+            explain::write(json, &query, explanation, &result.pushed.runs, result.reused_steps);
+        }
+        json.raw("}");
+    };
+    Ok(ApiAnswer::new(weight, write).with_notices(warnings, infos))
+}
+
+/// Cuts a value to this many series; returns whether any was lost.
+fn truncate(value: &mut QueryValue, limit: usize) -> bool {
+    let before = match value {
+        QueryValue::Scalar { .. } | QueryValue::String { .. } => return false,
+        QueryValue::Vector(samples) => {
+            let before = samples.len();
+            samples.truncate(limit);
+            before
+        }
+        QueryValue::Matrix(series) => {
+            let before = series.len();
+            series.truncate(limit);
+            before
+        }
+    };
+    before > limit
+}
+
+/// Writes statistics as Prometheus does, the samples of each step only where they were counted; and `shards` (specific
+/// to Norn): which replica answered for the recent part of each, and how much of the latest time may be missing.
+fn write_stats(json: &mut JsonWriter, result: &QueryResult, report: &QueryReport, which: Stats) {
+    let stats = &result.stats;
+    let looked_at = match result.step_samples.iter().sum::<u64>() {
+        0 => stats.samples_read,
+        counted => counted + result.pushed.runs.iter().map(|run| run.samples_read).sum::<u64>(),
+    };
+    json.object(|json| {
+        json.member("timings").object(|json| {
+            json.seconds("evalTotalTime", report.evaluated);
+            json.seconds("resultSortTime", Duration::ZERO);
+            json.seconds("queryPreparationTime", stats.preparation);
+            json.seconds("innerEvalTime", stats.evaluation);
+            json.seconds("execQueueTime", report.queued);
+            json.seconds("execTotalTime", report.queued + report.evaluated);
+        });
+        json.member("samples").object(|json| {
+            if let Stats::PerStep((start_ms, step_ms)) = which {
+                let steps = result.step_samples.iter().zip(0..);
+                json.member("totalQueryableSamplesPerStep").array(steps, |json, (samples, step)| {
+                    json.raw("[");
+                    json.timestamp(start_ms + step * step_ms);
+                    json.raw(",");
+                    json.integer(i64::try_from(*samples).unwrap_or(i64::MAX));
+                    json.raw("]");
+                });
+            }
+            json.count("totalQueryableSamples", looked_at);
+            json.count("samplesRead", stats.samples_read);
+            json.count("seriesTouched", stats.series);
+            json.count("peakSamples", stats.samples_peak);
+        });
+        if !report.reads.is_empty() {
+            json.member("shards").array(&report.reads, |json, read| {
+                json.object(|json| {
+                    json.count("shard", read.shard.0);
+                    json.text("replica", &read.replica);
+                    json.text("readBy", read.by.as_str());
+                    json.seconds("ageSeconds", read.by.age());
+                });
+            });
+        }
+    });
+}

@@ -1,0 +1,93 @@
+//! The estimated and actual cost of a query: `query_cost`, `query_range_cost`, and the parameter `cost` of the others.
+
+use std::sync::Arc;
+
+use model::TimestampMs;
+use promql::{CostEstimate, QueryOptions, QueryStats};
+use storage::Queryable;
+
+use super::{options, reach, steps};
+use crate::ApiError;
+use crate::endpoint::ApiAnswer;
+use crate::json_writer::JsonWriter;
+use crate::params::{Params, parse_bool};
+use crate::query_api::QueryApi;
+
+/// When a query would be evaluated.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum When {
+    At(TimestampMs),
+    /// The first step, the last possible one and their distance.
+    Steps((TimestampMs, TimestampMs, i64)),
+}
+
+/// `/api/v1/query_cost`: the parameters of `query`.
+pub(crate) async fn instant(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let time_ms = params.time_or("time", served.queries.now_ms())?;
+    answer(&served, &params, When::At(time_ms)).await
+}
+
+/// `/api/v1/query_range_cost`: the parameters of `query_range`.
+pub(crate) async fn range(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let steps = steps(&params, served.queries.limits().points_max)?;
+    answer(&served, &params, When::Steps(steps)).await
+}
+
+async fn answer(served: &QueryApi, params: &Params, when: When) -> Result<ApiAnswer, ApiError> {
+    let options = options(params, served.queries.engine())?;
+    let estimate = estimate(served, params, when, &options).await?;
+    let warnings = estimate.warnings.clone();
+    let write = move |json: &mut JsonWriter| {
+        json.object(|json| {
+            json.member("estimate").object(|json| {
+                json.count("seriesTouched", estimate.series);
+                json.count("samplesRead", estimate.samples_read);
+            });
+        });
+    };
+    Ok(ApiAnswer::new(1, write).with_notices(warnings, Vec::new()))
+}
+
+/// Estimates what a query costs if the request has `cost=true`.
+pub(super) async fn asked(
+    served: &QueryApi,
+    params: &Params,
+    when: When,
+    options: &QueryOptions,
+) -> Result<Option<CostEstimate>, ApiError> {
+    match (params.get("cost"), parse_bool(params.get("cost"))) {
+        ("", _) | (_, Some(false)) => Ok(None),
+        (_, Some(true)) => Box::pin(estimate(served, params, when, options)).await.map(Some),
+        (_, None) => Err(ApiError::parameter("cost", "must be a boolean")),
+    }
+}
+
+async fn estimate(
+    served: &QueryApi,
+    params: &Params,
+    when: When,
+    options: &QueryOptions,
+) -> Result<CostEstimate, ApiError> {
+    let engine = served.queries.engine();
+    let query = params.get("query");
+    let run = async |data: Arc<dyn Queryable>| match when {
+        When::At(time_ms) => Ok(engine.estimate_instant(data.as_ref(), query, time_ms, options).await?),
+        When::Steps(steps) => Ok(engine.estimate_range(data.as_ref(), query, steps, options).await?),
+    };
+    served.queries.read(reach(params), run).await
+}
+
+/// Writes the estimated cost next to the actual cost.
+pub(super) fn write(json: &mut JsonWriter, estimate: &CostEstimate, stats: &QueryStats) {
+    json.object(|json| {
+        json.member("estimated").object(|json| {
+            json.count("seriesTouched", estimate.series);
+            json.count("samplesRead", estimate.samples_read);
+        });
+        json.member("actual").object(|json| {
+            json.count("seriesTouched", stats.series);
+            json.count("samplesRead", stats.samples_read);
+            json.count("peakSamples", stats.samples_peak);
+        });
+    });
+}
