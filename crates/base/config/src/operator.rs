@@ -46,12 +46,57 @@ pub struct OperatorConfig {
 /// Limits and labels that resources cannot override, as in the operator's `Prometheus` resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnforcedLimits {
-    /// The label that gets the resource's namespace, on targets, samples and results of rules; empty for none.
+    /// The label that gets the resource's namespace, on targets, samples, and selectors and results of rules; empty for none.
     pub namespace_label: String,
+    /// Resources that are exempt from the label, but not from the limits; `None` for those of the process's own namespace.
+    pub excluded: Option<Vec<ExcludedResource>>,
     /// The maximum number of samples per scrape; 0 for no limit.
     pub sample_limit: u64,
     /// The maximum number of targets per job; 0 for no limit.
     pub target_limit: u64,
+}
+
+/// An entry of the operator's `excludedFromEnforcement`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExcludedResource {
+    #[serde(default)]
+    group: Option<OperatorGroup>,
+    resource: EnforcedKind,
+    namespace: String,
+    /// Empty for all of the kind in the namespace.
+    #[serde(default)]
+    name: String,
+}
+
+/// The only API group that an entry may name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+enum OperatorGroup {
+    #[serde(rename = "monitoring.coreos.com")]
+    Monitoring,
+}
+
+/// A kind of resource whose namespace can be enforced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EnforcedKind {
+    /// `ServiceMonitor`.
+    ServiceMonitors,
+    /// `PodMonitor`.
+    PodMonitors,
+    /// `Probe`.
+    Probes,
+    /// `ScrapeConfig`.
+    ScrapeConfigs,
+    /// `PrometheusRule`.
+    PrometheusRules,
+}
+
+impl ExcludedResource {
+    /// Returns whether the entry applies to this resource.
+    pub fn covers(&self, kind: EnforcedKind, namespace: &str, name: &str) -> bool {
+        self.resource == kind && self.namespace == namespace && (self.name.is_empty() || self.name == name)
+    }
 }
 
 /// Which alerts the routes and inhibit rules of an `AlertmanagerConfig` apply to.
@@ -184,6 +229,7 @@ pub(crate) fn build(
         file_namespaces: raw.file_namespaces.map(|names| texts(Some(names))),
         enforced: EnforcedLimits {
             namespace_label: raw.enforced_namespace_label.map(|text| text.value).unwrap_or_default(),
+            excluded: raw.excluded_from_enforcement,
             sample_limit: raw.enforced_sample_limit.unwrap_or(0),
             target_limit: raw.enforced_target_limit.unwrap_or(0),
         },

@@ -12,6 +12,7 @@
 //! Not here: sharding. Scrapers share targets by themselves, and rulers the groups of rules.
 
 mod alertmanager;
+mod enforce;
 mod files;
 mod identity;
 mod keys;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::discovery::KubernetesServer;
-use config::operator::{EnforcedLimits, OperatorConfig, ResourceSelection};
+use config::operator::{EnforcedKind, EnforcedLimits, OperatorConfig, ResourceSelection};
 use config::{DiscoveryConfig, ScrapeConfig, ScrapeDefaults, ValueSources};
 use futures::future::BoxFuture;
 use futures::future::select_all;
@@ -36,6 +37,7 @@ use crate::kubernetes::{
 };
 use crate::metrics::{DiscoveryMetrics, ResourceKind};
 pub use alertmanager::AlertmanagerResources;
+use enforce::NamespaceEnforcer;
 use resources::{
     NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceFacts,
     ScrapeConfigResource, ServiceMonitor,
@@ -102,7 +104,9 @@ impl OperatorFollower {
             let mut follower = ResourceFollower::new(self.connect().await, config, metrics);
             let own_namespace = || vec![follower.namespace.clone()];
             let file_namespaces = config.file_namespaces.clone().unwrap_or_else(own_namespace);
-            let checked = |translate: ToJobs| -> TranslateResource<Arc<ScrapeConfig>> {
+            let enforcer = NamespaceEnforcer::new(&config.enforced, &follower.namespace);
+            let checked = |kind, translate: ToJobs| -> TranslateResource<Arc<ScrapeConfig>> {
+                let enforcer = enforcer.clone();
                 let global = global.clone();
                 let server = config.server.clone();
                 let enforced = config.enforced.clone();
@@ -110,9 +114,7 @@ impl OperatorFollower {
                 Box::new(move |resource, secrets| {
                     let mut jobs = translate(resource, secrets)?;
                     files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
-                    for job in &mut jobs {
-                        translate::enforce_namespace(job, resource, &enforced.namespace_label);
-                    }
+                    enforcer.apply_to_jobs(kind, resource, &mut jobs);
                     let translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
                     identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
                     Ok(translated)
@@ -126,15 +128,18 @@ impl OperatorFollower {
                 })
             };
             let role = config.endpoints_role;
-            let service_monitor =
-                checked(Box::new(move |resource: &ResourceFacts, secrets: &ReadSecrets| {
+            let service_monitor = checked(
+                EnforcedKind::ServiceMonitors,
+                Box::new(move |resource: &ResourceFacts, secrets: &ReadSecrets| {
                     translate::service_monitor(resource, secrets, role)
-                }));
-            let pod_monitor = checked(Box::new(translate::pod_monitor));
+                }),
+            );
+            let pod_monitor = checked(EnforcedKind::PodMonitors, Box::new(translate::pod_monitor));
             follower.follow::<ServiceMonitor>(&config.service_monitors, with_unread(service_monitor));
             follower.follow::<PodMonitor>(&config.pod_monitors, with_unread(pod_monitor));
-            follower.follow::<Probe>(&config.probes, checked(Box::new(translate::probe)));
-            let scrape_config = checked(Box::new(translate::scrape_config));
+            follower
+                .follow::<Probe>(&config.probes, checked(EnforcedKind::Probes, Box::new(translate::probe)));
+            let scrape_config = checked(EnforcedKind::ScrapeConfigs, Box::new(translate::scrape_config));
             follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
             follower.run(global, |made, _| replace_if_changed(&jobs, made)).await;
         })
@@ -149,10 +154,12 @@ impl OperatorFollower {
     ) {
         let metrics = self.clusters.metrics().clone();
         let mut follower = ResourceFollower::new(self.connect().await, &self.config, metrics);
-        let enforced = self.config.enforced.clone();
+        let enforcer = NamespaceEnforcer::new(&self.config.enforced, &follower.namespace);
         let translate = move |resource: &ResourceFacts, _: &ReadSecrets| {
             let file = format!("{}-{}-{}.yaml", resource.namespace, resource.name, resource.uid);
-            let made = vec![read(&file, &translate::rule_file(resource, &enforced))?];
+            let mut groups = translate::rule_groups(resource);
+            enforcer.apply_to_rules(resource, &mut groups)?;
+            let made = vec![read(&file, &serde_json::json!({ "groups": groups }).to_string())?];
             Ok(TranslatedResource { made, warnings: Vec::new() })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));

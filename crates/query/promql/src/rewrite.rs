@@ -1,4 +1,4 @@
-//! Rewrites one node of a query: the matchers of a selector, or a range.
+//! Rewrites nodes of a query: the matchers of selectors, or a range.
 
 use model::labels::METRIC_NAME;
 use model::{MatchOp, Matcher};
@@ -27,6 +27,19 @@ impl Expr {
         selector.name = name;
         selector.matchers = matchers;
         changed
+    }
+
+    /// Returns the query with this matcher in every selector, in place of those for the same label.
+    #[must_use]
+    pub fn with_enforced_matcher(mut self, enforced: &Matcher) -> Self {
+        for node in &mut self.nodes {
+            if let NodeKind::Selector(selector) = &mut node.kind {
+                selector.name.take_if(|_| &*enforced.name == METRIC_NAME);
+                selector.matchers.retain(|matcher| matcher.name != enforced.name);
+                selector.matchers.push(enforced.clone());
+            }
+        }
+        self
     }
 
     /// Returns the query with another range for a range selector, in ms.

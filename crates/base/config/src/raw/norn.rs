@@ -8,7 +8,7 @@ use super::section;
 use crate::check::SpannedText;
 use crate::labels::RawLabels;
 use crate::objstore::StoreSettings;
-use crate::operator::LabelSelector;
+use crate::operator::{ExcludedResource, LabelSelector};
 
 section! {
     /// Keys of `norn`.
@@ -197,6 +197,7 @@ section! {
             enforced_namespace_label: SpannedText,
             enforced_sample_limit: u64,
             enforced_target_limit: u64,
+            excluded_from_enforcement: Vec<ExcludedResource>,
             file_namespaces: Vec<SpannedText>,
         }
         unsupported { }

@@ -14,7 +14,7 @@ use super::{HttpHeader, OpaqueValue, Rule, rule_tests};
 use crate::alertmanager::YamlTree;
 use crate::check::SpannedText;
 use crate::objstore::StoreSettings;
-use crate::operator::LabelSelector;
+use crate::operator::{ExcludedResource, LabelSelector};
 
 /// A mapping with known keys.
 pub(crate) trait RawSection {
@@ -127,6 +127,7 @@ slots! {
     SpannedSmallCount(Spanned<Option<u32>>),
     Port(u16),
     Selector(LabelSelector),
+    Exclusions(Vec<ExcludedResource>),
     Headers(BTreeMap<String, HttpHeader>),
     Settings(StoreSettings),
     Tree(YamlTree),

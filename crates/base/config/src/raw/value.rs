@@ -10,7 +10,7 @@ use serde::de::{Deserializer, Visitor};
 use serde_saphyr::Spanned;
 
 use super::HttpHeader;
-use crate::operator::LabelSelector;
+use crate::operator::{ExcludedResource, LabelSelector};
 use crate::yaml;
 
 /// A type that can be read from YAML like Go does.
@@ -42,6 +42,12 @@ impl YamlValue for Option<bool> {
 }
 
 impl YamlValue for LabelSelector {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        Option::deserialize(deserializer)
+    }
+}
+
+impl YamlValue for ExcludedResource {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         Option::deserialize(deserializer)
     }

@@ -316,10 +316,9 @@ async fn what_is_enforced_holds_behind_the_users_own_rules() {
     });
     api.put("podmonitors", resource("own", "x", monitor));
     api.put("podmonitors", resource("own", "y", json!({"podMetricsEndpoints": [{"port": "m"}]})));
-    let enforced =
-        EnforcedLimits { namespace_label: "namespace".to_owned(), sample_limit: 100, target_limit: 10 };
+    let enforced = EnforcedLimits { sample_limit: 100, target_limit: 10, ..enforcing(json!([])) };
     let pod_monitors = selection(Some(json!({})), None);
-    let config = OperatorConfig { pod_monitors, enforced: enforced.clone(), ..operator_config(&api) };
+    let config = OperatorConfig { pod_monitors, enforced, ..operator_config(&api) };
     let jobs = jobs_until(config, |jobs| jobs.len() == 2).await;
     assert_eq!((jobs[0].limits.samples, jobs[0].limits.targets), (50, 10), "the tighter one holds");
     assert_eq!((jobs[1].limits.samples, jobs[1].limits.targets), (100, 10));
@@ -329,22 +328,69 @@ async fn what_is_enforced_holds_behind_the_users_own_rules() {
             assert_eq!((&*last.target_label, &*last.replacement), ("namespace", "own"), "{}", job.job_name);
         }
     }
-    let rule = json!({"record": "r", "expr": "1", "labels": {"namespace": "other", "a": "b"}});
-    let spec = json!({"groups": [{"name": "g", "rules": [rule, {"record": "s", "expr": "1"}]}]});
-    let text = str::to_owned;
-    let facts = ResourceFacts {
-        namespace: text("own"),
-        name: text("n"),
-        uid: text("u"),
-        labels: BTreeMap::new(),
-        rule_scope: Some(text("all")),
-        spec,
+}
+
+fn enforcing(excluded: Value) -> EnforcedLimits {
+    let excluded = serde_json::from_value(excluded).expect("valid entries");
+    EnforcedLimits { namespace_label: "namespace".to_owned(), excluded, ..EnforcedLimits::default() }
+}
+
+#[tokio::test]
+async fn exempt_monitors_keep_the_namespaces_of_their_samples() {
+    let api = KubeApi::start().await.expect("a free port");
+    for (namespace, name) in [("own", "x"), ("team", "x"), ("team", "y")] {
+        api.put("podmonitors", resource(namespace, name, json!({"podMetricsEndpoints": [{"port": "m"}]})));
+    }
+    for (excluded, expected) in [
+        (json!(null), &["podMonitor/own/x/0"][..]),
+        (json!([{"resource": "probes", "namespace": "team"}]), &[]),
+        (json!([{"resource": "podmonitors", "namespace": "team", "name": "y"}]), &["podMonitor/team/y/0"]),
+        (
+            json!([{"group": "monitoring.coreos.com", "resource": "podmonitors", "namespace": "team"}]),
+            &["podMonitor/team/x/0", "podMonitor/team/y/0"],
+        ),
+    ] {
+        let enforced = EnforcedLimits { sample_limit: 100, ..enforcing(excluded) };
+        let pod_monitors = selection(Some(json!({})), Some(json!({})));
+        let config = OperatorConfig { pod_monitors, enforced, ..operator_config(&api) };
+        let jobs = jobs_until(config, |jobs| jobs.len() == 3).await;
+        let exempt = jobs.iter().filter(|job| job.metric_relabel.is_empty());
+        assert_eq!(exempt.map(|job| &*job.job_name).collect::<Vec<_>>(), expected);
+        assert!(jobs.iter().all(|job| job.limits.samples == 100), "limits have no exemption");
+    }
+}
+
+#[test]
+fn rules_read_and_write_only_their_namespace() {
+    let enforced = |namespace: &str, rule: Value| {
+        let facts = ResourceFacts {
+            namespace: namespace.to_owned(),
+            name: "n".to_owned(),
+            uid: "u".to_owned(),
+            labels: BTreeMap::new(),
+            rule_scope: Some("all".to_owned()),
+            spec: json!({"groups": [{"name": "g", "rules": [rule]}]}),
+        };
+        let mut groups = translate::rule_groups(&facts);
+        assert_eq!(groups[0]["scope"], "all");
+        let applied =
+            NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&facts, &mut groups);
+        applied.map(|()| groups[0]["rules"][0].take())
     };
-    let file: Value = serde_json::from_str(&translate::rule_file(&facts, &enforced)).expect("JSON");
-    assert_eq!(file["groups"][0]["scope"], "all");
-    let rules = &file["groups"][0]["rules"];
-    assert_eq!(rules[0]["labels"], json!({"namespace": "own", "a": "b"}));
-    assert_eq!(rules[1]["labels"], json!({"namespace": "own"}));
+    for (given, expected) in [
+        ("a / b", r#"a{namespace="t"} / b{namespace="t"}"#),
+        (r#"absent(a{namespace=~"x|y",b="c"})"#, r#"absent(a{b="c",namespace="t"})"#),
+        ("topk(scalar(a), b)", r#"topk(scalar(a{namespace="t"}), b{namespace="t"})"#),
+        ("max_over_time(rate(a[5m])[1h:])", r#"max_over_time(rate(a{namespace="t"}[5m])[1h:])"#),
+    ] {
+        let expected = json!({"expr": expected, "labels": {"namespace": "t"}});
+        assert_eq!(enforced("t", json!({"expr": given})), Ok(expected));
+        assert_eq!(enforced("own", json!({"expr": given})), Ok(json!({"expr": given})));
+    }
+    let labelled = |namespace: &str| json!({"expr": 1, "labels": {"namespace": namespace, "a": "b"}});
+    assert_eq!(enforced("t", labelled("other")), Ok(labelled("t")));
+    let error = enforced("t", json!({"alert": "A", "expr": "a{"})).expect_err("invalid");
+    assert!(error.starts_with(r#"rule "A": invalid expression"#), "{error}");
 }
 
 /// What the operator makes of keys that are easily forgotten.

@@ -3,7 +3,7 @@
 //! The order of the relabeling rules is the operator's: users' own rules rely on what the ones before have set.
 
 use config::discovery::KubernetesRole;
-use config::operator::{EnforcedLimits, LabelOperator, LabelSelector};
+use config::operator::{LabelOperator, LabelSelector};
 use serde_json::{Map, Value, json};
 
 use super::keys::{convert, is_blank};
@@ -55,22 +55,15 @@ const BARE_JOB_SIZE: usize = 20;
 /// This many bytes of text count as much as one setting.
 const TEXT_BYTES_PER_SETTING: usize = 64;
 
-/// Returns the rule file of a `PrometheusRule`.
-pub(super) fn rule_file(resource: &ResourceFacts, enforced: &EnforcedLimits) -> String {
+/// Returns the groups of a `PrometheusRule`.
+pub(super) fn rule_groups(resource: &ResourceFacts) -> Value {
     let mut groups = resource.spec["groups"].clone();
     for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         if let Some(scope) = &resource.rule_scope {
             group.insert("scope".to_owned(), json!(scope));
         }
-        let rules = group.get_mut("rules").and_then(Value::as_array_mut).into_iter().flatten();
-        for rule in rules.filter(|rule| rule.is_object() && !enforced.namespace_label.is_empty()) {
-            if !rule["labels"].is_object() {
-                rule["labels"] = json!({});
-            }
-            rule["labels"][&enforced.namespace_label] = json!(resource.namespace);
-        }
     }
-    json!({ "groups": groups }).to_string()
+    groups
 }
 
 /// Returns a warning for each setting of a monitor that has no effect.
@@ -81,20 +74,6 @@ pub(super) fn unread(resource: &ResourceFacts) -> Vec<String> {
         key => !JOB_KEYS.contains(&key) && !RESOURCE_KEYS.contains(&key) && !is_blank(value),
     });
     unread.map(|(key, _)| format!("spec.{key} has no effect in Norn")).collect()
-}
-
-/// Gives a job's targets and samples the namespace of their resource, after the user's own rules.
-pub(super) fn enforce_namespace(job: &mut Value, resource: &ResourceFacts, label: &str) {
-    if label.is_empty() {
-        return;
-    }
-    let rule = json!({"target_label": label, "replacement": resource.namespace});
-    for key in ["relabel_configs", "metric_relabel_configs"] {
-        match job[key].as_array_mut() {
-            Some(rules) => rules.push(rule.clone()),
-            None => job[key] = json!([rule]),
-        }
-    }
 }
 
 /// Translates a `ServiceMonitor`: one job for each of its endpoints. `role` says how endpoints are found where the resource

@@ -1,0 +1,77 @@
+//! `enforced_namespace_label`: confines the samples and rules of a resource to its namespace.
+//!
+//! The behaviour is that of prometheus-operator's `pkg/namespacelabeler`, except for the default exemption (decision 0074).
+
+use config::operator::{EnforcedKind, EnforcedLimits, ExcludedResource};
+use model::Matcher;
+use serde_json::{Value, json};
+
+use super::resources::ResourceFacts;
+
+/// Sets the label for all resources that are not exempt.
+#[derive(Clone, Debug)]
+pub(super) struct NamespaceEnforcer {
+    label: String,
+    excluded: Option<Vec<ExcludedResource>>,
+    own_namespace: String,
+}
+
+impl NamespaceEnforcer {
+    pub(super) fn new(enforced: &EnforcedLimits, own_namespace: &str) -> Self {
+        Self {
+            label: enforced.namespace_label.clone(),
+            excluded: enforced.excluded.clone(),
+            own_namespace: own_namespace.to_owned(),
+        }
+    }
+
+    /// Labels targets and samples, after the user's own relabeling.
+    pub(super) fn apply_to_jobs(&self, kind: EnforcedKind, resource: &ResourceFacts, jobs: &mut [Value]) {
+        if self.exempts(kind, resource) {
+            return;
+        }
+        let rule = json!({"target_label": self.label, "replacement": resource.namespace});
+        for job in jobs {
+            for key in ["relabel_configs", "metric_relabel_configs"] {
+                match job[key].as_array_mut() {
+                    Some(rules) => rules.push(rule.clone()),
+                    None => job[key] = json!([rule]),
+                }
+            }
+        }
+    }
+
+    /// Restricts every selector and labels every result. Fails on an invalid expression.
+    pub(super) fn apply_to_rules(&self, resource: &ResourceFacts, groups: &mut Value) -> Result<(), String> {
+        if self.exempts(EnforcedKind::PrometheusRules, resource) {
+            return Ok(());
+        }
+        let matcher = Matcher::equal(self.label.as_str(), resource.namespace.as_str());
+        let groups = groups.as_array_mut().into_iter().flatten();
+        let rules = groups.filter_map(|group| group.get_mut("rules")?.as_array_mut()).flatten();
+        for rule in rules.filter(|rule| rule.is_object()) {
+            // An expression may also be an integer, which selects nothing.
+            if let Some(text) = rule["expr"].as_str() {
+                let name = rule.get("alert").unwrap_or(&rule["record"]);
+                let expr = promql::parse(text)
+                    .map_err(|error| format!("rule {name}: invalid expression: {error}"))?;
+                rule["expr"] = json!(expr.with_enforced_matcher(&matcher).to_string());
+            }
+            if !rule["labels"].is_object() {
+                rule["labels"] = json!({});
+            }
+            rule["labels"][&self.label] = json!(resource.namespace);
+        }
+        Ok(())
+    }
+
+    fn exempts(&self, kind: EnforcedKind, resource: &ResourceFacts) -> bool {
+        let is_excluded = match &self.excluded {
+            Some(entries) => {
+                entries.iter().any(|entry| entry.covers(kind, &resource.namespace, &resource.name))
+            }
+            None => resource.namespace == self.own_namespace,
+        };
+        is_excluded || self.label.is_empty()
+    }
+}
