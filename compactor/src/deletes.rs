@@ -80,7 +80,7 @@ impl DeleteAssessor {
                 if let Err(error) = self.assess(&state, &entry).await {
                     failed = true;
                     let cause = cause(&error);
-                    warn!(block = %entry.meta.id, %error, cause, "cannot assess the deletes of a block; will retry");
+                    warn!(block = %entry.meta.id, %error, cause, "cannot check which deletes affect a block; retrying");
                 }
             }
             self.rest(&state, failed).await;
@@ -129,7 +129,7 @@ impl DeleteAssessor {
             let object = meta.series_object.key.clone();
             let ended = |e: tokio::task::JoinError| fault(BlockError::Task { object, reason: e.to_string() });
             let samples = counted.map_err(ended)?.map_err(fault)?;
-            debug!(block = %meta.id, %delete, samples, "assessed a delete");
+            debug!(block = %meta.id, %delete, samples, "counted the samples that a delete removes from a block");
             found.push(DeleteAssessment { block: meta.id, delete, samples });
         }
         let told = self.session.propose(&ControlCommand::AssessDeletes { found }).await;

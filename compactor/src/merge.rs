@@ -78,7 +78,7 @@ impl MergeWorker {
                     self.metrics.running.set(0);
                     let Err(error) = done else { continue };
                     self.metrics.failures.inc();
-                    warn!(job = %claim.job, %error, cause = error.cause(), "merge failed; will retry");
+                    warn!(job = %claim.job, %error, cause = error.cause(), "merge failed; retrying");
                     failed.push(claim.order);
                     if error.is_unavailable() || failed.len() >= FAILED_MAX {
                         // Other jobs would fail for the same reason.
@@ -89,7 +89,7 @@ impl MergeWorker {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(%error, cause = error.cause(), "cannot claim a job; will retry")
+                    warn!(%error, cause = error.cause(), "cannot claim a job; retrying")
                 }
             }
             self.rest(&state, &mut failed).await;
@@ -306,7 +306,7 @@ impl MergeWorker {
         self.metrics.bad_inputs.inc();
         warn!(
             block = %id, reason,
-            "damaged block set aside; restore its objects, then it is merged again within an hour"
+            "damaged block quarantined; restore its objects, and compaction resumes within an hour"
         );
         Ok(())
     }

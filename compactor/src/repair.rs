@@ -103,9 +103,11 @@ impl RepairWorker {
         match self.session.propose(&command).await {
             Ok(_) => {
                 self.metrics.taken_back.inc();
-                info!(block = %id, "repaired block will be merged again");
+                info!(block = %id, "repaired block released from quarantine");
             }
-            Err(error) => debug!(block = %id, %error, "cannot release a repaired block; will retry"),
+            Err(error) => {
+                debug!(block = %id, %error, "cannot release a repaired block from quarantine; retrying")
+            }
         }
     }
 }

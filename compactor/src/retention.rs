@@ -73,7 +73,7 @@ impl RetentionWorker {
                 }
                 Err(error) => {
                     self.metrics.round_failures.inc();
-                    warn!(%error, cause = error.cause(), "retention round failed; will retry");
+                    warn!(%error, cause = error.cause(), "retention round failed; retrying");
                 }
             }
             // A higher level lets the retention be set, and the effect of a new retention must show in the metrics at once.
@@ -123,7 +123,7 @@ impl RetentionWorker {
         match command {
             ControlCommand::ReviveBlocks { ids, .. } => {
                 self.metrics.revived.inc_by(ids.len() as u64);
-                info!(blocks = ids.len(), first = %ids[0], "revived blocks that retention keeps now");
+                info!(blocks = ids.len(), first = %ids[0], "restored tombstoned blocks that are within the retention again");
             }
             ControlCommand::RetireBlocks { ids, reason, .. }
             | ControlCommand::TombstoneBlocks { ids, reason, .. } => {
@@ -202,7 +202,7 @@ impl RetentionWorker {
             }
             Err(error) => {
                 self.metrics.delete_failures.inc();
-                warn!(block = %id, %error, cause = cause(&error), "cannot delete a block; will retry");
+                warn!(block = %id, %error, cause = cause(&error), "cannot delete a block; retrying");
                 None
             }
         }

@@ -54,7 +54,7 @@ impl ScrubWorker {
                 let Some(entry) = entry.filter(|entry| entry.set_aside.is_none()) else { continue };
                 if let Err(failure) = self.scrub(&entry.meta, state.level, fence).await {
                     self.metrics.failures.inc();
-                    warn!(block = %id, error = %failure, cause = failure.cause(), "cannot scrub a block; will retry");
+                    warn!(block = %id, error = %failure, cause = failure.cause(), "cannot scrub a block; retrying");
                     due.insert(id);
                 }
             }
@@ -83,7 +83,7 @@ impl ScrubWorker {
         let change =
             HistoryChange::SetAside { bad: BadBlock { id: meta.id, reason: fault.to_string() }, fence };
         let told = self.session.propose(&ControlCommand::ChangeHistory { change }).await;
-        told.map(drop).map_err(|source| CompactorError::Commit { step: "setting a block aside", source })
+        told.map(drop).map_err(|source| CompactorError::Commit { step: "quarantining a block", source })
     }
 }
 

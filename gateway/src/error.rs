@@ -10,6 +10,6 @@ pub enum GatewayError {
         key: &'static str,
     },
     /// The worker that opens or reads the cache directory panicked.
-    #[error("reading the cache directory ended")]
+    #[error("reading the cache directory was aborted")]
     Cache(#[source] tokio::task::JoinError),
 }

@@ -117,38 +117,34 @@ impl GatewayMetrics {
         let damage = &self.damage;
         registry.register(
             "norn_block_damage",
-            "Reads of blocks that found damage, by file and kind of place",
+            "Block reads that found corruption, by file and section",
             damage.found.clone(),
         );
         registry.register(
             "norn_blocks_quarantined",
-            "Blocks of which a part is known to be damaged",
+            "Blocks that are known to be partly damaged",
             damage.blocks.clone(),
         );
         let own = registry.sub_registry_with_prefix("norn_gateway");
         let Self { cache, store, blocks, .. } = self;
-        own.register(
-            "cache_reads",
-            "Reads that asked the cache, by where they were answered",
-            cache.reads.clone(),
-        );
+        own.register("cache_reads", "Cache lookups, by the tier that served them", cache.reads.clone());
         own.register(
             "cache_write_failures",
             "Entries that could not be written",
             cache.write_failures.clone(),
         );
-        own.register("cache_evictions", "Entries removed to make room", cache.evictions.clone());
+        own.register("cache_evictions", "Entries evicted from the cache", cache.evictions.clone());
         own.register("cache_entries", "Entries of the cache on disk", cache.entries.clone());
         own.register("cache_bytes", "Bytes of the cache on disk", cache.bytes.clone());
         let limit = fixed(config.cache_size_bytes);
-        own.register("cache_limit_bytes", "Bytes the cache on disk may grow to", limit);
+        own.register("cache_limit_bytes", "Size limit of the disk cache in bytes", limit);
         own.register("cache_memory_bytes", "Bytes of pages in memory", cache.memory_bytes.clone());
         let limit = fixed(config.cache_memory_bytes);
-        own.register("cache_memory_limit_bytes", "Bytes that pages may take in memory", limit);
+        own.register("cache_memory_limit_bytes", "Size limit of the page cache in bytes", limit);
         own.register("store_reads", "Reads from the object store, by result", store.reads.clone());
         own.register(
             "store_up",
-            "0 while the object store does not answer and reads fail at once",
+            "0 while the object store is unreachable and reads fail fast",
             store.up.clone(),
         );
         own.register("store_read_bytes", "Bytes read from the object store", store.bytes.clone());
@@ -157,13 +153,13 @@ impl GatewayMetrics {
         own.register("open_blocks", "Blocks that are open", blocks.open.clone());
         own.register("open_blocks_bytes", "Memory of the blocks that are open", blocks.open_bytes.clone());
         let limit = fixed(config.open_blocks_bytes_max);
-        own.register("open_blocks_limit_bytes", "Memory that open blocks may take", limit);
+        own.register("open_blocks_limit_bytes", "Memory limit of open blocks", limit);
         own.register("requests", "gRPC requests, by method and result", self.requests.clone());
         own.register("selected_series", "Series returned by selects", self.series.clone());
         own.register("selected_chunk_bytes", "Bytes of chunks returned by selects", self.chunk_bytes.clone());
-        own.register("selects_in_flight", "Selects that run or stream", self.selects_in_flight.clone());
+        own.register("selects_in_flight", "Selects in progress", self.selects_in_flight.clone());
         let limit = fixed(config.selects_in_flight_max as u64);
-        own.register("selects_in_flight_limit", "Selects that may run or stream at a time", limit);
+        own.register("selects_in_flight_limit", "Maximum number of concurrent selects", limit);
     }
 }
 

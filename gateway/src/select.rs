@@ -126,7 +126,7 @@ impl SelectQuery {
             Ok([(_, series)]) => series,
             Err(parts) => {
                 let merged = tokio::task::spawn_blocking(move || merge(parts)).await;
-                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks ended: {e}")))?
+                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks was aborted: {e}")))?
             }
         };
         if series.len() > limit {

@@ -81,13 +81,13 @@ impl StoreHealth {
                 while !self.answers().await {
                     if since.elapsed() >= DOWN_AFTER && !self.is_down.send_replace(true) {
                         self.up.set(0);
-                        warn!("the bucket does not answer; reads that are not cached fail at once");
+                        warn!("bucket unreachable; uncached reads fail fast");
                     }
                     sleep(PROBE_PAUSE).await;
                 }
                 if self.is_down.send_replace(false) {
                     self.up.set(1);
-                    info!("the bucket answers again");
+                    info!("bucket reachable again");
                 }
                 sleep(SLOW_READ).await;
             }

@@ -236,8 +236,9 @@ impl StoreService {
                 let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
                 let ask = move || ask(&reader, &query, &BlockDeletes(deletes), &union);
                 let asked = size.run(ask).await;
-                let asked = asked
-                    .map_err(|e| status(ErrorKind::Internal, format!("reading the index ended: {e}")))?;
+                let asked = asked.map_err(|e| {
+                    status(ErrorKind::Internal, format!("reading the index was aborted: {e}"))
+                })?;
                 self.blocks.note(&meta, asked).map_err(|e| faults.status(&meta, &e))?;
                 fit(gathered.lock().bytes())
             }
@@ -340,7 +341,7 @@ impl Store for StoreService {
     }
 
     async fn metadata(&self, _: Request<MetadataRequest>) -> Result<Response<MetadataResponse>, Status> {
-        self.count("metadata", Err(status(ErrorKind::Invalid, "a gateway has no metadata of families")))
+        self.count("metadata", Err(status(ErrorKind::Invalid, "a gateway has no metric metadata")))
     }
 
     async fn cardinality(

@@ -89,7 +89,8 @@ impl AdmissionService<'_> {
             if round % ROUNDS_PER_LOG == 0 {
                 let silent = self.peers().zip(&answers).filter(|(_, answer)| answer.is_none());
                 let silent: Vec<&str> = silent.map(|(peer, _)| peer.name.as_str()).collect();
-                let what = if own.is_some() { "all first ingesters" } else { "the cluster to be founded" };
+                let what =
+                    if own.is_some() { "all initial ingesters" } else { "the cluster to be bootstrapped" };
                 info!(?silent, "this disk is empty: waiting for {what}");
             }
             tokio::time::sleep(ROUND_PAUSE).await;
@@ -113,7 +114,7 @@ impl AdmissionService<'_> {
     }
 
     async fn join(&self, data: &DataDir) -> Result<NodeIdentity, IngesterError> {
-        info!("the cluster exists: asking it to take in this empty disk");
+        info!("the cluster exists: joining it with an empty disk");
         let seeds = self.first.iter().map(|peer| peer.grpc_address.clone()).collect();
         let client = ControlClient::new(self.connector.clone(), seeds);
         let request = JoinRequest { disk_id: data.disk_id().to_vec().into(), ..self.own.join_request() };
@@ -126,7 +127,7 @@ impl AdmissionService<'_> {
                     return Err(IngesterError::Refused(error));
                 }
                 Err(error) => {
-                    warn!(%error, "waiting for the cluster to take in this disk");
+                    warn!(%error, "waiting for the cluster to admit this node");
                     tokio::time::sleep(ROUND_PAUSE).await;
                 }
             }

@@ -112,7 +112,7 @@ impl DataDir {
         let identity = match read_identity(path) {
             Ok(Some(identity)) => {
                 let DiskLevel { level, release } = identity.level.clone().unwrap_or_default();
-                let readable = ClusterLevel::NEWEST.check_reads(level, &release, "what lies there");
+                let readable = ClusterLevel::NEWEST.check_reads(level, &release, "its content");
                 readable.map_err(|reason| fail(&reason, None))?;
                 identity
             }
@@ -158,7 +158,7 @@ impl DataDir {
     pub(crate) fn note_caught_up(&self) {
         let note = |mut file: File| file.write_all(file.metadata()?.ino().to_string().as_bytes());
         if let Err(error) = File::create(self.path.join(INODE_FILE)).and_then(note) {
-            tracing::warn!(%error, "inode not noted; a copy of this data directory will not be detected");
+            tracing::warn!(%error, "cannot record the inode; a copy of this data directory will not be detected");
         }
     }
 

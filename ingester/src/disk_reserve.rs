@@ -95,7 +95,7 @@ impl DiskReserve {
         let replicas = self.shards.list();
         for group in replicas.iter().map(|replica| &replica.group).chain([&self.control]) {
             if let Err(error) = group.snapshot().await {
-                warn!(group = %group.id(), error = service::chain(&error), "cannot shorten the log on a full disk");
+                warn!(group = %group.id(), error = service::chain(&error), "cannot truncate the log on a full disk");
             }
         }
     }

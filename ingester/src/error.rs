@@ -61,7 +61,7 @@ pub enum IngesterError {
     #[error("recovery from the bucket")]
     Recovery(#[from] crate::shipping::ShippingError),
     /// The bucket could not be read, so it is unknown whether it is empty.
-    #[error("the object store does not say whether it holds the blocks of a cluster")]
+    #[error("cannot check whether the object store holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),
     /// The Raft host does not open.
     #[error("Raft cannot start")]

@@ -110,7 +110,7 @@ impl IngestService {
         }
         let entry = ShardCommand::Delete { stamp_ms, order }.encode();
         let applied = replica.group.propose(entry).await.map_err(refusal)?;
-        let unknown = || status(ErrorKind::Internal, "apply answered a delete with something else");
+        let unknown = || status(ErrorKind::Internal, "unexpected response to a delete");
         let taken = decode_answer(&applied.response).ok_or_else(unknown)?;
         let taken = taken.map_err(|reason| status(ErrorKind::LimitExceeded, reason))?;
         if is_undoable {
@@ -179,7 +179,8 @@ impl IngestService {
         if !replica.group.is_leader() {
             let leader_address =
                 replica.group.leader().and_then(|node| self.addresses.get(node)).unwrap_or_default();
-            let refusal = failure(ErrorKind::NotLeader, format!("shard {shard} is not led here"));
+            let refusal =
+                failure(ErrorKind::NotLeader, format!("this node is not the leader of shard {shard}"));
             return Err(Failure { leader_address, ..refusal });
         }
         let late_budget = (!request.is_scraped).then_some(&self.late_budget);
@@ -200,7 +201,7 @@ impl IngestService {
         submitted: Result<oneshot::Receiver<BatchAnswer>, Failure>,
     ) -> AppendResponse {
         let unknown =
-            || failure(ErrorKind::Unavailable, "this node is stopping; the batch's fate is unknown");
+            || failure(ErrorKind::Unavailable, "this node is stopping; the batch's outcome is unknown");
         let outcome = match submitted {
             Ok(outcome) => outcome.await.unwrap_or_else(|_| Err(unknown())),
             Err(refusal) => Err(refusal),

@@ -89,7 +89,7 @@ impl GroupMembership {
             let step = self.next(&self.feed.state(), &members, since.elapsed() >= LEAD_MIN);
             round = if step == MembershipStep::Rest { ROUND_QUIET } else { ROUND_BUSY };
             if let Some(Err(error)) = shutdown.run_until_cancelled(self.act(step.clone(), &members)).await {
-                debug!(group = %self.name, ?step, %error, "a change of members failed; it is tried again");
+                debug!(group = %self.name, ?step, %error, "membership change failed; retrying");
             }
         }
     }
@@ -133,7 +133,7 @@ impl GroupMembership {
             }
             MembershipStep::GiveWay(node) => {
                 if self.can_take_over(node).await {
-                    info!(group = %self.name, to = %node, "giving way to another leader");
+                    info!(group = %self.name, to = %node, "transferring leadership");
                     self.group.transfer_leader(node).await?;
                 }
                 // There is nothing to decide until the transfer has succeeded or failed.

@@ -137,10 +137,14 @@ impl IngesterMetrics {
         let own = registry.sub_registry_with_prefix("norn_ingester");
         own.register(
             "unreadable_replicas",
-            "Replicas here that stopped at something that a newer release wrote, or at an old disk in their group",
+            "Local replicas stopped by data of a newer release, or by a stale disk in their group",
             self.unreadable_replicas.clone(),
         );
-        own.register("samples", "Samples that shards led here answered, by result", self.samples.clone());
+        own.register(
+            "samples",
+            "Samples appended to shards that this node leads, by result",
+            self.samples.clone(),
+        );
         own.register(
             "blocks_published",
             "Blocks this node built, uploaded and published",
@@ -148,12 +152,12 @@ impl IngesterMetrics {
         );
         own.register(
             "block_cut_failures",
-            "Failed steps of cutting a block; each is tried again",
+            "Failed steps of cutting a block; each is retried",
             self.cutter.failures.clone(),
         );
         own.register(
             "late_batches_deferred",
-            "Batches refused for now because their shard had no room for late samples",
+            "Batches temporarily refused because their shard's late head was full",
             self.late_deferred.clone(),
         );
         own.register(
@@ -176,10 +180,10 @@ impl IngesterMetrics {
         );
         own.register(
             "shard_chunk_file_failures",
-            "Local files that could not be written since the head was made: their chunks stay in memory",
+            "Failed writes of a head's chunk files; their chunks stay in memory",
             self.shard_file_failures.clone(),
         );
-        own.register("shard_is_leader", "1 where this replica leads", self.is_leader.clone());
+        own.register("shard_is_leader", "Whether this replica is the leader", self.is_leader.clone());
         own.register("shard_applied_index", "Last applied log index", self.applied.clone());
         own.register("shard_term", "Raft term", self.term.clone());
     }

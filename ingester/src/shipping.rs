@@ -148,7 +148,7 @@ impl ShippingLoop<'_> {
                     self.bucket.metrics.shipping_failures.inc();
                     let fault = service::chain(&error);
                     if std::mem::replace(&mut last_fault, fault.clone()) != fault {
-                        warn!(log = self.log, error = fault, "log not shipped; trying again");
+                        warn!(log = self.log, error = fault, "cannot ship the log; retrying");
                     }
                     let interval = self.bucket.config.shipping_interval.unwrap_or(RETRY_PAUSE);
                     tokio::time::sleep(interval.min(RETRY_PAUSE)).await;
@@ -196,7 +196,7 @@ async fn clean_up(
     let deleted = delete_unneeded(bucket, log, is_unneeded).await;
     if let Err(error) = &deleted {
         bucket.metrics.shipping_failures.inc();
-        warn!(log, error = service::chain(error), "old shipped objects not deleted; trying again");
+        warn!(log, error = service::chain(error), "cannot delete old shipped log objects; retrying");
     }
     deleted.is_ok()
 }

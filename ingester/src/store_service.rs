@@ -62,7 +62,7 @@ impl StoreService {
         let Scope { of, catalogue_version, .. } = scope.unwrap_or_default();
         match of {
             Some(Of::Shard(shard)) => self.reads.admit(shard, catalogue_version).await,
-            _ => Err(status(ErrorKind::Invalid, "an ingester answers for a shard; the request names none")),
+            _ => Err(status(ErrorKind::Invalid, "the request names no shard")),
         }
     }
 
@@ -75,7 +75,7 @@ impl StoreService {
             _ => Vec::new(),
         };
         if shards.is_empty() || shards.len() > self.reads.shards.list().len() {
-            let text = "an ingester evaluates over shards that it has; the request names none or others";
+            let text = "the request names no shard, or one that this ingester does not have";
             return Err(status(ErrorKind::Invalid, text));
         }
         futures::future::try_join_all(

@@ -26,7 +26,7 @@ pub enum BookError {
     #[error(transparent)]
     Refused(#[from] StateError),
     /// The command cannot be committed right now. It may have been committed nevertheless.
-    #[error("the alert book cannot be written at this moment: {0}")]
+    #[error("cannot save alert state: {0}")]
     Unavailable(String),
 }
 

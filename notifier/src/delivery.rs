@@ -237,7 +237,7 @@ fn without_url(error: &HttpClientError) -> String {
     match error {
         HttpClientError::Request { reason, .. } => reason.clone(),
         HttpClientError::TooLong { limit, .. } => format!("the answer is longer than {limit} bytes"),
-        HttpClientError::BadRequest(_) => "the request cannot be made of this configuration".to_owned(),
+        HttpClientError::BadRequest(_) => "cannot build a request from this configuration".to_owned(),
         HttpClientError::File { .. } => error.to_string(),
     }
 }

@@ -96,9 +96,9 @@ impl NotifierMetrics {
         registry.register("alertmanager_alerts", "Alerts by state", metrics.alerts.clone());
         registry.register("alertmanager_silences", "Silences by state", metrics.silences.clone());
         let received = metrics.received.clone();
-        registry.register("alertmanager_alerts_received", "Alerts that were posted", received);
+        registry.register("alertmanager_alerts_received", "Alerts received through the API", received);
         let invalid = metrics.invalid.clone();
-        registry.register("alertmanager_alerts_invalid", "Posted alerts that are not valid", invalid);
+        registry.register("alertmanager_alerts_invalid", "Received alerts that were invalid", invalid);
         registry.register(
             "alertmanager_config_last_reload_successful",
             "Whether the last configuration reload attempt was successful",
@@ -111,7 +111,7 @@ impl NotifierMetrics {
         );
         registry.register(
             "norn_alertmanager_notifies",
-            "Whether this process is the one that notifies",
+            "Whether this process holds the notification lease",
             metrics.may_notify.clone(),
         );
         metrics
@@ -135,12 +135,12 @@ impl NotifierMetrics {
         );
         registry.register(
             "alertmanager_notification_requests_failed",
-            "Attempts that failed",
+            "Failed attempts to deliver a notification",
             self.requests_failed.clone(),
         );
         registry.register(
             "alertmanager_notification_latency_seconds",
-            "How long attempts took",
+            "Duration of attempts to deliver a notification",
             self.latency_seconds.clone(),
         );
         registry.register(

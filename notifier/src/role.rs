@@ -147,7 +147,7 @@ impl NotifierRole {
 
     fn taken_up(&self) {
         for warning in self.setup.file().warnings() {
-            warn!(warning, "alertmanager.yml");
+            warn!(warning, "warning in alertmanager.yml");
         }
         self.metrics.reloaded(TimestampMs::now(), true);
     }

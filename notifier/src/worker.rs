@@ -223,7 +223,7 @@ impl NotifierWorker {
         for delivered in back {
             match delivered {
                 Ok(delivered) => taken.extend(self.note(delivered)),
-                Err(error) => warn!(%error, "a notification failed without a result"),
+                Err(error) => warn!(%error, "notification task aborted"),
             }
         }
         self.log(taken).await;
@@ -246,7 +246,7 @@ impl NotifierWorker {
         }
         match answer.verdict {
             DeliveryVerdict::Taken => {
-                info!(receiver = place, group = key.group, "notified");
+                info!(receiver = place, group = key.group, "notification sent");
                 return (!is_logged).then_some((key, entry));
             }
             DeliveryVerdict::Busy(reason) => warn!(
@@ -254,10 +254,10 @@ impl NotifierWorker {
                 group = key.group,
                 reason,
                 retry_after_seconds = answer.retry_after.map(|pause| pause.as_secs_f64()),
-                "a notification failed and is tried again"
+                "notification failed; retrying"
             ),
             DeliveryVerdict::Refused(reason) => {
-                warn!(receiver = place, group = key.group, reason, "a notification was refused");
+                warn!(receiver = place, group = key.group, reason, "notification refused by the receiver");
             }
         }
         None
@@ -285,7 +285,7 @@ impl NotifierWorker {
         match self.book.commit(command).await {
             Ok(_) => true,
             Err(error) => {
-                warn!(%error, "the alert book was not written, which is tried again");
+                warn!(%error, "cannot save alert state; retrying");
                 false
             }
         }

@@ -114,7 +114,7 @@ impl CallGuard {
             // Members never export, so the patience for members without a key does not apply.
             if self.credentials.keys.is_none() || !request.headers().contains_key(KEY) {
                 return Err(Status::unauthenticated(
-                    "OpenTelemetry's gRPC knows no users, so --web.config.file closes it: send metrics over HTTP",
+                    "OTLP over gRPC has no basic authentication, so --web.config.file disables it: send metrics over HTTP",
                 ));
             }
         } else if is_export && role.is_none() {

@@ -40,7 +40,7 @@ impl ClusterKeys {
         match keys.len() {
             0 => Err("it has no key".to_owned()),
             1..=KEYS_MAX => Ok(Self(keys)),
-            count => Err(format!("it has {count} keys, the most are {KEYS_MAX}")),
+            count => Err(format!("it has {count} keys, more than the {KEYS_MAX} allowed")),
         }
     }
 
@@ -97,7 +97,7 @@ mod tests {
                 "0123456789abcdef\na secret with spaces",
                 "the key in line 2 has a space or a character beyond ASCII",
             ),
-            (&many, "it has 17 keys, the most are 16"),
+            (&many, "it has 17 keys, more than the 16 allowed"),
         ] {
             assert_eq!(ClusterKeys::read(text.as_bytes()).err().as_deref(), Some(expected));
         }

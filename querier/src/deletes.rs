@@ -72,7 +72,7 @@ impl SeriesDeletes {
         if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
             return Err(unavailable(format!(
-                "{max} deletes wait to be folded into blocks, the most there may be: try again later"
+                "the limit of {max} pending deletes is reached: try again after compaction"
             )));
         }
         Ok(order)
@@ -116,7 +116,7 @@ impl SeriesDeletes {
         let known = tokio::time::timeout(REACH_PATIENCE, states.wait_for(is_known)).await;
         match known {
             Ok(Ok(state)) => Ok(state.version),
-            _ => Err(unavailable("this querier does not hear of the control group's commands")),
+            _ => Err(unavailable("this querier receives no updates from the control group")),
         }
     }
 

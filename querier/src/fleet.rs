@@ -201,7 +201,7 @@ impl DataFleet {
                         Ok(part) => parts.push(part),
                         Err(error) => {
                             self.metrics.retries.inc();
-                            tracing::debug!(blocks = ids.len(), %error, "blocks are asked of other gateways");
+                            tracing::debug!(blocks = ids.len(), %error, "retrying blocks on other gateways");
                             last.clone_from(&error.message);
                             damage = damage.or((error.kind == ErrorKind::Corrupt).then_some(error));
                             failed.insert(node);
@@ -244,7 +244,7 @@ impl DataFleet {
         let answer = tokio::select! {
             answer = call(client, scope) => answer,
             () = gone(&member.grpc_address, &begun) => {
-                Err(CallError::Status(Status::unavailable("it takes no connections")))
+                Err(CallError::Status(Status::unavailable("it accepts no connections")))
             }
         };
         match answer {

@@ -77,7 +77,7 @@ impl QuerierMetrics {
         registry.register("prometheus_engine_query_duration_seconds", "Query timings", durations);
         registry.register(
             "norn_querier_head_reads",
-            "Answers of shards' heads, by what the replica was",
+            "Responses from shard heads, by the role of the replica",
             reads,
         );
         for (name, help, gauge) in [
@@ -108,11 +108,15 @@ impl QuerierMetrics {
             ),
             (
                 "norn_query_result_cache_hits",
-                "Range queries that took steps from an earlier result",
+                "Range queries that reused steps from the result cache",
                 &self.cache_hits,
             ),
-            ("norn_querier_retries", "Requests to shards and gateways that were made again", &self.retries),
-            ("norn_querier_partial_answers", "Selects whose answer lacked a shard or gateway", &self.partial),
+            ("norn_querier_retries", "Retried requests to shards and gateways", &self.retries),
+            (
+                "norn_querier_partial_answers",
+                "Selects with a partial response because a shard or gateway was missing",
+                &self.partial,
+            ),
             ("norn_querier_stale_views", "Reads whose catalogue version had become too old", &self.conflicts),
             ("norn_querier_select_bytes", "Bytes of labels and encoded samples received", &self.select_bytes),
             ("norn_querier_select_series", "Series received, after merging", &self.select_series),
@@ -142,15 +146,15 @@ struct MemoryMetrics(Arc<Engine>);
 impl Collector for MemoryMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
         for (name, help, bytes) in [
-            ("norn_query_memory_bytes", "Bytes that all queries hold", self.0.memory().used()),
+            ("norn_query_memory_bytes", "Memory used by all queries in bytes", self.0.memory().used()),
             (
                 "norn_query_memory_max_bytes",
-                "Bytes that all queries may hold",
+                "Memory limit of all queries in bytes",
                 self.0.config().memory_bytes_total_max,
             ),
             (
                 "norn_query_result_cache_bytes",
-                "Bytes of results that are kept for later queries",
+                "Size of the result cache in bytes",
                 self.0.result_cache_bytes(),
             ),
         ] {

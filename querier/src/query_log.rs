@@ -79,12 +79,12 @@ impl QueryLog {
         };
         let Some(file) = file.filter(|_| !lines.is_empty()) else { return };
         if left_out > 0 {
-            warn!(file = %file.display(), left_out, "the disk is too slow for the log of queries");
+            warn!(file = %file.display(), left_out, "the disk is too slow for the query log");
         }
         let written = append(&file, &lines).await;
         let was_broken = std::mem::replace(&mut self.state.lock().is_broken, written.is_err());
         if let (Err(error), false) = (written, was_broken) {
-            warn!(file = %file.display(), %error, "queries cannot be written down: correct query_log_file");
+            warn!(file = %file.display(), %error, "cannot write the query log: correct query_log_file");
         }
     }
 }

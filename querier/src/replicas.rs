@@ -151,7 +151,7 @@ impl DataFleet {
                 Err(NoAnswer::Final(error)) => return Err(error),
                 Err(NoAnswer::NoLeader(reason)) if is_last => return Err(no_leader(head.shard, &reason)),
                 Err(NoAnswer::NoLeader(reason)) => {
-                    tracing::debug!(shard = %head.shard, reason, "a shard is asked again");
+                    tracing::debug!(shard = %head.shard, reason, "retrying a shard request");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }

@@ -211,7 +211,7 @@ impl QuerierRole {
         gate.close(if self.is_member() {
             "waiting for the control state"
         } else {
-            "waiting for the first word of each cluster"
+            "waiting for remote clusters"
         });
         let session = Arc::clone(&self.session);
         let clusters = Arc::clone(&self.clusters);

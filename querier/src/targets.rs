@@ -142,7 +142,7 @@ impl TargetsSource for ScrapersPort {
     ) -> Result<Vec<RelabelStep>, StorageError> {
         let labels = labels.into_iter().collect();
         let request = RelabelStepsRequest { scrape_pool: scrape_pool.to_owned(), labels };
-        let mut last = StorageError::new(ErrorKind::Unavailable, "no scraper is there to be asked");
+        let mut last = StorageError::new(ErrorKind::Unavailable, "no scraper is available");
         // Every scraper knows every job: the first that answers will do.
         for scraper in self.session.state().live(MemberRole::Scraper) {
             let mut client = match self.client(scraper) {

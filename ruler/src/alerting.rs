@@ -242,7 +242,7 @@ impl GroupAlerts {
                     file = self.group.file,
                     group = self.group.name,
                     reason,
-                    "alerts live in this ruler alone"
+                    "cannot save alert state; keeping it only in this ruler"
                 );
             }
             Err(error) => return Err(commit_error(error)),
@@ -343,7 +343,7 @@ impl GroupAlerts {
             self.session.change_alerts(&BookCommand::Drop { right }).await
         };
         if let Err(error) = drop.await {
-            warn!(group = self.group.name, %error, "the alerts of a rule group that is gone stay in the book");
+            warn!(group = self.group.name, %error, "cannot delete the alert state of a removed rule group");
         }
     }
 

@@ -83,7 +83,7 @@ impl TemplateExpander {
             }
             for query in std::mem::take(&mut round.asked) {
                 let answer = if answered > ANSWERED_SERIES_MAX || round.answers.len() >= QUESTIONS_MAX {
-                    Err("the templates of this rule ask for too much".to_owned())
+                    Err("the templates of this rule exceed their query limit".to_owned())
                 } else {
                     this.answer(&query, queries).await
                 };

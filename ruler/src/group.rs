@@ -139,7 +139,12 @@ impl GroupEvaluator {
         if let Err(error) = self.append(markers, time_ms).await {
             let file = &self.group.file;
             let group = &self.group.name;
-            warn!(file, group, error = chain(&error), "series of a changed rule group were not ended");
+            warn!(
+                file,
+                group,
+                error = chain(&error),
+                "cannot write staleness markers for a changed rule group"
+            );
         }
     }
 
@@ -204,7 +209,7 @@ impl GroupEvaluator {
                     file,
                     group,
                     error = chain(&error),
-                    "cannot store the last evaluation in the alert book"
+                    "cannot save the last evaluation in the alert state"
                 );
             }
         }

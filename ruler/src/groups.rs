@@ -137,7 +137,7 @@ impl GroupWorkers {
             rules.running.push(running);
         }
         for (lease, gone) in known {
-            info!(lease, "a rule group is gone");
+            info!(lease, "rule group removed");
             self.ports.metrics.forget(&gone.group);
             if let Some(worker) = gone.worker {
                 worker.end();

@@ -94,7 +94,7 @@ impl RulerMetrics {
         own.register("groups_held", "Rule groups that this process evaluates", self.held.clone());
         own.register(
             "alerts_not_remembered",
-            "Alerts that did not fit into the cluster's alert book, and are sent anyway",
+            "Alerts that did not fit into the cluster's alert state, and are sent anyway",
             self.alerts.not_remembered.clone(),
         );
         let template = registry.sub_registry_with_prefix("prometheus_template_text");

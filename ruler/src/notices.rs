@@ -103,7 +103,7 @@ impl GroupNotices {
                     at_ms: TimestampMs::now(),
                 };
                 if let Err(error) = self.session.change_alerts(&take).await {
-                    warn!(group = self.group.name, %error, "cannot renew a rule group in the alert book");
+                    warn!(group = self.group.name, %error, "cannot renew a rule group in the alert state");
                 }
             }
         }

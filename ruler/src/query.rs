@@ -85,7 +85,7 @@ impl LiveQueriers {
             if !row_of(kind).retry {
                 return Err(RulerError::Query { kind, message: status.message().to_owned() });
             }
-            warn!(address, query, error = status.message(), "a querier does not answer; asking the next one");
+            warn!(address, query, error = status.message(), "querier not responding; trying the next one");
             last = RulerError::Query { kind, message };
         }
         Err(last)
@@ -112,7 +112,7 @@ impl LiveQueriers {
 
 fn decode(address: &str, response: InstantResponse) -> Result<Vec<QuerySample>, RulerError> {
     for warning in &response.warnings {
-        warn!(address, warning, "a rule's query was answered with a warning");
+        warn!(address, warning, "rule query returned a warning");
     }
     let malformed = |what: &str, error: &dyn std::fmt::Display| RulerError::Query {
         kind: ErrorKind::Internal,

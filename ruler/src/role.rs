@@ -151,7 +151,10 @@ impl RulerRole {
             warn!(pattern = %pattern.display(), "no rule file matches");
         }
         for file in &rules.files {
-            file.file.warnings.iter().for_each(|warning| warn!(file = file.name, warning, "rule file"));
+            file.file
+                .warnings
+                .iter()
+                .for_each(|warning| warn!(file = file.name, warning, "warning in a rule file"));
         }
         self.groups.set_files(rules.config, rules.files);
     }

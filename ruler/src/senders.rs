@@ -131,7 +131,7 @@ impl AlertSenders {
     fn replace(&self, alerting: AlertingConfig, places: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
         for fault in places.faults.iter().filter(|fault| !present.places.faults.contains(fault)) {
-            warn!(fault, "an Alertmanager is left out");
+            warn!(fault, "ignoring an invalid Alertmanager");
         }
         let mut before = std::mem::take(&mut present.senders);
         for place in &places.active {

@@ -156,7 +156,7 @@ impl GroupWorker {
     /// Asks for the lease; the control state shows afterwards whether it was given.
     async fn try_take(&self) {
         if let Err(error) = self.evaluator.session.take_lease(&self.lease).await {
-            info!(lease = self.lease, error = chain(&error), "lease of a rule group not taken");
+            info!(lease = self.lease, error = chain(&error), "cannot acquire the lease of a rule group");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
@@ -179,7 +179,7 @@ impl GroupWorker {
             info!(
                 lease = self.lease,
                 error = chain(&error),
-                "a rule group's alerts cannot be taken over now"
+                "cannot load the alert state of a rule group; retrying"
             );
             tokio::time::sleep(RETRY_PAUSE).await;
             let turn = self.turn_of(&self.evaluator.session.state(), held.membership, &held.left_over_among);
@@ -241,7 +241,7 @@ impl GroupWorker {
     async fn give_back(&self, epoch: Epoch) {
         let fence = LeaseFence { lease: self.lease.clone(), epoch };
         if let Err(error) = self.evaluator.session.release_lease(&fence).await {
-            warn!(lease = self.lease, error = chain(&error), "lease of a rule group not released");
+            warn!(lease = self.lease, error = chain(&error), "cannot release the lease of a rule group");
         }
     }
 }

@@ -38,7 +38,7 @@ pub enum ScraperError {
     Parse(#[from] ParseError),
     /// Compressed bodies of this and other targets became too large together.
     #[error(
-        "no memory to undo the body's compression: it and others take more than {BODIES_BYTES_MAX} bytes"
+        "no memory to decompress the body: all scrape bodies together take more than {BODIES_BYTES_MAX} bytes"
     )]
     NoRoomForBody,
     /// Reading the samples took too long.

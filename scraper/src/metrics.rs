@@ -133,7 +133,7 @@ impl ScraperMetrics {
             ),
             (
                 "sample_duplicate_timestamp",
-                "Samples refused for another value at the timestamp",
+                "Samples refused for a duplicate timestamp with a different value",
                 &self.duplicate,
             ),
             ("sample_out_of_order", "Samples refused because they were out of order", &self.out_of_order),
@@ -170,7 +170,7 @@ impl ScraperMetrics {
             "Samples refused by a limit on series",
             self.over_limit.clone(),
         );
-        registry.register("waiting_samples", "Samples that wait for an append", self.waiting_samples.clone());
+        registry.register("waiting_samples", "Samples waiting to be appended", self.waiting_samples.clone());
         registry.register(
             "fenced_scrapes",
             "Scrapes skipped because the membership may have expired",

@@ -91,7 +91,7 @@ impl LoopReconciler {
         self.running.clear();
         while let Some(ended) = self.loops.join_next().await {
             if let Err(fault) = ended {
-                error!(%fault, "a target's loop failed at its end");
+                error!(%fault, "scrape loop failed while stopping");
             }
         }
         Ok(())

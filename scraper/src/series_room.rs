@@ -30,10 +30,7 @@ impl SeriesRoom {
         let is_full = self.used_bytes.load(Ordering::Relaxed) >= self.bytes_max;
         if is_full != self.was_full.load(Ordering::Relaxed) && !self.was_full.swap(is_full, Ordering::Relaxed)
         {
-            warn!(
-                bytes_max = self.bytes_max,
-                "the series of all targets fill their memory: new ones are left out"
-            );
+            warn!(bytes_max = self.bytes_max, "series cache memory limit reached; dropping new series");
         }
         is_full
     }

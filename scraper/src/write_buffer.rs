@@ -128,7 +128,7 @@ impl WriteBuffer {
             .lock()
             .take_all()
             .iter()
-            .for_each(|part| self.drop_waiting(part, DropReason::Ended, &"the scraper stops"));
+            .for_each(|part| self.drop_waiting(part, DropReason::Ended, &"the scraper is stopping"));
         Ok(())
     }
 

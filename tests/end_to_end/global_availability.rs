@@ -126,7 +126,7 @@ async fn one_server_of_a_pair_in_thanos_is_enough() {
     pair[0].norn.kill();
     let answer = ask(&reader, "sum(load)", &[]).await;
     assert_eq!(value(&answer), Some("1"), "{answer}");
-    assert!(answer["warnings"].to_string().contains("its twin answered"), "{answer}");
+    assert!(answer["warnings"].to_string().contains("another one answered"), "{answer}");
     pair[1].norn.kill();
     assert_eq!(ask(&reader, "sum(load)", &[]).await["status"], Value::from("error"));
 }

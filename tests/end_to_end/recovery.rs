@@ -218,7 +218,7 @@ async fn a_split_and_a_log_that_could_not_be_shipped_are_recovered() {
     let shortenings = || {
         norn.log_text()
             .lines()
-            .filter(|line| line.contains("log shortened") && line.contains("shard=1"))
+            .filter(|line| line.contains("log truncated") && line.contains("shard=1"))
             .count()
     };
     let before = shortenings();

@@ -260,7 +260,7 @@ async fn heads_that_are_full_take_no_new_series() {
         remote.write(&of_team("any", sent - 1000..sent)).await.err().ok_or_else(|| format!("{sent} taken"))
     })
     .await;
-    assert!(refusal.contains("take all the memory they may"), "{refusal}");
+    assert!(refusal.contains("head memory limit"), "{refusal}");
     remote.write(&of_team("any", 0..100)).await.expect("series that exist go on");
     let limits = until("a querier that has heard of full heads", async || {
         let limits = norn.api().data("/api/v1/status/limits", &[]).await?;

@@ -132,5 +132,5 @@ async fn existing_series_of_a_team_at_its_limit_continue() {
 #[tokio::test]
 async fn existing_series_continue_while_heads_are_full() {
     let config = "norn: {cluster: {split_series: 3000}, storage: {heads_memory: 2MB}}\n";
-    check_steady_series_continue(config, 1000, "take all the memory they may").await;
+    check_steady_series_continue(config, 1000, "head memory limit").await;
 }

@@ -139,7 +139,7 @@ impl MemControl {
         };
         match self.apply(command) {
             Answer::Joined { node, .. } => node,
-            other => panic!("a join was answered with {other:?}"),
+            other => panic!("unexpected response to a join: {other:?}"),
         }
     }
 

@@ -28,7 +28,7 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     title: 'Explore',
     places: [
       { path: '/query', title: 'Query', page: lazy(() => import('./pages/query')) },
-      { path: '/queries', title: 'Query log', page: lazy(() => import('./pages/queries')) },
+      { path: '/queries', title: 'Query activity', page: lazy(() => import('./pages/queries')) },
       { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')) },
       { path: '/limits', title: 'Series limits', page: lazy(() => import('./pages/limits')), isOfOwn: true },
       { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true },

@@ -149,7 +149,7 @@ const steps = {
     const page = await open('queries');
     await page.getByRole('link', { name: METRIC, exact: true }).click();
     await page.waitForURL(/g0\.tab=explain/);
-    await page.getByRole('region', { name: 'What is read' }).waitFor();
+    await page.getByRole('region', { name: 'Data read' }).waitFor();
   },
 
   async 'find where series come from'() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{BlockEntry, BlockState, Catalogue, ClusterRetention, KeptFor, RetentionRules};
+use cluster::{BlockEntry, BlockState, Catalogue, ClusterRetention, KeepReason, RetentionRules};
 use model::{BlockId, BlockMeta, BlockRange, TimestampMs};
 
 use super::downsample::{FIVE_MINUTES_MS, HOUR_MS};
@@ -97,7 +97,7 @@ pub fn discarded(
         }
     }
     let is_due = |entry: &&Arc<BlockEntry>| matches!(entry.state, BlockState::Tombstoned { at_ms, .. } if at_ms.saturating_add(undo_ms) <= now_ms);
-    let forgotten = catalogue.iter().filter(|entry| entry.kept_for == Some(KeptFor::Forgotten));
+    let forgotten = catalogue.iter().filter(|entry| entry.kept_for == Some(KeepReason::Forgotten));
     ids.extend(forgotten.filter(is_due).map(|entry| entry.meta.id));
     ids
 }

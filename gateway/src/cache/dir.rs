@@ -163,7 +163,7 @@ impl CacheDir {
         match written {
             Ok(()) => {
                 if self.is_failing.swap(false, Ordering::Relaxed) {
-                    tracing::info!(path = %self.root.display(), "cache disk works again");
+                    tracing::info!(path = %self.root.display(), "cache disk recovered");
                 }
                 self.insert(name, size);
             }

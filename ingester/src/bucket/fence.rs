@@ -43,7 +43,7 @@ pub enum FenceError {
     #[error("the bucket is read-only for this cluster")]
     ReadOnly,
     /// There is no control state yet.
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     /// The control state may be stale.
     #[error("the control state is not up to date")]

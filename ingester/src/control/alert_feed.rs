@@ -119,7 +119,7 @@ pub(crate) fn thaw(input: &mut dyn Read) -> io::Result<AlertStates> {
         input.read_exact(&mut length[1..])?;
         let length = u32::from_le_bytes(length) as usize;
         if length > COMMAND_BYTES_MAX {
-            return Err(io::Error::other(format!("a command about alerts has {length} bytes")));
+            return Err(io::Error::other(format!("an alert state command has {length} bytes")));
         }
         let mut bytes = vec![0; length];
         input.read_exact(&mut bytes)?;

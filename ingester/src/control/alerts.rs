@@ -54,7 +54,7 @@ impl AlertProposer {
         let needed = ClusterLevel::ALERT_BOOK;
         if level < needed {
             let message = format!(
-                "remembering alerts needs cluster level {needed}, and the cluster has {level}: see norn admin level"
+                "saving alert state needs cluster level {needed}, and the cluster has {level}: see norn admin level"
             );
             return Err(status(ErrorKind::Conflict, message));
         }

@@ -147,7 +147,7 @@ impl ControlLeader {
         let error = self.found().await.err()?;
         let reason = service::chain(&error);
         if before.is_none_or(|(known, _)| known != reason) {
-            error!(reason, "the cluster cannot be founded; trying again");
+            error!(reason, "cannot bootstrap the cluster; retrying");
         }
         self.gate.close(reason.clone());
         Some((reason, Instant::now()))
@@ -172,7 +172,7 @@ impl ControlLeader {
             BucketState::Lost { mut state, approved } if approved || is_read_only => {
                 Box::pin(self.add_shipped(&mut state)).await?;
                 state.adopt_settings(&self.settings);
-                warn!(version = state.version, "founding the cluster on the blocks of the lost one");
+                warn!(version = state.version, "bootstrapping the cluster from the blocks of the lost one");
                 self.propose(ControlCommand::Restore { state, uuid: self.settings.uuid.clone(), ingesters })
                     .await;
             }
@@ -212,7 +212,7 @@ impl ControlLeader {
         let mut commands = Vec::new();
         for (node, epoch) in self.leases.lapsed(state, self.lease, now) {
             if let Some(member) = state.members.get(&node) {
-                warn!(role = %member.role, name = member.name, %node, %epoch, "membership lapsed");
+                warn!(role = %member.role, name = member.name, %node, %epoch, "membership expired");
             }
             commands.push(ControlCommand::Expire { node, epoch });
         }
@@ -231,7 +231,7 @@ impl ControlLeader {
                 label = limits.label,
                 series = limits.series,
                 total = limits.total,
-                "setting limits of series"
+                "setting series limits"
             );
             commands.push(ControlCommand::SetSeriesLimits { limits: (*limits).clone() });
         }
@@ -271,7 +271,7 @@ impl ControlLeader {
                 Ok(_) => {}
                 Err(fault) => warn!(fault, "malformed response to a control command"),
             },
-            Err(error) => debug!(%error, "control command not committed; it is planned again"),
+            Err(error) => debug!(%error, "control command not committed; retrying"),
         }
     }
 }

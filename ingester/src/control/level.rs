@@ -48,7 +48,7 @@ impl DueRaise<'_> {
     pub(crate) fn command(&self, state: &ControlState, leases: &LeaseTable) -> Option<ControlCommand> {
         let level = readable(state, leases).ok()?;
         let release = level.first_release().unwrap_or_default().to_owned();
-        info!(%level, release, "all members read a higher cluster level: raising it; earlier releases cannot join any more");
+        info!(%level, release, "all members support a higher cluster level: raising it; earlier releases can no longer join");
         // A refused command would stay in the log, while the level admits releases that cannot read it.
         Some(ControlCommand::RaiseLevel { level, release, newest_member: Epoch(u64::MAX) })
     }
@@ -153,7 +153,7 @@ impl LevelKeeper {
             Ok(_) => true,
             Err(object_store::Error::NotFound { .. }) => false,
             Err(error) => {
-                warn!(%error, "cannot ask the object store whether the cluster level is held; it stays as it is");
+                warn!(%error, "cannot read the cluster level hold from the object store; level unchanged");
                 return false;
             }
         };

@@ -55,7 +55,7 @@ impl ControlMachine {
             .check_reads(ClusterLevel::OWNED_BUCKET, "", "a restored alert state")
             .map_err(NewerFormat)?;
         let done = if self.state.settings.is_some() {
-            Err("the cluster is founded already".to_owned())
+            Err("the cluster is already bootstrapped".to_owned())
         } else if command.is_empty() {
             self.alerts.replace(AlertStates::default());
             self.alerts.pass(index);
@@ -83,7 +83,7 @@ impl StateMachine for ControlMachine {
         }
         // JSON begins with a printable character, the others with their version.
         if let Some(first) = command.first().filter(|first| !(b' '..0x80).contains(*first)) {
-            let what = "a command about alerts";
+            let what = "an alert state command";
             self.level.check_reads(ClusterLevel::ALERT_BOOK, "", what).map_err(NewerFormat)?;
             let is_of_book = *first < b' ';
             return if is_of_book {

@@ -90,7 +90,7 @@ impl ManifestStore {
             match self.objects.delete(old).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => {
-                    warn!(%error, "old manifest not deleted; trying again after the next one");
+                    warn!(%error, "cannot delete an old manifest; retrying after the next one");
                     break;
                 }
             }
@@ -114,7 +114,7 @@ impl ManifestWriter {
         if written.is_some_and(|written| self.is_outdated(&written)) && self.group.is_leader() {
             let last =
                 tokio::time::timeout(STOP_PATIENCE, self.manifests.flush(ManifestScope::Lasting)).await;
-            debug!(is_written = matches!(last, Ok(Ok(_))), "last manifest");
+            debug!(is_written = matches!(last, Ok(Ok(_))), "final manifest flush at shutdown");
         }
         Ok(())
     }
@@ -138,7 +138,7 @@ impl ManifestWriter {
                         pace.count(Instant::now());
                     }
                     Err(error) => {
-                        warn!(error = service::chain(&error), "manifest not written; trying again");
+                        warn!(error = service::chain(&error), "cannot write the manifest; retrying");
                         tokio::time::sleep(RETRY_PAUSE).await;
                         continue;
                     }

@@ -39,7 +39,8 @@ impl Notifications for NotificationsService {
         let caller = GrpcCaller::of(&request);
         let command = request.into_inner().command;
         if command.len() > COMMAND_BYTES_MAX {
-            let message = format!("a command has {} bytes, the most are {COMMAND_BYTES_MAX}", command.len());
+            let message =
+                format!("a command has {} bytes, more than the {COMMAND_BYTES_MAX} allowed", command.len());
             return Err(status(ErrorKind::Invalid, message));
         }
         let decoded = AlertmanagerCommand::decode(&command);

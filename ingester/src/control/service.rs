@@ -168,7 +168,7 @@ impl Control for ControlService {
             }
             // Once the cluster is founded, a retry would be refused again.
             Answer::Refused(fault) => Err(status(ErrorKind::Invalid, fault.to_string())),
-            other => Err(status(ErrorKind::Internal, format!("a join was answered with {other:?}"))),
+            other => Err(status(ErrorKind::Internal, format!("unexpected response to a join: {other:?}"))),
         }
     }
 
@@ -285,7 +285,10 @@ impl Control for ControlService {
         }
         let held = self.level.hold(request.into_inner().hold).await;
         held.map_err(|error| {
-            status(ErrorKind::Unavailable, format!("the object store does not take the note: {error}"))
+            status(
+                ErrorKind::Unavailable,
+                format!("cannot update the cluster level hold in the object store: {error}"),
+            )
         })?;
         Ok(Response::new(HoldLevelResponse {}))
     }

@@ -37,7 +37,7 @@ pub(crate) async fn report(
                 let command =
                     ControlCommand::WantSettings { node: member.node, epoch: member.epoch, wanted: own };
                 if let Err(error) = session.propose(&command).await {
-                    debug!(%error, "settings not reported; trying again");
+                    debug!(%error, "cannot report settings; retrying");
                 }
             }
             tokio::select! {

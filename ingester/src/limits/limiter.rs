@@ -29,7 +29,7 @@ pub(crate) async fn run(
         if replica.group.is_leader()
             && let Err(error) = follow(&replica, &feed).await
         {
-            debug!(shard = %replica.shard, %error, "the limits of series are not in the log yet");
+            debug!(shard = %replica.shard, %error, "cannot commit series limits; retrying");
         }
     }
 }
@@ -48,7 +48,7 @@ async fn follow(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), Consen
     if limits == *replica.limits() {
         return Ok(());
     }
-    info!(shard = %replica.shard, is_full = limits.is_full, "limits of series changed");
+    info!(shard = %replica.shard, is_full = limits.is_full, "series limits changed");
     let stamp_ms = replica.group.now_ms().await?;
     replica.group.propose(ShardCommand::Limit { stamp_ms, limits }.encode()).await.map(drop)
 }

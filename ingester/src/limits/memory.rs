@@ -59,10 +59,12 @@ impl HeadsMemory {
         let report = ControlCommand::ReportHeads { node: membership.node, epoch: membership.epoch, full };
         match self.session.propose(&report).await {
             Ok(_) if full => {
-                warn!(bytes, max = self.bytes_max, "heads take all the memory they may: no new series");
+                warn!(bytes, max = self.bytes_max, "head memory limit reached; refusing new series");
             }
-            Ok(_) => info!(bytes, max = self.bytes_max, "heads have room for new series again"),
-            Err(error) => debug!(%error, "the cluster does not know yet whether the heads here are full"),
+            Ok(_) => {
+                info!(bytes, max = self.bytes_max, "head memory below its limit; accepting new series again")
+            }
+            Err(error) => debug!(%error, "cannot report head memory state to the control group; retrying"),
         }
     }
 }

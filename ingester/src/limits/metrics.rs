@@ -38,19 +38,19 @@ impl LimitMetrics {
         let own = registry.sub_registry_with_prefix("norn_limit");
         own.register(
             "series",
-            "Series with a value of the limited label in shards led here, above half of its limit",
+            "Series per value of the limited label in shards that this node leads, if above half of the limit",
             self.series.clone(),
         );
-        own.register("series_max", "The limit of the value in the whole cluster", self.series_max.clone());
+        own.register("series_max", "Cluster-wide series limit of the label value", self.series_max.clone());
         own.register(
             "refused_samples",
-            "Samples of new series that a limit kept out, by the value of the limited label",
+            "Samples of new series refused by a limit, by the value of the limited label",
             self.refused.clone(),
         );
-        own.register("heads_bytes", "Memory that the heads of this node take", self.heads_bytes.clone());
+        own.register("heads_bytes", "Memory used by the heads of this node", self.heads_bytes.clone());
         own.register(
             "heads_bytes_max",
-            "Memory that the heads of this node may take: beyond, no series is added",
+            "Memory limit of the heads of this node; above it, new series are refused",
             self.heads_bytes_max.clone(),
         );
     }

@@ -40,8 +40,7 @@ const VALUES_MAX: usize = 1000;
 /// How many values get a breakdown of their series, those with the most series.
 const MAKEUPS_MAX: usize = 20;
 /// Why full heads refused samples of existing series.
-const WIDE_HISTOGRAM_REASON: &str = "the heads of an ingester take all the memory they may: \
-    no series can be added, and no histogram can get many more buckets";
+const WIDE_HISTOGRAM_REASON: &str = "an ingester reached its head memory limit: no series can be added, and no histogram can get many more buckets";
 
 /// Follows the heads of this node.
 pub(crate) struct SeriesUse {
@@ -262,7 +261,7 @@ fn is_at_total(limits: &ShardLimits, series: u64) -> bool {
 fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
     let total = limits.limits.total;
     if limits.is_full {
-        let text = "the heads of an ingester take all the memory they may: no series can be added";
+        let text = "an ingester reached its head memory limit: no series can be added";
         return Some(text.to_owned());
     }
     is_at_total(limits, series).then(|| format!("the cluster has {total} series, its limit"))

@@ -89,7 +89,7 @@ impl HaPairsPort {
         match self.record(pair, report, level).await {
             Ok(ControlResponse::HaPair(elected)) => Ok(elected),
             Ok(other) => {
-                let message = format!("a replica of an HA pair was answered with {other:?}");
+                let message = format!("unexpected response to an HA pair election: {other:?}");
                 Err(StorageError::new(ErrorKind::Internal, message))
             }
             // Sending again would not help.

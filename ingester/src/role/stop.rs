@@ -38,7 +38,7 @@ impl IngesterRole {
             Some(set) => match set.after_stop().await {
                 Ok(after_stop) => Some(after_stop),
                 Err(error) => {
-                    warn!(%error, "the API server does not say whether this pod comes back; stopping as if it did");
+                    warn!(%error, "cannot tell whether this pod is restarted or removed; assuming a restart");
                     None
                 }
             },
@@ -55,7 +55,7 @@ impl IngesterRole {
         let led: Vec<RaftGroup> = self.groups().into_iter().filter(RaftGroup::is_leader).collect();
         let gone = led.iter().map(|group| self.hand_over_one(group));
         if tokio::time::timeout(HAND_OVER_TIMEOUT, join_all(gone)).await.is_err() {
-            info!("leadership not handed over in time; the others will elect");
+            info!("leadership transfer timed out; the other replicas will hold an election");
         }
     }
 
@@ -72,18 +72,18 @@ impl IngesterRole {
             warn!(%error, "cannot drain replicas");
             return;
         }
-        info!(?timeout, "giving all replicas to others");
+        info!(?timeout, "draining replicas");
         let mut states = self.feed.subscribe();
         let gone = states.wait_for(|state| !state.holds_replicas(self.node));
         if tokio::time::timeout(timeout, gone).await.is_ok() {
-            info!("others hold all replicas");
+            info!("all replicas drained");
             // Without this note, a pod that comes back would first start only to learn that it has left.
             if let Err(error) = self.data.lock().note_dismissed() {
-                warn!(%error, "the disk does not remember that this node left");
+                warn!(%error, "cannot record on disk that this node left");
             }
             return;
         }
-        warn!("others did not take over all replicas in time: this node is still needed");
+        warn!("drain timed out: this node is still needed");
         if let Err(error) = self.session.propose(&order(false)).await {
             warn!(%error, "the node still counts as draining: start it again, or run norn admin drain --undo");
         }

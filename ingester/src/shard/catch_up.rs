@@ -63,7 +63,7 @@ impl CatchUp {
         let state = self.feed.state();
         // A recovered cluster has its shards before they are placed.
         if state.shard_map.shards.values().all(|shard| shard.replicas.is_empty()) {
-            return Err(missing("waiting for the cluster to be founded".to_owned()));
+            return Err(missing("waiting for the cluster to be bootstrapped".to_owned()));
         }
         for (shard, _) in state.shard_map.replicas_on(self.node) {
             let replica =

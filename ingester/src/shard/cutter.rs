@@ -58,9 +58,9 @@ pub(crate) struct WindowCutter {
 /// Why a step failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StepError {
-    #[error("head not read")]
+    #[error("cannot read the head")]
     Head(#[from] head::HeadError),
-    #[error("block not built or not uploaded")]
+    #[error("cannot build or upload the block")]
     Block(#[from] block::BlockError),
     #[error("catalogue")]
     Publish(#[from] session::SessionError),

@@ -133,7 +133,7 @@ impl ShardHost {
                 Ok(()) => recovery_gate.open(),
                 Err(_) if outcome == recovering => {}
                 Err(reason) => {
-                    tracing::error!(reason, "shard not recovered from the bucket; trying again");
+                    tracing::error!(reason, "cannot recover the shard from the bucket; retrying");
                     recovery_gate.close(reason.clone());
                 }
             }
@@ -183,7 +183,7 @@ impl ShardHost {
         for group in foreign {
             // Asked for each: a deletion can take long enough for the next shard to be placed here again.
             if let Err(error) = self.control.read_barrier().await {
-                debug!(%error, "replicas are placed elsewhere; they stay until the control group says so again");
+                debug!(%error, "replicas are placed elsewhere; keeping them until the control group confirms it");
                 return false;
             }
             if !is_foreign(&self.feed.state(), &group) {
@@ -194,9 +194,9 @@ impl ShardHost {
                 replica.end().await;
             }
             match self.host.destroy_group(group).await {
-                Ok(()) => info!(shard = group.0, "replica deleted: others hold the shard"),
+                Ok(()) => info!(shard = group.0, "replica deleted: the shard moved to other nodes"),
                 Err(error) => {
-                    tracing::warn!(shard = group.0, %error, "replica not deleted; trying again");
+                    tracing::warn!(shard = group.0, %error, "cannot delete the replica; retrying");
                     return false;
                 }
             }

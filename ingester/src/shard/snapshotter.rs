@@ -27,9 +27,9 @@ async fn take_snapshots(
             changed = drops.changed() => if changed.is_err() { return Ok(()) },
         }
         match replica.group.snapshot().await {
-            Ok(()) => info!(shard = %replica.shard, "snapshot taken, log shortened"),
+            Ok(()) => info!(shard = %replica.shard, "snapshot taken, log truncated"),
             // The log stays as it is; the next window tries again.
-            Err(error) => warn!(shard = %replica.shard, %error, "no snapshot; the log is kept"),
+            Err(error) => warn!(shard = %replica.shard, %error, "snapshot failed; the log is kept"),
         }
     }
 }

@@ -62,9 +62,9 @@ impl ShardSplitter {
             (self.series_max > 0).then(|| split::due(state, shard, series, self.series_max)).flatten();
         let Some(command) = split else { return };
         match self.session.propose(&command).await {
-            Ok(_) => info!(%shard, series, "the shard is too large: a new one will get half of its slots"),
+            Ok(_) => info!(%shard, series, "shard too large; splitting it"),
             // Another shard may have been first.
-            Err(error) => debug!(%shard, series, %error, "the shard is too large, and not split yet"),
+            Err(error) => debug!(%shard, series, %error, "shard too large; cannot split it yet"),
         }
     }
 
@@ -81,14 +81,18 @@ impl ShardSplitter {
         let shard = self.replica.shard;
         let taken = match self.order(child).await {
             Ok(taken) => taken,
-            Err(error) => return warn!(%shard, %child, %error, "slots are not handed over yet"),
+            Err(error) => {
+                return warn!(%shard, %child, %error, "cannot hand over hash slots to the new shard; retrying");
+            }
         };
         // Samples with later timestamps arrived meanwhile: the next round picks a later border.
         let Some(from_ms) = taken else { return };
         match self.session.propose(&ControlCommand::BeginShard { shard: child, from_ms }).await {
-            Ok(_) => info!(%shard, %child, from_ms = from_ms.0, "half of the slots go to a new shard"),
+            Ok(_) => {
+                info!(%shard, %child, from_ms = from_ms.0, "handing over half of the hash slots to a new shard")
+            }
             Err(error) => {
-                warn!(%shard, %child, %error, "the control group does not know of the new shard yet")
+                warn!(%shard, %child, %error, "cannot report the new shard to the control group; retrying")
             }
         }
     }

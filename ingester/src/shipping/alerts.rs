@@ -87,7 +87,7 @@ pub(crate) async fn restore(bucket: &ClusterBucket, uuid: &str) -> Result<(), Sh
     for command in std::iter::once(Vec::new()).chain(states.commands()) {
         let applied = bucket.control.propose([&[RESTORED_ALERTS], &command[..]].concat().into()).await?;
         if let Ok(ControlResponse::Refused(fault)) = ControlResponse::decode(&applied.response) {
-            warn!(%fault, "a part of the alert states was not restored");
+            warn!(%fault, "alert state only partly restored");
         }
     }
     Ok(())

@@ -72,7 +72,7 @@ async fn compare_with_bucket(bucket: &ClusterBucket, replica: &ShardReplica, com
     let listed = loop {
         match list(&*bucket.objects, &shard.to_string()).await {
             Ok(listed) => break listed,
-            Err(error) => warn!(%shard, %error, "shipped log not listed; trying again"),
+            Err(error) => warn!(%shard, %error, "cannot list the shipped log; retrying"),
         }
         tokio::time::sleep(LIST_PAUSE).await;
     };
@@ -80,7 +80,7 @@ async fn compare_with_bucket(bucket: &ClusterBucket, replica: &ShardReplica, com
         match unknown_entry(bucket, &replica.group, &listed).await {
             Ok(None) => return compared.cancel(),
             Ok(Some(index)) => return bucket.fence.note_old_disks(format!("entry {index} of shard {shard}")),
-            Err(error) => debug!(%shard, %error, "log not compared with the bucket yet"),
+            Err(error) => debug!(%shard, %error, "cannot compare the log with the bucket yet"),
         }
         tokio::time::sleep(ELECTION_PAUSE).await;
     }

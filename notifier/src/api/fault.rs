@@ -64,7 +64,7 @@ impl From<BodyError> for ApiFault {
 
 impl From<JoinError> for ApiFault {
     fn from(_: JoinError) -> Self {
-        let message = "the work on this request ended without a result: see the server's log, and try again";
+        let message = "the request was aborted: see the server's log, and try again";
         Self::Sentence(StatusCode::INTERNAL_SERVER_ERROR, message.to_owned())
     }
 }

@@ -32,7 +32,7 @@ impl ClusterBook {
         }
         loop {
             if let Some(lease) = self.take_right(&mut states).await {
-                info!("this process notifies");
+                info!("notification lease acquired; this process notifies");
                 *self.right.lock() = Some(lease.clone());
                 // Wakes the followers of the view at once.
                 self.view.send_modify(|_| {});
@@ -40,7 +40,7 @@ impl ClusterBook {
                     warn!("control group unreachable; notifications paused");
                 }
                 *self.right.lock() = None;
-                info!("this process no longer notifies");
+                info!("notification lease lost; on standby");
             }
             sleep(RETRY_PAUSE).await;
             drop(timeout(LOOK_INTERVAL, states.changed()).await);
@@ -62,7 +62,7 @@ impl ClusterBook {
         let lease = match self.session.take_lease(NOTIFIER_LEASE).await {
             Ok(lease) => lease,
             Err(error) => {
-                debug!(%error, "the right to notify was not taken");
+                debug!(%error, "cannot acquire the notification lease");
                 return None;
             }
         };

@@ -27,7 +27,7 @@ pub(crate) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, Stri
         let base_dir = file.parent().unwrap_or(Path::new("."));
         for cluster in parse_clusters(&text, base_dir).map_err(|error| in_file(&error))? {
             if clusters.iter().any(|known| known.name == cluster.name) {
-                return Err(in_file(&format!("a cluster named {:?} is there already", cluster.name)));
+                return Err(in_file(&format!("a cluster named {:?} already exists", cluster.name)));
             }
             clusters.push(cluster);
         }
@@ -82,7 +82,7 @@ pub(crate) async fn follow(
         known = now;
         match read_all(&config).and_then(|configs| clusters.set(&context, configs)) {
             Ok(()) => info!("clusters reloaded"),
-            Err(fault) => warn!(fault, "a file with clusters is not valid, the last ones stay"),
+            Err(fault) => warn!(fault, "invalid cluster file; keeping the previous clusters"),
         }
     }
     Ok(())

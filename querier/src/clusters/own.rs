@@ -122,7 +122,7 @@ impl OwnCluster {
             }
             let found = view.stored_values(&name, range, OWN_VALUES_MAX).await;
             let found = found.inspect_err(|error| {
-                tracing::debug!(label = name, %error, "values of an external label cannot be read");
+                tracing::debug!(label = name, %error, "cannot read the values of an external label");
             });
             let found = found.ok()?;
             let mut known = self.own_values.write();

@@ -72,7 +72,7 @@ fn refused(error: &ApiError) -> Status {
 }
 
 fn missing(what: &str) -> Status {
-    status(ErrorKind::Invalid, format!("the request does not say {what}"))
+    status(ErrorKind::Invalid, format!("the request does not specify {what}"))
 }
 
 fn completeness(scope: &Scope) -> Completeness {
@@ -118,7 +118,7 @@ impl ClustersService {
 
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
     fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
-        let scope = scope.ok_or_else(|| missing("for which clusters it is"))?;
+        let scope = scope.ok_or_else(|| missing("its clusters"))?;
         self.chosen(&scope).map_err(|text| status(ErrorKind::Unavailable, text))
     }
 
@@ -144,7 +144,7 @@ impl ClustersService {
         scope: Option<Scope>,
         run: impl Fn(Arc<FanOut>) -> F,
     ) -> Result<T, Status> {
-        let scope = scope.ok_or_else(|| missing("for which clusters it is"))?;
+        let scope = scope.ok_or_else(|| missing("its clusters"))?;
         self.reach_version(&scope).await?;
         let view = || self.chosen(&scope).map(|chosen| Arc::new(chosen.fan_out(Vec::new())));
         let run = |view: Result<Arc<FanOut>, String>| {

@@ -153,7 +153,7 @@ impl FollowedEntry {
         let away = statuses.wait_for(|status| matches!(status.health, EntryHealth::Away { .. })).await;
         match away.map(|status| status.health.clone()) {
             Ok(EntryHealth::Away { reason }) => reason,
-            _ => "it was taken out of the configuration".into(),
+            _ => "it was removed from the configuration".into(),
         }
     }
 }
@@ -172,7 +172,10 @@ impl EntryFollower {
             for address in addresses.iter() {
                 match self.listen(address).await {
                     (true, reason) => {
-                        info!(cluster = self.config.name, address, reason, "a querier stopped answering");
+                        info!(
+                            cluster = self.config.name,
+                            address, reason, "remote querier stopped responding"
+                        );
                         has_heard = true;
                         break;
                     }
@@ -191,7 +194,7 @@ impl EntryFollower {
         self.status.send_if_modified(|status| {
             let is_news = !matches!(&status.health, EntryHealth::Away { .. });
             if is_news {
-                warn!(cluster = self.config.name, reason, "a cluster cannot be reached");
+                warn!(cluster = self.config.name, reason, "remote cluster unreachable");
             }
             status.health = EntryHealth::Away { reason: reason.into() };
             is_news
@@ -275,7 +278,7 @@ impl EntryFollower {
                 cluster = self.config.name,
                 ?configured,
                 announced = ?known.external,
-                "a cluster announces other labels than its entry has: correct external_labels in norn.global.clusters"
+                "remote cluster reports different external labels than configured: correct external_labels in norn.global.clusters"
             );
         }
     }
@@ -284,7 +287,7 @@ impl EntryFollower {
         self.status.send_if_modified(|status| {
             let was_live = matches!(status.health, EntryHealth::Live);
             if !was_live {
-                info!(cluster = self.config.name, release = announcement.release, "a cluster can be reached");
+                info!(cluster = self.config.name, release = announcement.release, "remote cluster reachable");
             }
             status.health = EntryHealth::Live;
             status.heard_at = Some(Instant::now());
@@ -324,7 +327,7 @@ pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<S
 }
 
 async fn in_time<T>(look_up: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let late = |_| "a name was not looked up in time".to_owned();
+    let late = |_| "DNS lookup timed out".to_owned();
     tokio::time::timeout(LOOK_UP_TIMEOUT, look_up).await.map_err(late)?
 }
 

@@ -67,7 +67,7 @@ fn compressed(mut body: &[u8]) -> Bytes {
 fn plain(mut body: &[u8]) -> Result<BytesMut, String> {
     let mut messages = BytesMut::new();
     while !body.is_empty() {
-        let (is_compressed, message) = next_message(&mut body).ok_or("a message breaks off")?;
+        let (is_compressed, message) = next_message(&mut body).ok_or("a message is truncated")?;
         let mut text = Vec::new();
         if !is_compressed {
             text.extend_from_slice(message);

@@ -222,7 +222,7 @@ impl FollowedSource {
         let (found, faults) = look_up(&self.config.addresses).await;
         let known = self.endpoints();
         for fault in &faults {
-            warn!(source = self.config.name, fault, "stores of Thanos cannot be looked up");
+            warn!(source = self.config.name, fault, "cannot resolve Thanos stores");
         }
         if !faults.is_empty() && self.is_resolved() {
             return;
@@ -247,13 +247,13 @@ impl FollowedSource {
         match ask.await {
             Ok(reported) => {
                 if endpoint.heard.is_none() || endpoint.fault.is_some() {
-                    info!(source = self.config.name, address, "a store of Thanos can be reached");
+                    info!(source = self.config.name, address, "Thanos store reachable");
                 }
                 StoreEndpoint::announced(address.clone(), &reported, asked)
             }
             Err(reason) => {
                 if endpoint.fault.is_none() {
-                    warn!(source = self.config.name, address, reason, "a store of Thanos cannot be reached");
+                    warn!(source = self.config.name, address, reason, "Thanos store unreachable");
                 }
                 StoreEndpoint { fault: Some(reason.into()), ..endpoint.clone() }
             }

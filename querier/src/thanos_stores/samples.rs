@@ -74,7 +74,7 @@ fn encoding(chunk: &Chunk) -> Result<ChunkEncoding, ChunkFault> {
 }
 
 fn part(chunk: &Option<Chunk>) -> Result<&Chunk, ChunkFault> {
-    chunk.as_ref().ok_or(ChunkFault::Malformed("the aggregate that was asked for is not there"))
+    chunk.as_ref().ok_or(ChunkFault::Malformed("the requested aggregate is missing"))
 }
 
 fn read_slots(

@@ -105,7 +105,7 @@ impl FollowedSource {
                 Ok(answer) => found.push(answer),
                 Err(error) if is_limit(&error) => return Err(error),
                 Err(error) if twins::is_covered(endpoint, &answered, &self.config.replica_labels, range) => {
-                    warnings.push(format!("a replica is missing, and its twin answered: {error}"));
+                    warnings.push(format!("a replica is missing, and another one answered: {error}"));
                 }
                 Err(error) if completeness == Completeness::Partial && is_missing(&error) => {
                     warnings.push(partial_warning(&error));

@@ -113,7 +113,7 @@ impl AlertSender {
                         self.done(&batch);
                         pause = PAUSE_MIN;
                         if std::mem::take(&mut is_failing) {
-                            info!(alertmanager = %self.url, "the Alertmanager takes alerts again");
+                            info!(alertmanager = %self.url, "Alertmanager accepts alerts again");
                         }
                     }
                     SendVerdict::Refused(reason) => {
@@ -125,7 +125,7 @@ impl AlertSender {
                     SendVerdict::Later(reason) => {
                         self.metrics.errors.inc_by(count);
                         if !std::mem::replace(&mut is_failing, true) {
-                            warn!(alertmanager = %self.url, count, reason, "an Alertmanager takes no alerts; trying again");
+                            warn!(alertmanager = %self.url, count, reason, "cannot send alerts to an Alertmanager; retrying");
                         }
                         tokio::time::sleep(pause).await;
                         pause = (pause * 2).min(PAUSE_MAX);

@@ -35,7 +35,7 @@ export function Chooser({ all }: { all: KnownCluster[] }) {
   const text = chosen.length === 0 ? 'All clusters' : chosen.slice(0, NAMES_MAX).join(', ') + (rest > 0 ? ` and ${rest} more` : '');
   return (
     <div className="chooser" onKeyDown={close} onBlur={leave}>
-      <Button ref={button} variant="default" size="compact-sm" aria-expanded={isOpen} onClick={() => setIsOpen(!isOpen)} title="Which clusters are asked">
+      <Button ref={button} variant="default" size="compact-sm" aria-expanded={isOpen} onClick={() => setIsOpen(!isOpen)} title="Clusters to query">
         <span className="chosen-clusters">{text}</span>
         {away.length > 0 && <span className="away-count">{away.length} away</span>}
         <span aria-hidden="true">&nbsp;▾</span>

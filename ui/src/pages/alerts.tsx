@@ -37,7 +37,7 @@ export default function AlertsPage() {
   return (
     <Page title="Alerts">
       <FailedNotifications />
-      {error ? <Fault error={error} title="Who was notified is not known" /> : null}
+      {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
       <Answered of={answer}>{({ groups }) => (isPending ? <Loading /> : <Overview ruleGroups={groups} knowledge={knowledge} />)}</Answered>
     </Page>
   );

@@ -87,7 +87,7 @@ export default function BlocksPage() {
                 </Card>
               )}
               {shown && <Details block={shown} />}
-              <Card title="All of them" aside={plural(found.length, 'block')}>
+              <Card title="All blocks" aside={plural(found.length, 'block')}>
                 <DataTable label="Blocks" rows={found} columns={columns(setChosen)} id={(block) => block.id} chosen={chosen} />
               </Card>
             </>
@@ -203,7 +203,7 @@ function Timeline(props: { blocks: Block[]; chosen: string | undefined; onChoose
 function Details({ block }: { block: Block }) {
   const facts: [string, React.ReactNode][] = [
     ['State', state(block)],
-    ...(block.setAside ? [['Why it is set aside', block.setAside] as [string, string]] : []),
+    ...(block.setAside ? [['Quarantine reason', block.setAside] as [string, string]] : []),
     ...(block.tombstoned ? [['Why it goes', block.tombstoned] as [string, string]] : []),
     ['Shard', block.shard],
     ['Level and resolution', `${block.level}, ${resolution(block)}`],

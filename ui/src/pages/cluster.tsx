@@ -215,7 +215,7 @@ function Shards({ shards }: { shards: Shard[] }) {
   if (shards.length === 0) {
     return (
       <Card title="Shards">
-        <Empty title="No shards yet">They are placed once the cluster is founded: a majority of the ingesters has to be up.</Empty>
+        <Empty title="No shards yet">They are placed once the cluster is bootstrapped: a majority of the ingesters has to be up.</Empty>
       </Card>
     );
   }

@@ -17,7 +17,7 @@ export default function LimitsPage() {
       <Answered of={limits}>
         {(told) => {
           const full = told.fullIngesters.length > 0 && (
-            <Notice tone="bad" title="No new series are taken" isUrgent>
+            <Notice tone="bad" title="New series are refused" isUrgent>
               The heads of {told.fullIngesters.join(', ')} take all the memory they may. Series that exist go on.
             </Notice>
           );

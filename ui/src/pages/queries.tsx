@@ -34,7 +34,7 @@ export default function QueriesPage() {
     },
   ];
   return (
-    <Page title="Query log">
+    <Page title="Query activity">
       {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
       <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
       <Answered of={active}>
@@ -84,7 +84,7 @@ function Costs() {
       {(all) => (
         <Card title="By cost" aside="The last 10,000 of this querier; click one to see where its time goes">
           {all.length === 0 ? (
-            <Empty title="No query has ended yet" />
+            <Empty title="No finished queries yet" />
           ) : (
             <DataTable label="Queries by cost" rows={all} columns={columns} id={(cost) => cost.query} />
           )}

@@ -57,7 +57,7 @@ export function AskedClusters({ explanation, isOpen = false }: { explanation: Ex
       title: 'State',
       cell: (one) => (one.leftOut ? <Pill>not asked</Pill> : one.missing ? <Pill tone="bad">missing</Pill> : <Pill tone="good">answered</Pill>),
     },
-    { title: 'What it did', cell: (one) => <Part of={one} explanation={explanation} /> },
+    { title: 'Work done', cell: (one) => <Part of={one} explanation={explanation} /> },
     { title: 'Received', isNumber: true, cell: (one) => (one.bytes ? bytes(one.bytes) : ''), sort: (one) => one.bytes ?? 0 },
     { title: 'Time', isNumber: true, cell: (one) => (one.seconds ? seconds(one.seconds) : ''), sort: (one) => one.seconds ?? 0 },
   ];

@@ -45,9 +45,9 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
         <DataTable label="Nodes" rows={ordered(nodes, explanation.root)} columns={columns} id={([node]) => String(node.id)} />
       </Card>
       {pushed.length > 0 && (
-        <Card title="Evaluated where the samples are">
+        <Card title="Pushdown">
           <DataTable
-            label="Evaluated where the samples are"
+            label="Pushdown"
             rows={pushed}
             id={(_, at) => String(at)}
             columns={[
@@ -55,16 +55,16 @@ export default function Explain({ explanation }: { explanation: Explanation }) {
               { title: 'Nodes', cell: (run) => run.nodes.map((part) => nodes[part.node]?.text ?? part.node).join(', ') },
               { title: 'Series', isNumber: true, cell: (run) => count(run.series), sort: (run) => run.series },
               { title: 'Samples read', isNumber: true, cell: (run) => count(run.samplesRead), sort: (run) => run.samplesRead },
-              { title: 'Sent back', isNumber: true, cell: (run) => bytes(run.bytes), sort: (run) => run.bytes },
+              { title: 'Response size', isNumber: true, cell: (run) => bytes(run.bytes), sort: (run) => run.bytes },
               { title: 'Time', isNumber: true, cell: (run) => seconds(run.seconds), sort: (run) => run.seconds },
             ]}
           />
         </Card>
       )}
       {selects.length > 0 && (
-        <Card title="What is read">
+        <Card title="Data read">
           <DataTable
-            label="What is read"
+            label="Data read"
             rows={selects}
             id={(select) => String(select.id)}
             columns={[

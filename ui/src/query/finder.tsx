@@ -57,7 +57,7 @@ export function History({ onPick }: { onPick: (expr: string) => void }) {
       {entries.length === 0 ? (
         <Empty title="No queries yet">What you run here is remembered in this browser.</Empty>
       ) : (
-        <div className="series-list" role="group" aria-label="Earlier queries" tabIndex={0}>
+        <div className="series-list" role="group" aria-label="Query history" tabIndex={0}>
           {entries.map((expr) => (
             <button key={expr} type="button" onClick={() => onPick(expr)}>
               <span className="mono">{expr}</span>

@@ -114,7 +114,7 @@ impl PostedAlert {
         let size = self.size_bytes();
         if size > ALERT_BYTES_MAX {
             return Err(format!(
-                "an alert has {size} bytes of labels and annotations, the most are {ALERT_BYTES_MAX}"
+                "an alert has {size} bytes of labels and annotations, more than the {ALERT_BYTES_MAX} allowed"
             ));
         }
         Ok(())

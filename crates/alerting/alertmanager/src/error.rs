@@ -10,10 +10,10 @@ use crate::silence::SilenceId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// The bytes are not a valid command.
-    #[error("not a command of the Alertmanager: {0}")]
+    #[error("malformed Alertmanager command: {0}")]
     Malformed(#[from] ReadError),
     /// A newer release wrote the command.
-    #[error("commands of the Alertmanager of version {0} are not known")]
+    #[error("unsupported Alertmanager command version {0}")]
     Version(u8),
     /// No silence has this id.
     #[error("silence {0} not found")]

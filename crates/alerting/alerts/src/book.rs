@@ -34,7 +34,7 @@ pub enum BookError {
         epoch: Epoch,
     },
     /// The book would hold too many alerts.
-    #[error("the alert book is full: it holds at most {ALERTS_MAX} alerts, {} MiB together", BYTES_MAX >> 20)]
+    #[error("the alert state is full: it holds at most {ALERTS_MAX} alerts, {} MiB together", BYTES_MAX >> 20)]
     Full,
 }
 

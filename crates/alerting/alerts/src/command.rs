@@ -206,15 +206,15 @@ impl BookCommand {
         match bytes {
             [VERSION, body @ ..] if bytes.len() <= COMMAND_BYTES_MAX => {
                 Self::read(&mut ByteCursor::new(body))
-                    .map_err(|error| format!("not a command of the alert book: {error}"))
+                    .map_err(|error| format!("malformed alert state command: {error}"))
             }
             [VERSION, ..] => {
                 let bytes = bytes.len();
                 Err(format!(
-                    "a command of the alert book has {bytes} bytes, the most there may be are {COMMAND_BYTES_MAX}"
+                    "an alert state command has {bytes} bytes, more than the {COMMAND_BYTES_MAX} allowed"
                 ))
             }
-            [version, ..] => Err(format!("commands of the alert book of version {version} are not known")),
+            [version, ..] => Err(format!("unsupported alert state command version {version}")),
             [] => Err("an empty command".to_owned()),
         }
     }
@@ -320,10 +320,10 @@ mod tests {
     fn what_is_no_command_is_refused() {
         for (bytes, expected) in [
             (&b""[..], "an empty command"),
-            (b"{}", "commands of the alert book of version 123 are not known"),
+            (b"{}", "unsupported alert state command version 123"),
             (
                 b"\x01\x09\x00\x00",
-                "not a command of the alert book: malformed at byte 3: an unknown kind of command",
+                "malformed alert state command: malformed at byte 3: an unknown kind of command",
             ),
         ] {
             assert_eq!(BookCommand::decode(bytes), Err(expected.to_owned()));
@@ -332,7 +332,7 @@ mod tests {
             BookCommand::Drop { right: GroupRight { group: String::new(), epoch: Epoch(1) } }.encode();
         long.resize(COMMAND_BYTES_MAX + 1, 0);
         assert!(
-            BookCommand::decode(&long).is_err_and(|error| error.contains("the most there may be are 262144"))
+            BookCommand::decode(&long).is_err_and(|error| error.contains("more than the 262144 allowed"))
         );
     }
 }

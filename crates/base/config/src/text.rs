@@ -65,7 +65,7 @@ fn decode_utf16(bytes: &[u8]) -> Option<Result<String, String>> {
     Some(
         text.ok()
             .filter(|_| torn.is_empty())
-            .ok_or_else(|| "begins like UTF-16 and is torn: save the file as UTF-8".to_owned()),
+            .ok_or_else(|| "is truncated UTF-16: save the file as UTF-8".to_owned()),
     )
 }
 
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(decode(b"a: b\r\n".to_vec()).as_deref(), Ok("a: b\r\n"));
         for (bytes, expected) in [
             (&b"a: b\nc: \xfc\n"[..], "line 2 is not UTF-8: save the file as UTF-8"),
-            (b"\xff\xfea\0b", "begins like UTF-16 and is torn: save the file as UTF-8"),
+            (b"\xff\xfea\0b", "is truncated UTF-16: save the file as UTF-8"),
         ] {
             assert_eq!(decode(bytes.to_vec()), Err(expected.to_owned()));
         }

@@ -162,7 +162,7 @@ impl raw::TlsServer {
             return None;
         }
         if version_min > version_max {
-            faults.add(&place, "min_version is newer than max_version: nothing is left to be spoken");
+            faults.add(&place, "min_version is newer than max_version: no TLS version is left");
         }
         if authorities.is_some() && client_auth == ClientAuth::NotAsked {
             faults.add(&place, "client CA's have been configured without a Client Auth Policy");
@@ -324,7 +324,7 @@ rate_limit: {interval: 1m1.5s, burst: 3}
             (with_pair("client_ca_file: /dev/null"), "without a Client Auth Policy"),
             (with_pair("min_version: TLS111"), "unknown TLS version: TLS111"),
             (with_pair("min_version: TLS11"), "TLS11 is not supported"),
-            (with_pair("min_version: TLS13, max_version: TLS12"), "nothing is left"),
+            (with_pair("min_version: TLS13, max_version: TLS12"), "no TLS version is left"),
             (
                 "http_server_config: {headers: {Content-Type: a}}".to_owned(),
                 "HTTP header \"Content-Type\" can not be configured",

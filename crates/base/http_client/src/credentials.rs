@@ -58,7 +58,8 @@ pub(crate) async fn further(client: &HttpClientSettings) -> Result<HeaderMap, Ht
 }
 
 fn secret_value(what: &str, text: &str) -> Result<HeaderValue, HttpClientError> {
-    let fault = |_| HttpClientError::BadRequest(format!("{what} hold characters that no header may hold"));
+    let fault =
+        |_| HttpClientError::BadRequest(format!("{what} contain characters that are invalid in a header"));
     let mut value = HeaderValue::from_str(text).map_err(fault)?;
     value.set_sensitive(true);
     Ok(value)

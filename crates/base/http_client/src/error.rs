@@ -27,7 +27,7 @@ pub enum HttpClientError {
         reason: String,
     },
     /// The response exceeds the caller's limit.
-    #[error("the answer of {url:?} is longer than {limit} bytes")]
+    #[error("the response from {url:?} is longer than {limit} bytes")]
     TooLong {
         /// URL of the request.
         url: String,

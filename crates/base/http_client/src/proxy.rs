@@ -83,7 +83,7 @@ pub(crate) async fn tunnel(
         for value in values {
             if value.expose().contains(['\r', '\n']) || name.contains(['\r', '\n', ':']) {
                 return Err(format!(
-                    "proxy_connect_header {name:?} holds characters that no header may hold"
+                    "proxy_connect_header {name:?} contains characters that are invalid in a header"
                 ));
             }
             request.push_str(&format!("{name}: {}\r\n", value.expose()));
@@ -96,7 +96,7 @@ pub(crate) async fn tunnel(
     // Byte by byte: what comes after the empty line belongs to the tunnel.
     while !answer.ends_with(b"\r\n\r\n") {
         if answer.len() >= ANSWER_BYTES_MAX {
-            return Err("proxyconnect tcp: the proxy's answer has no end".to_owned());
+            return Err("proxyconnect tcp: the proxy's response headers are too long".to_owned());
         }
         answer.push(stream.read_u8().await.map_err(said)?);
     }

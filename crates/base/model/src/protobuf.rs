@@ -192,7 +192,7 @@ impl<'a> MessageFields<'a> {
             }
             shift += 7;
         }
-        Err(self.fault("a number without end"))
+        Err(self.fault("an unterminated varint"))
     }
 }
 

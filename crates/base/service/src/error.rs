@@ -18,7 +18,7 @@ pub enum ServiceError {
         format: String,
     },
     /// Logging is already initialised in this process.
-    #[error("logs are set up twice in one process")]
+    #[error("logging is already initialized")]
     LogsTwice,
 }
 

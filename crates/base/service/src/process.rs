@@ -23,7 +23,7 @@ pub(crate) fn register(metrics: &MetricsRegistry, role: &'static str) {
         ("role", role),
     ];
     metrics.register(|registry| {
-        registry.register("norn_build", "What this process was built from", Info::new(facts));
+        registry.register("norn_build", "Build information of this process", Info::new(facts));
         registry.register_collector(Box::new(ProcessCollector));
     });
 }

@@ -45,7 +45,7 @@ pub enum BlockState {
 /// Why the objects of a tombstoned block are kept, other than for a longer retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum KeptFor {
+pub enum KeepReason {
     /// It is a copy of what a delete masked in a head, and becomes active if the delete is cancelled.
     Delete(DeleteId),
     /// An operator gave it up, and may take that back.
@@ -79,7 +79,7 @@ pub struct BlockEntry {
     pub is_retired: bool,
     /// Set while an operator can make this tombstoned block active. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kept_for: Option<KeptFor>,
+    pub kept_for: Option<KeepReason>,
 }
 
 impl BlockEntry {

@@ -81,7 +81,7 @@ impl ControlState {
         if count < PAIRS_MAX || self.ha_pairs.contains_key(pair) || can_forget() {
             return Ok(());
         }
-        Err(StateError::Limit(format!("there are {count} HA pairs, the most there may be")))
+        Err(StateError::Limit(format!("the limit of {count} HA pairs is reached")))
     }
 
     pub(crate) fn hear_replica(

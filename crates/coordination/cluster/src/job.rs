@@ -93,7 +93,7 @@ impl DownsamplingOrder {
         let is_aligned = |time_ms: TimestampMs| time_ms.phase_ms(resolution_ms) == 0;
         if resolution_ms <= 0 || !is_aligned(window.start) || !is_aligned(window.end) {
             return Err(format!(
-                "{} to {} is not aligned to slots of {resolution_ms} ms",
+                "{} to {} is not aligned to the resolution of {resolution_ms} ms",
                 window.start, window.end
             ));
         }

@@ -39,7 +39,7 @@ pub mod shard_map;
 pub mod split;
 pub mod state;
 
-pub use catalogue::{BlockEntry, BlockState, Catalogue, KeptFor, LatePosition, PublishedLate};
+pub use catalogue::{BlockEntry, BlockState, Catalogue, KeepReason, LatePosition, PublishedLate};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,

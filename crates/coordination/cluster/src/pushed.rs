@@ -114,9 +114,7 @@ impl PushedGroups {
         match place {
             Ok(place) => self.0[place] = Arc::new(group),
             Err(_) if self.0.len() >= GROUPS_MAX => {
-                return Err(StateError::Limit(format!(
-                    "there are {GROUPS_MAX} groups, the most there may be"
-                )));
+                return Err(StateError::Limit(format!("the limit of {GROUPS_MAX} groups is reached")));
             }
             Err(place) => self.0.insert(place, Arc::new(group)),
         }

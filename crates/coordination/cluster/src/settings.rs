@@ -112,7 +112,7 @@ impl ControlState {
         self.check_membership(node, epoch)?;
         if self.live(MemberRole::Ingester).all(|member| member.node != node) {
             return Err(StateError::Conflict(format!(
-                "node {node} is no ingester: it has no say in the settings"
+                "node {node} is not an ingester and cannot change the settings"
             )));
         }
         if self.is_change(&wanted) {

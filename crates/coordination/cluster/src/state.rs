@@ -79,7 +79,7 @@ impl ClusterSettings {
 #[serde(rename_all = "snake_case")]
 pub enum StateError {
     /// The cluster is not founded yet: retry.
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     /// The command contradicts the state, for example because another member holds the job.
     #[error("{0}")]
@@ -313,7 +313,10 @@ impl ControlState {
         first: Vec<FirstIngester>,
     ) -> Result<ControlResponse, StateError> {
         if let Some(founded) = &self.settings {
-            return Err(StateError::Conflict(format!("the cluster {:?} is founded already", founded.name)));
+            return Err(StateError::Conflict(format!(
+                "the cluster {:?} is already bootstrapped",
+                founded.name
+            )));
         }
         let voters = first.iter().map(|first| first.node).take(planner::control_voters(first.len()));
         self.control = GroupPlacement::first(voters.collect());

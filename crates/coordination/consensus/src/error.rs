@@ -20,7 +20,7 @@ pub enum ConsensusError {
         leader: Option<NodeId>,
     },
     /// No outcome within the timeout: the command may or may not be applied, now or later.
-    #[error("group {group}: no outcome within {timeout:?}")]
+    #[error("group {group}: timed out after {timeout:?}, outcome unknown")]
     Timeout {
         /// Group that received the command.
         group: GroupId,
@@ -50,7 +50,7 @@ pub enum ConsensusError {
         bytes_max: usize,
     },
     /// The disk of the log is full, here or at too many followers. Nothing was proposed.
-    #[error("the disk of the log is full; it is freed when blocks reach the bucket")]
+    #[error("the WAL disk is full; space is freed when blocks reach the bucket")]
     DiskFull,
     /// A majority of the voters cannot be reached.
     #[error("group {group}: a majority of the voters cannot be reached")]

@@ -68,7 +68,7 @@ impl RaftService {
         if request.to_node != self.node.0 {
             let node = self.node;
             let other = request.to_node;
-            let message = format!("this is node {node}, not node {other}: an address changed hands");
+            let message = format!("this is node {node}, not node {other}: the address was reassigned");
             return Err(status(ErrorKind::Invalid, message));
         }
         Ok(())

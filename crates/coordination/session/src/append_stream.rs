@@ -59,7 +59,7 @@ impl AppendStream {
         let drive = StreamDrive { channel, requests, broken: BreakGuard(waiting.clone()) };
         let run = async move {
             if let Err(reason) = drive.run().await {
-                debug!(address, reason, "append stream broke");
+                debug!(address, reason, "append stream failed");
             }
         };
         (Self { queue, waiting }, Box::pin(run))

@@ -112,7 +112,7 @@ impl AlarmCheck {
         let Some(cause) = problem else {
             self.failing_since = None;
             if self.causes.raised.lock().by_id.remove(&self.id).is_some() {
-                info!(alarm, "the cause of an alarm is gone");
+                info!(alarm, "alarm cleared");
                 self.causes.count(self.alarm, -1);
             }
             return;
@@ -120,7 +120,7 @@ impl AlarmCheck {
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= self.patience
             && self.causes.raised.lock().by_id.insert(self.id, (self.alarm, cause.clone())).is_none()
         {
-            warn!(alarm, cause, "raising an alarm");
+            warn!(alarm, cause, "alarm raised");
             self.causes.count(self.alarm, 1);
         }
     }

@@ -160,7 +160,7 @@ impl ControlClient {
         let mut book = AlertBookState::default();
         loop {
             let next = tokio::time::timeout(ATTEMPT_TIMEOUT, commands.message()).await;
-            let next = next.map_err(|_| broken("the alert book was not sent in time".to_owned()))?;
+            let next = next.map_err(|_| broken("timed out reading the alert state".to_owned()))?;
             let Some(next) = next.map_err(|status| broken(status.message().to_owned()))? else { break };
             let command = BookCommand::decode(&next.command).map_err(SessionError::Malformed)?;
             book.apply(command).map_err(|fault| SessionError::Malformed(fault.to_string()))?;

@@ -27,7 +27,7 @@ pub enum SessionError {
     #[error("refused: {0}")]
     Refused(#[source] StateError),
     /// This process has no live membership.
-    #[error("the membership's lease lapsed")]
+    #[error("the membership's lease expired")]
     NoMembership,
     /// The control group uses a format that this binary cannot read; it stops following.
     #[error("cannot follow the control group: {0}")]

@@ -41,7 +41,7 @@ pub(crate) async fn follow(
         if let Some(address) = candidates.get(round % candidates.len().max(1)) {
             match follow_one(connector, address, level, state).await {
                 Ok(()) => debug!(address, "control stream ended"),
-                Err(StreamEnd::Broken(reason)) => debug!(address, reason, "control stream broke"),
+                Err(StreamEnd::Broken(reason)) => debug!(address, reason, "control stream failed"),
                 Err(StreamEnd::Unreadable(reason)) => return SessionError::Unreadable(reason),
             }
         }

@@ -71,7 +71,7 @@ impl ClusterSession {
             if open.is_ok_and(|state| state.is_ok()) {
                 match self.take_lease(name).await {
                     Ok(held) => return held,
-                    Err(error) => debug!(name, %error, "lease not taken"),
+                    Err(error) => debug!(name, %error, "cannot acquire lease"),
                 }
                 sleep(RETRY_PAUSE).await;
             }

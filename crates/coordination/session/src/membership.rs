@@ -300,7 +300,7 @@ impl ClusterSession {
                     let membership = LiveMembership { node: NodeId(answer.node), epoch: Epoch(answer.epoch) };
                     *self.held.lock() = Some((membership, sent + lease.mul_f64(LEASE_USE)));
                     self.joined.send_replace(true);
-                    info!(role = %config.role, name = config.name, node = answer.node, epoch = answer.epoch, "joined");
+                    info!(role = %config.role, name = config.name, node = answer.node, epoch = answer.epoch, "joined the cluster");
                     return Ok(lease);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound) => {

@@ -75,7 +75,7 @@ impl fmt::Display for MissingCapability {
                 "it does not support If-None-Match in PUT: two clusters that use this bucket by mistake overwrite one another unnoticed"
             }
             Self::Integrity => "it returns other bytes than were written: blocks will be refused as damaged",
-            Self::Delete => "it refuses DELETE: merged and expired blocks stay and take room",
+            Self::Delete => "it refuses DELETE: merged and expired blocks keep using space",
         })
     }
 }

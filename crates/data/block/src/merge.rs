@@ -136,7 +136,7 @@ pub async fn downsample(
         let unlike = |reason| BlockError::Unlike { block: input.id, other: output.id, reason };
         let of_ms = input.resolution_ms;
         if resolution_ms <= of_ms || of_ms > 0 && resolution_ms % of_ms != 0 {
-            return Err(unlike("its slots do not make up whole ones"));
+            return Err(unlike("its resolution does not divide the target resolution"));
         }
         if !input.range.overlaps(&window.closed()) {
             return Err(unlike("it is outside the window"));

@@ -40,5 +40,5 @@ pub fn before_remote_read() -> Result<(), StorageError> {
     if CURRENT.try_with(|admission| admission.allow_remote_reads()).unwrap_or(true) {
         return Ok(());
     }
-    Err(StorageError::new(ErrorKind::LimitExceeded, "no place is free for a query that reads remote data"))
+    Err(StorageError::new(ErrorKind::LimitExceeded, "too many concurrent queries read remote data"))
 }

@@ -116,7 +116,7 @@ impl TsdbMeta {
             return Err(TsdbError::corrupt(
                 &path,
                 0,
-                format!("{size} bytes are too much for a block's facts"),
+                format!("{size} bytes are too large for a block's metadata"),
             ));
         }
         let bytes = fs::read(&path).map_err(TsdbError::io("cannot read", &path))?;
@@ -136,7 +136,7 @@ impl TsdbMeta {
             return Err(TsdbError::Unsupported { path: path.to_owned(), what });
         }
         if meta.min_time >= meta.max_time {
-            let what = format!("the block's times, {} to {}, hold nothing", meta.min_time, meta.max_time);
+            let what = format!("the block's time range, {} to {}, is empty", meta.min_time, meta.max_time);
             return Err(TsdbError::corrupt(path, 0, what));
         }
         Ok(meta)

@@ -80,7 +80,7 @@ impl DiscoverySet {
         let task = tokio::spawn(async move {
             // A finder never ends by itself.
             while AssertUnwindSafe(run(&discovery, &clusters, &mut sink)).catch_unwind().await.is_err() {
-                sink.failed("the finder panicked, see the log");
+                sink.failed("the discovery provider panicked, see the log");
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         });

@@ -37,7 +37,7 @@ impl DiscoveryMetrics {
         let metrics = Self::default();
         registry.register(
             "prometheus_sd_refresh_failures",
-            "Looks for targets that failed",
+            "Failed service discovery refreshes",
             metrics.failures.clone(),
         );
         registry.register(
@@ -47,12 +47,12 @@ impl DiscoveryMetrics {
         );
         registry.register(
             "norn_discovery_failing",
-            "Configurations whose last look for targets failed, so that what they found before still holds",
+            "Configurations whose last refresh failed; their previous targets are kept",
             metrics.failing.clone(),
         );
         registry.register(
             "norn_discovery_rejected_resources",
-            "Resources of prometheus-operator that are left out because they are not valid",
+            "Resources of prometheus-operator that are ignored because they are invalid",
             metrics.rejected.clone(),
         );
         metrics

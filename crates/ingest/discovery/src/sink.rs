@@ -56,7 +56,7 @@ impl FinderOutput {
     fn recovered(&mut self) {
         if std::mem::take(&mut self.is_failing) {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
-            info!(mechanism = self.mechanism, place = self.place, "discovery works again");
+            info!(mechanism = self.mechanism, place = self.place, "service discovery recovered");
         }
     }
 
@@ -100,7 +100,7 @@ impl FinderOutput {
                 mechanism = self.mechanism,
                 place = self.place,
                 reason,
-                "discovery fails, the last targets found there stay"
+                "service discovery failed; keeping the previous targets"
             );
         }
     }

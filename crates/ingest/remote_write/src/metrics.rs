@@ -52,11 +52,11 @@ impl RemoteMetrics {
         );
         own.register(
             "samples_dropped",
-            "Samples that found no room or became too old",
+            "Samples dropped because the queue was full or they became too old",
             metrics.dropped.clone(),
         );
-        own.register("samples_retried", "Samples sent again after a failure", metrics.retried.clone());
-        own.register("samples_pending", "Samples that wait to be sent", metrics.pending.clone());
+        own.register("samples_retried", "Samples retried after a failure", metrics.retried.clone());
+        own.register("samples_pending", "Samples waiting to be sent", metrics.pending.clone());
         own.register("shards", "Requests in flight", metrics.shards.clone());
         metrics
     }

@@ -257,7 +257,7 @@ impl RemoteReceiver {
                         let lost = count - stored;
                         warn!(
                             remote = self.config.name,
-                            lost, "the receiver answered with success, and did not store all samples"
+                            lost, "receiver reported success but did not store all samples"
                         );
                     }
                     break;

@@ -146,7 +146,9 @@ fn judge(message: RemoteWriteMessage, answer: WriteResponse, retries_429: bool) 
         RemoteWriteMessage::V1 if status.is_success() => return SendResult::Stored(None),
         RemoteWriteMessage::V2 if status.is_success() && knows_second => return SendResult::Stored(written),
         RemoteWriteMessage::V2 if status.is_success() => {
-            return SendResult::UnknownMessage(format!("{status}, but nothing is said to be written"));
+            return SendResult::UnknownMessage(format!(
+                "{status}, but the receiver reports nothing as written"
+            ));
         }
         _ => {}
     }
@@ -182,7 +184,7 @@ mod tests {
                 V2,
                 200,
                 None,
-                SendResult::UnknownMessage("200 OK, but nothing is said to be written".to_owned()),
+                SendResult::UnknownMessage("200 OK, but the receiver reports nothing as written".to_owned()),
             ),
             (
                 V2,

@@ -56,7 +56,7 @@ pub(crate) async fn self_metrics(served: Arc<QueryApi>, params: Params) -> Resul
     let read = tokio::task::spawn_blocking(move || families((served.metrics)().as_bytes())).await;
     let mut families = read
         .map_err(|error| ApiError::Internal(error.to_string()))?
-        .map_err(|error| ApiError::Internal(format!("the own metrics cannot be read: {error}")))?;
+        .map_err(|error| ApiError::Internal(format!("cannot read this process's metrics: {error}")))?;
     families.retain(|family| pattern.as_ref().is_none_or(|pattern| pattern.matches(&family.name)));
     Ok(ApiAnswer::new(families.len() * 10, move |json| json.array(&families, OwnFamily::write)))
 }

@@ -121,14 +121,18 @@ async fn read_chunks(
         }
         waiting.drain(..used);
     }
-    if waiting.is_empty() { Ok(()) } else { Err("the answer breaks off".to_owned().into()) }
+    if waiting.is_empty() { Ok(()) } else { Err("the response is truncated".to_owned().into()) }
 }
 
 /// Returns the first message, and how many bytes it takes with its length and checksum; `None` while it is not whole.
 fn message(bytes: &[u8], bytes_max: u64) -> Result<Option<(&[u8], usize)>, String> {
     let mut cursor = ByteCursor::new(bytes);
     let Ok(length) = cursor.unsigned() else {
-        return if bytes.len() < LENGTH_BYTES_MAX { Ok(None) } else { Err("a length has no end".to_owned()) };
+        return if bytes.len() < LENGTH_BYTES_MAX {
+            Ok(None)
+        } else {
+            Err("a message length is an unterminated varint".to_owned())
+        };
     };
     if length > bytes_max {
         return Err(format!("a message of {length} bytes, chunked_read_limit allows {bytes_max}"));

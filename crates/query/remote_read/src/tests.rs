@@ -141,7 +141,7 @@ async fn answers_that_explode_end_the_query_and_not_the_process() {
         ("application/x-protobuf", announced.to_vec(), limit),
         (streamed, framed(&many), limit),
         (streamed, framed(&result([10, 0].repeat(2000))), warning("2000 labels, more than the 1024")),
-        (streamed, vec![0xff; 20], warning("a length has no end")),
+        (streamed, vec![0xff; 20], warning("a message length is an unterminated varint")),
         (streamed, announced.to_vec(), warning("chunked_read_limit allows")),
     ] {
         let bytes = body.len();
@@ -211,7 +211,7 @@ async fn who_does_not_answer_is_a_warning() {
     damaged[20] ^= 1;
     for (media_type, body, keys, expected) in [
         (streamed, Vec::new(), "name: far", "remote_read far: remote server"),
-        (streamed, torn, "name: far", "the answer breaks off"),
+        (streamed, torn, "name: far", "the response is truncated"),
         (streamed, damaged, "name: far", "its checksum is wrong"),
         (streamed, chunked(), "name: far, chunked_read_limit: 7", "chunked_read_limit allows 7"),
         ("text/html", chunked(), "name: far", "unsupported content type: text/html"),

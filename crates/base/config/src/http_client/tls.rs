@@ -80,7 +80,7 @@ pub(crate) fn build(
 fn is_outdated(version: &str, place: &KeyPath, faults: &mut ConfigFaults) -> bool {
     let is_outdated = matches!(version, "TLS10" | "TLS11");
     if is_outdated {
-        faults.warn(format!("{place}: servers that speak nothing newer than TLS 1.1 cannot be asked"));
+        faults.warn(format!("{place}: servers that support only TLS 1.1 or older cannot be reached"));
     }
     is_outdated
 }

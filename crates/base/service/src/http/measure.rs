@@ -52,7 +52,7 @@ impl HttpMetrics {
             registry.register("norn_http_connections", "Open HTTP connections", http.connections.clone());
             registry.register(
                 "norn_http_connections_max",
-                "The most HTTP connections a listener takes",
+                "Maximum number of HTTP connections per listener",
                 limit,
             );
             registry.register("prometheus_http_requests", "Counter of HTTP requests", http.requests.clone());

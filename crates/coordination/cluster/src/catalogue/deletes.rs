@@ -75,7 +75,7 @@ impl Catalogue {
         let notes: usize = self.blocks.values().map(|entry| entry.deletes.len()).sum();
         if notes + concerned.len() > DELETE_NOTES_MAX {
             let text = format!(
-                "deletes are noted {notes} times at blocks, at most {DELETE_NOTES_MAX} are allowed: try again later"
+                "blocks have {notes} pending deletes in total, at most {DELETE_NOTES_MAX} are allowed: try again later"
             );
             return Err(StateError::Limit(text));
         }
@@ -105,9 +105,8 @@ impl Catalogue {
     pub(super) fn admit_delete(&self, order: &DeleteOrder) -> Result<(), StateError> {
         order.check().map_err(StateError::Conflict)?;
         if self.deletes.len() >= DELETES_MAX {
-            let text = format!(
-                "{DELETES_MAX} deletes wait to be folded into blocks, the most there may be: try again later"
-            );
+            let text =
+                format!("the limit of {DELETES_MAX} pending deletes is reached: try again after compaction");
             return Err(StateError::Limit(text));
         }
         Ok(())

@@ -65,12 +65,12 @@ impl Catalogue {
             }
             Some(_) => {}
             None if self.imports.len() >= IMPORTS_MAX => {
-                return Err(StateError::Limit(format!(
-                    "{IMPORTS_MAX} imports are noted, the most there may be"
-                )));
+                return Err(StateError::Limit(format!("the limit of {IMPORTS_MAX} imports is reached")));
             }
             None if self.orphans.len() + outputs as usize > ORPHANS_MAX => {
-                return Err(StateError::Limit(format!("{ORPHANS_MAX} orphans wait for their deletion")));
+                return Err(StateError::Limit(format!(
+                    "{ORPHANS_MAX} orphaned blocks are awaiting deletion"
+                )));
             }
             None => {}
         }

@@ -45,7 +45,7 @@ impl Catalogue {
         self.check_whole(order, &inputs).map_err(StateError::Conflict)?;
         let aside = |id: &&BlockId| self.get(**id).is_some_and(|entry| entry.set_aside.is_some());
         if let Some(id) = order.inputs.iter().find(aside) {
-            return Err(StateError::Conflict(format!("block {id} is set aside")));
+            return Err(StateError::Conflict(format!("block {id} is quarantined")));
         }
         let busy =
             |job: &CompactionJob| order.inputs.iter().find(|id| job.order.inputs.contains(id)).copied();
@@ -53,10 +53,10 @@ impl Catalogue {
             return Err(StateError::Conflict(format!("block {input} is in job {other}")));
         }
         if self.jobs.len() >= JOBS_MAX {
-            return Err(StateError::Limit(format!("{JOBS_MAX} jobs are open, the most there may be")));
+            return Err(StateError::Limit(format!("the limit of {JOBS_MAX} open jobs is reached")));
         }
         if self.orphans.len() + order.outputs as usize > ORPHANS_MAX {
-            return Err(StateError::Limit(format!("{ORPHANS_MAX} orphans wait for their deletion")));
+            return Err(StateError::Limit(format!("{ORPHANS_MAX} orphaned blocks are awaiting deletion")));
         }
         Ok(None)
     }
@@ -177,7 +177,7 @@ impl Catalogue {
         }
         let of = first.resolution_ms;
         if resolution_ms <= of || of > 0 && resolution_ms % of != 0 {
-            return Err(format!("cannot downsample slots of {of} ms to {resolution_ms} ms"));
+            return Err(format!("cannot downsample from a resolution of {of} ms to {resolution_ms} ms"));
         }
         let is_there = |meta: &&BlockMeta| {
             meta.shard == first.shard
@@ -186,7 +186,7 @@ impl Catalogue {
                 && inputs.iter().any(|input| input.sort_range.overlaps(&meta.sort_range))
         };
         match self.active().find(is_there).filter(|_| !has_late) {
-            Some(there) => Err(format!("block {} already has slots for this window", there.id)),
+            Some(there) => Err(format!("block {} already has downsampled data for this window", there.id)),
             None => Ok(()),
         }
     }

@@ -27,7 +27,7 @@ impl Catalogue {
         for id in ids {
             let entry = Arc::make_mut(self.blocks.get_mut(id).expect("it was just checked"));
             entry.is_retired = false;
-            entry.kept_for = Some(KeptFor::Forgotten);
+            entry.kept_for = Some(KeepReason::Forgotten);
         }
         Ok(())
     }
@@ -45,7 +45,7 @@ impl Catalogue {
     /// Checks that all blocks are active or forgotten.
     fn check_forgettable(&self, ids: &[BlockId], fault: &str) -> Result<(), StateError> {
         let fits = |entry: &Arc<BlockEntry>| {
-            entry.state == BlockState::Active || entry.kept_for == Some(KeptFor::Forgotten)
+            entry.state == BlockState::Active || entry.kept_for == Some(KeepReason::Forgotten)
         };
         match ids.iter().find(|id| !self.get(**id).is_some_and(fits)) {
             Some(id) => Err(StateError::Conflict(format!("block {id} {fault}"))),

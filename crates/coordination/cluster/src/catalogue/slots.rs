@@ -61,7 +61,9 @@ impl Catalogue {
     pub(super) fn check_whole(&self, order: &JobOrder, inputs: &[&BlockMeta]) -> Result<(), String> {
         let Some(DownsamplingOrder { window, .. }) = order.downsample else {
             return match self.hides(inputs) {
-                Some(id) => Err(format!("block {id} is not reduced yet, and slots on both sides are")),
+                Some(id) => {
+                    Err(format!("block {id} is not downsampled yet, but the data before and after it is"))
+                }
                 None => Ok(()),
             };
         };

@@ -56,7 +56,7 @@ impl Catalogue {
 
     pub(crate) fn reserve_copy(&mut self, block: BlockId, at_ms: TimestampMs) -> Result<(), StateError> {
         if self.orphans.len() >= ORPHANS_MAX {
-            return Err(StateError::Limit(format!("{ORPHANS_MAX} orphans wait for their deletion")));
+            return Err(StateError::Limit(format!("{ORPHANS_MAX} orphaned blocks are awaiting deletion")));
         }
         if !self.blocks.contains_key(&block) {
             self.orphans.insert(block, Some(at_ms));
@@ -81,7 +81,8 @@ impl Catalogue {
         }
         let reason = format!("copy of samples that delete {delete} removed");
         let state = BlockState::Tombstoned { at_ms, reason, version };
-        let entry = BlockEntry { state, kept_for: Some(KeptFor::Delete(delete)), ..BlockEntry::active(meta) };
+        let entry =
+            BlockEntry { state, kept_for: Some(KeepReason::Delete(delete)), ..BlockEntry::active(meta) };
         self.blocks.insert(id, Arc::new(entry));
         if self.is_cancelled(delete) {
             self.activate_copies(delete, at_ms, version);
@@ -118,7 +119,7 @@ impl Catalogue {
     /// Activates the copies of a delete like imported blocks. Later deletes are noted at them already.
     fn activate_copies(&mut self, delete: DeleteId, at_ms: TimestampMs, version: u64) {
         self.restorations += 1;
-        let copies = self.blocks.values().filter(|entry| entry.kept_for == Some(KeptFor::Delete(delete)));
+        let copies = self.blocks.values().filter(|entry| entry.kept_for == Some(KeepReason::Delete(delete)));
         for meta in copies.map(|entry| entry.meta.clone()).collect::<Vec<_>>() {
             let is_late = self.outdate_slots(&meta, at_ms, version, ClusterLevel::UNDO);
             let entry = Arc::make_mut(self.blocks.get_mut(&meta.id).expect("it was just found"));
@@ -145,7 +146,7 @@ impl Catalogue {
         let emptied_range = request.order.selects_all_series().then(|| request.order.range());
         let mut emptied = Vec::new();
         for entry in self.blocks.values_mut() {
-            if entry.kept_for == Some(KeptFor::Delete(id)) {
+            if entry.kept_for == Some(KeepReason::Delete(id)) {
                 Arc::make_mut(entry).kept_for = None;
             }
             if entry.deletes.get(&id) == Some(&Some(0)) {

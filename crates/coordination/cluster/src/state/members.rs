@@ -88,7 +88,7 @@ impl ControlState {
         }
         if known.live {
             return Err(StateError::NotYet(format!(
-                "{role} {name:?} is node {node} with another disk and was heard of just now: waiting for its lease to end"
+                "{role} {name:?} is node {node} with another disk and sent a heartbeat just now: waiting for its lease to end"
             )));
         }
         Ok(())
@@ -96,7 +96,7 @@ impl ControlState {
 
     fn next_node(&mut self) -> Result<NodeId, StateError> {
         if self.members.len() >= MEMBERS_MAX {
-            let text = format!("the cluster has {MEMBERS_MAX} members, the most there may be");
+            let text = format!("the limit of {MEMBERS_MAX} cluster members is reached");
             return Err(StateError::Limit(text));
         }
         self.next_node += 1;

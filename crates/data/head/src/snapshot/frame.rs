@@ -164,7 +164,7 @@ impl<'a> FrameReader<'a> {
         }
         let stored = u32::from_le_bytes(self.array()?);
         if stored != crc32c::crc32c_append(crc32c::crc32c(&header(kind, length)), &payload) {
-            return Err(self.damaged("the checksum does not fit"));
+            return Err(self.damaged("the checksum does not match"));
         }
         let kind = FrameKind::of(kind).filter(|kind| *kind >= self.last);
         self.last = kind.ok_or_else(|| self.damaged("frames are unknown or out of order"))?;

@@ -68,7 +68,7 @@ impl HistogramLayout {
         // The memory of each sample: one bit of the chunk may decode to a 64-bit number.
         let each = 8 + buckets + histogram.positive_spans.len() + histogram.negative_spans.len();
         if samples.saturating_mul(each + histogram.custom_bounds.len()) > CELLS_MAX {
-            return Err(ChunkFault::Malformed("the histograms of a chunk take too much room"));
+            return Err(ChunkFault::Malformed("the histograms of a chunk are too large"));
         }
         let mut probe = histogram.clone();
         (probe.positive_buckets, probe.negative_buckets) =
