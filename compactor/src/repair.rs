@@ -12,6 +12,7 @@ use std::time::Duration;
 use block::ObjectStoreReader;
 use cluster::{ControlCommand, ControlState, LeaseFence};
 use model::{BlockId, BlockMeta};
+use service::Backoff;
 use session::ClusterSession;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +37,7 @@ pub(crate) struct RepairWorker {
 #[derive(Clone, Copy, Debug)]
 struct VerifySchedule {
     at: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl RepairWorker {
@@ -65,7 +66,8 @@ impl RepairWorker {
         fence: &LeaseFence,
         turns: &mut BTreeMap<BlockId, VerifySchedule>,
     ) {
-        let first = VerifySchedule { at: Instant::now(), pause: self.config.interval };
+        let first =
+            VerifySchedule { at: Instant::now(), backoff: Backoff::new(self.config.interval, PAUSE_MAX) };
         // Released blocks keep their pause while they exist: if damaged again, they wait longer.
         turns.retain(|id, _| state.catalogue.get(*id).is_some());
         for entry in state.catalogue.active_set_aside() {
@@ -74,8 +76,7 @@ impl RepairWorker {
                 continue;
             }
             let is_whole = self.is_whole(&entry.meta).await;
-            *turn =
-                VerifySchedule { at: Instant::now() + turn.pause, pause: (turn.pause * 2).min(PAUSE_MAX) };
+            turn.at = Instant::now() + turn.backoff.next_pause();
             if is_whole {
                 self.take_back(entry.meta.id, fence).await;
             }

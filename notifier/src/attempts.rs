@@ -12,6 +12,7 @@ use std::time::Duration;
 use alertmanager::DueNotification;
 use alertmanager::receivers::DeliveryVerdict;
 use model::TimestampMs;
+use service::Backoff;
 use tokio::time::Instant;
 
 use crate::answer::FailureKind;
@@ -21,10 +22,8 @@ use crate::delivery::DeliveryOutcome;
 const PLACES: usize = 32;
 /// How many notifications of one plan are queued for an integration. The others stay due, for a later plan.
 const QUEUED_MAX: usize = 1024;
-/// The pause after the first failure; it doubles.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pauses after failed attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// An attempt that takes this long is reported before it times out.
 const SLOW: Duration = Duration::from_secs(5);
 
@@ -69,7 +68,7 @@ struct DeliveryAttempt {
     due_since: Instant,
     /// The group's step that the notification belongs to.
     step: TimestampMs,
-    failures: u32,
+    backoff: Backoff,
     /// Why the last attempt failed, if one has.
     cause: Option<FailureCause>,
     state: AttemptState,
@@ -109,7 +108,7 @@ impl DeliveryAttempts {
                 let state = AttemptState::Ready(now);
                 (
                     due.key.group.clone(),
-                    DeliveryAttempt { due_since: now, step, failures: 0, cause: None, state },
+                    DeliveryAttempt { due_since: now, step, backoff: BACKOFF, cause: None, state },
                 )
             });
             if attempt.step != step && attempt.started_at().is_none() {
@@ -177,9 +176,7 @@ impl DeliveryAttempts {
                 return;
             }
             DeliveryVerdict::Busy(reason) => {
-                let pause = PAUSE_MIN.saturating_mul(1 << attempt.failures.min(16)).min(PAUSE_MAX);
-                attempt.failures += 1;
-                attempt.state = AttemptState::Ready(now + pause);
+                attempt.state = AttemptState::Ready(now + attempt.backoff.next_pause());
                 self.paused_until = self.paused_until.max(answer.retry_after.map(|pause| now + pause));
                 reason
             }

@@ -20,6 +20,7 @@ use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
 use head::{Head, HeadSeries};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 use object_store::ObjectStore;
+use service::Backoff;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -33,9 +34,8 @@ use crate::metrics::CutterMetrics;
 const ROUND_MAX: Duration = Duration::from_secs(5);
 /// The shortest interval between checks of the head.
 const ROUND_MIN: Duration = Duration::from_millis(200);
-/// The first pause after a failed step; it doubles up to the last.
-pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pauses after failed steps.
+pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// How long steps may fail before an alarm is raised; with short windows, as long as a window.
 const ALARM_PATIENCE_MAX: Duration = Duration::from_secs(300);
 const ALARM_PATIENCE_MIN: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ impl WindowCutter {
             Duration::from_millis(self.settings.block_duration_ms as u64 / 100).clamp(ROUND_MIN, ROUND_MAX);
         let mut sealed = self.replica.sealed();
         let mut quiet = QuietPeriod { samples: 0, since: Instant::now() };
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = RETRY_BACKOFF;
         let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_patience());
         loop {
             let wait = tokio::select! {
@@ -94,7 +94,7 @@ impl WindowCutter {
                 continue;
             }
             let frozen = *sealed.borrow_and_update();
-            if frozen.is_some() && pause == RETRY_PAUSE_MIN {
+            if frozen.is_some() && !backoff.has_failed() {
                 // An upload that hangs fails only after minutes, and those count.
                 check.report(Some(format!("shard {}: a block is being published", self.replica.shard)));
             }
@@ -111,15 +111,15 @@ impl WindowCutter {
                     .map(|error| format!("shard {}: {error}", self.replica.shard)),
             );
             match step {
-                Ok(()) => pause = RETRY_PAUSE_MIN,
+                Ok(()) => backoff.reset(),
                 Err(error) => {
                     self.metrics.failures.inc();
+                    let pause = backoff.next_pause();
                     warn!(shard = %self.replica.shard, %error, retry_in = ?pause, waited = ?wait, "block cut failed; the head keeps the data");
                     tokio::select! {
                         () = shutdown.cancelled() => return Ok(()),
                         () = tokio::time::sleep(pause) => {}
                     }
-                    pause = (pause * 2).min(RETRY_PAUSE_MAX);
                 }
             }
         }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::command::ShardCommand;
-use super::cutter::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, StepError, WindowCutter, block_id};
+use super::cutter::{RETRY_BACKOFF, StepError, WindowCutter, block_id};
 use super::late::{self, FrozenLate};
 use super::late_budget::LateBudget;
 use super::machine::SealedWindow;
@@ -59,7 +59,7 @@ impl LateCutter {
         let mut check =
             self.cutter.session.alarm_check(Alarm::NoBlockPublished, self.cutter.alarm_patience());
         let mut progress = None;
-        let mut pause = RETRY_PAUSE_MIN;
+        let mut backoff = RETRY_BACKOFF;
         loop {
             tokio::time::sleep(ROUND).await;
             let late = replica.late();
@@ -71,7 +71,7 @@ impl LateCutter {
             }
             let step = match (&late.frozen, late.filling.as_ref().zip(progress)) {
                 (Some(frozen), _) => {
-                    if pause == RETRY_PAUSE_MIN {
+                    if !backoff.has_failed() {
                         check.report(Some(format!("shard {shard}: late samples are being published")));
                     }
                     self.finish(frozen).await
@@ -83,13 +83,13 @@ impl LateCutter {
             let cause = error.as_ref().filter(|_| late.frozen.is_some());
             check.report(cause.map(|error| format!("shard {shard}, late samples: {error}")));
             let Some(error) = error else {
-                pause = RETRY_PAUSE_MIN;
+                backoff.reset();
                 continue;
             };
             self.cutter.metrics.failures.inc();
+            let pause = backoff.next_pause();
             warn!(%shard, %error, retry_in = ?pause, "late samples not published; the late head keeps them");
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 

@@ -12,13 +12,13 @@ use std::sync::Arc;
 use model::labels::quote;
 use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
 use selection::{
-    ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series,
+    ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series, seamed,
 };
 use service::WorkSize;
 use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, SeriesSet, StorageError};
 
 use crate::clusters::HeldCluster;
-use crate::seams::{DecodedSamples, SAMPLE_BYTES, seamed};
+use crate::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{OriginRole, SeriesList, SeriesOrigin, SourceSeries};
 
 /// The label that tells apart series of several clusters whose other labels are equal.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use api::{Completeness, Reach};
 use futures::future::try_join_all;
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
+use selection::{SamplePart, seamed};
 use storage::{ClusterRead, QueryMemory, QuerySeries, SelectRequest, StorageError};
 use tracing::warn;
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use crate::clusters::{ClusterUsage, HeldCluster};
-use crate::seams::{SamplePart, seamed};
 use crate::sources::{OriginRole, Selection, SeriesList, SeriesOrigin, SourceSeries};
 
 impl HeldCluster {

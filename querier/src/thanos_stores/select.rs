@@ -16,7 +16,7 @@ use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRe
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::{samples, twins};
 use crate::clusters::ClusterUsage;
-use crate::seams::{DecodedSamples, SAMPLE_BYTES};
+use crate::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{is_missing, partial_warning};
 
 /// How many series a store may put into one message.

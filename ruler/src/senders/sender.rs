@@ -13,7 +13,7 @@ use http::{Method, StatusCode};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 use model::TimestampMs;
 use parking_lot::Mutex;
-use service::chain;
+use service::{Backoff, chain};
 use session::ClusterSession;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -90,7 +90,7 @@ impl AlertSender {
     ) -> Result<(), Infallible> {
         let send = async {
             let mut connection = HttpSession::new(client);
-            let mut pause = PAUSE_MIN;
+            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             let mut is_failing = false;
             let mut check = session.alarm_check(Alarm::NotificationsFailing, ALARM_PATIENCE);
             loop {
@@ -111,7 +111,7 @@ impl AlertSender {
                     SendVerdict::Taken => {
                         self.metrics.sent.inc_by(count);
                         self.done(&batch);
-                        pause = PAUSE_MIN;
+                        backoff.reset();
                         if std::mem::take(&mut is_failing) {
                             info!(alertmanager = %self.url, "Alertmanager accepts alerts again");
                         }
@@ -127,8 +127,7 @@ impl AlertSender {
                         if !std::mem::replace(&mut is_failing, true) {
                             warn!(alertmanager = %self.url, count, reason, "cannot send alerts to an Alertmanager; retrying");
                         }
-                        tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(PAUSE_MAX);
+                        tokio::time::sleep(backoff.next_pause()).await;
                     }
                 }
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use model::encoding::escape_query;
 use serde_json::Value;
 
 use crate::harness::wait::{HUNG, PAUSE};
@@ -57,7 +58,7 @@ impl ApiClient {
     /// Returns status and body of a path with parameters.
     pub(crate) async fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<(u16, String), String> {
         let pairs: Vec<String> =
-            parameters.iter().map(|(name, value)| format!("{name}={}", escape(value))).collect();
+            parameters.iter().map(|(name, value)| format!("{name}={}", escape_query(value))).collect();
         self.get(&format!("{path}?{}", pairs.join("&"))).await
     }
 
@@ -68,7 +69,7 @@ impl ApiClient {
         parameters: &[(&str, &str)],
     ) -> Result<(u16, String), String> {
         let pairs: Vec<String> =
-            parameters.iter().map(|(name, value)| format!("{name}={}", escape(value))).collect();
+            parameters.iter().map(|(name, value)| format!("{name}={}", escape_query(value))).collect();
         let request = self.client.post(format!("{}{path}", self.base)).body(pairs.join("&"));
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
         let answer = request.send().await.map_err(|error| format!("{path}: {error:?}"))?;
@@ -191,12 +192,4 @@ fn sample(pair: &Value) -> ResultSample {
 
 fn seconds(ms: i64) -> String {
     format!("{}.{:03}", ms / 1000, ms % 1000)
-}
-
-fn escape(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => char::from(byte).to_string(),
-        other => format!("%{other:02X}"),
-    };
-    text.bytes().map(byte).collect()
 }

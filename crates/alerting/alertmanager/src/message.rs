@@ -142,7 +142,7 @@ impl NotificationMessage {
         let reason =
             if ends_at.is_some() { NotificationReason::AllResolved } else { NotificationReason::First };
         Self {
-            receiver: escape_pattern(receiver),
+            receiver: model::regexp::escape(receiver),
             status: alert.status,
             notification_reason: reason.as_str(),
             group_labels: map(&["alertname"]),
@@ -164,7 +164,7 @@ impl NotificationMessage {
     ) -> Self {
         let route = routes.route(group.route);
         let mut message = Self {
-            receiver: escape_pattern(&config.receivers[route.receiver].name),
+            receiver: model::regexp::escape(&config.receivers[route.receiver].name),
             status: "",
             alerts,
             notification_reason: reason,
@@ -266,16 +266,4 @@ fn common<'a>(mut all: impl Iterator<Item = &'a TextMap>) -> TextMap {
         common.retain(|name, value| texts.get(name) == Some(value));
     }
     common
-}
-
-/// Escapes the metacharacters of patterns, as Go's `regexp.QuoteMeta`.
-fn escape_pattern(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            escaped.push('\\');
-        }
-        escaped.push(c);
-    }
-    escaped
 }

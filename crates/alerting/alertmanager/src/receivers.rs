@@ -187,26 +187,8 @@ fn split_user(url: &str) -> Option<(String, String)> {
     let (scheme, rest) = url.split_once("://")?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let at = rest[..end].rfind('@')?;
-    Some((percent_decoded(&rest[..at]), format!("{scheme}://{}", &rest[at + 1..])))
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, more @ ..] = rest {
-        let code = more.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 16).ok()).filter(|_| *first == b'%') {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &more[2..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = more;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    let user = percent_encoding::percent_decode_str(&rest[..at]).decode_utf8_lossy();
+    Some((user.into_owned(), format!("{scheme}://{}", &rest[at + 1..])))
 }
 
 /// Shortens a text to a number of characters; an ellipsis marks the cut.

@@ -137,7 +137,8 @@ impl NotificationData {
             left.checked_sub(1).map(|fewer| *left = fewer).is_some()
         });
         let fields = vec![
-            ("Receiver", quote_meta(&self.receiver).into()),
+            // Links filter by receiver with a regular expression.
+            ("Receiver", model::regexp::escape(&self.receiver).into()),
             ("Status", status(is_firing).into()),
             ("Alerts", TemplateValue::list_of(&ALERTS, listed.map(TemplateValue::from).collect())),
             ("NotificationReason", self.reason.as_str().into()),
@@ -182,18 +183,6 @@ fn common<'a>(mut sets: impl Iterator<Item = &'a Labels>) -> Labels {
         common.retain(|name, value| set.get(name) == Some(value));
     }
     common
-}
-
-/// Escapes the special characters of a regular expression: links filter by receiver with one.
-fn quote_meta(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len());
-    for c in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            quoted.push('\\');
-        }
-        quoted.push(c);
-    }
-    quoted
 }
 
 fn pairs(value: &TemplateValue) -> &[TemplateValue] {

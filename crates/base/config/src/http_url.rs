@@ -4,9 +4,23 @@
 
 use std::fmt;
 
+use model::encoding::URL_ESCAPED;
+pub use model::encoding::escape_query;
 use model::labels::quote;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use crate::http_client::Secret;
+
+const PATH_ESCAPED: &AsciiSet = &URL_ESCAPED
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 /// Protocol of a URL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -66,7 +80,7 @@ pub struct UrlUser {
 impl UrlUser {
     fn parse(text: &str) -> Self {
         let (name, password) = text.split_once(':').unwrap_or((text, ""));
-        Self { name: unescape(name, b'+'), password: Secret::new(unescape(password, b'+')) }
+        Self { name: unescape(name), password: Secret::new(unescape(password)) }
     }
 }
 
@@ -181,14 +195,8 @@ fn without_dots(path: &str) -> String {
 
 /// Escapes what no URL may hold: white space, control characters and everything beyond ASCII.
 fn escape_invalid(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b if b.is_ascii_graphic() => escaped.push(char::from(b)),
-            b => escaped.push_str(&format!("%{b:02X}")),
-        }
-    }
-    escaped
+    const INVALID: &AsciiSet = &CONTROLS.add(b' ');
+    utf8_percent_encode(text, INVALID).collect()
 }
 
 /// Splits `host`, `host:port`, `[v6]` or `[v6]:port`.
@@ -211,7 +219,7 @@ fn split_address(address: &str) -> Result<(&str, Option<u16>), String> {
 /// Returns the escaped path with the escaped parameters, in the order given.
 pub fn path_and_query(path: &str, params: &[(String, String)]) -> String {
     let mut text = if path.starts_with('/') { String::new() } else { "/".to_owned() };
-    escape(&mut text, path, |b| b"-_.~$&+,/:;=@".contains(&b), "%20");
+    text.extend(utf8_percent_encode(path, PATH_ESCAPED));
     for (position, (name, value)) in params.iter().enumerate() {
         text.push(if position == 0 { '?' } else { '&' });
         text.push_str(&escape_query(name));
@@ -221,43 +229,15 @@ pub fn path_and_query(path: &str, params: &[(String, String)]) -> String {
     text
 }
 
-/// Escapes a name or a value of a query, also of a form.
-pub fn escape_query(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    escape(&mut escaped, text, |b| b"-_.~".contains(&b), "+");
-    escaped
-}
-
 /// Reads `name=value` of a query.
 pub(crate) fn unescape_pair(pair: &str) -> (String, String) {
     let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-    (unescape(name, b' '), unescape(value, b' '))
+    (unescape(&name.replace('+', " ")), unescape(&value.replace('+', " ")))
 }
 
-/// Undoes escaping; `plus` is what a plus sign stands for.
-fn unescape(text: &str, plus: u8) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, more @ ..] = rest {
-        let escaped = more.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        (rest, _) = match (first, escaped) {
-            (b'%', Some(byte)) => (&more[2..], bytes.push(byte)),
-            (b'+', _) => (more, bytes.push(plus)),
-            (byte, _) => (more, bytes.push(*byte)),
-        };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn escape(escaped: &mut String, text: &str, plain: impl Fn(u8) -> bool, space: &str) {
-    for byte in text.bytes() {
-        match byte {
-            b' ' => escaped.push_str(space),
-            b if b.is_ascii_alphanumeric() || plain(b) => escaped.push(char::from(b)),
-            b => escaped.push_str(&format!("%{b:02X}")),
-        }
-    }
+/// Undoes escaping; malformed escapes stay as they are.
+fn unescape(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

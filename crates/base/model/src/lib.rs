@@ -7,10 +7,11 @@
 //! messages.
 
 pub mod aggregate;
-pub mod base64;
 pub mod block_meta;
+pub mod calendar;
 pub mod cardinality;
 pub mod coverage;
+pub mod encoding;
 pub mod error;
 pub mod exemplar;
 pub mod float;

@@ -40,9 +40,17 @@ const CACHE_BYTES_MAX: usize = 2 << 20;
 /// Maximum of a pattern's groups times its states. A search keeps 32 bytes for each pair, so this is 64 MiB per thread.
 const GROUP_STATES_MAX: usize = 1 << 21;
 
-/// Returns a pattern that matches this text and nothing else.
+/// Returns a pattern that matches this text and nothing else. Notifications show it, so it is exactly Go's
+/// `regexp.QuoteMeta`; `regex_syntax::escape` also escapes `-`, `#`, `&` and `~`.
 pub fn escape(text: &str) -> String {
-    regex_syntax::escape(text)
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
 }
 
 /// A compiled pattern. Clones share it.

@@ -8,6 +8,7 @@
 //! 3. [`ServiceContext::spawn`] runs workers: a panic or an error makes the process not ready, with that reason;
 //! 4. [`ServiceContext::stop`] makes the process not ready, cancels [`ServiceContext::shutdown`], and waits for the workers.
 
+mod backoff;
 mod blocking;
 pub mod context;
 mod declare;
@@ -21,6 +22,7 @@ pub mod readiness;
 pub mod spans;
 pub mod tls;
 
+pub use backoff::Backoff;
 pub use blocking::{BlockingLimit, WorkSize, blocking};
 pub use context::ServiceContext;
 pub use error::{ServiceError, chain};

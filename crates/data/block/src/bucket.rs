@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use futures::stream::BoxStream;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -28,10 +29,9 @@ use object_store::{
 use crate::config::{S3Config, s3_builder};
 use crate::error::BlockError;
 
-/// Maximum attempts of a write that conflicts with another writer.
-const CONFLICTS_MAX: u32 = 5;
-/// The pause after the first such conflict; it doubles.
-const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+/// The retries of a write that conflicts with another writer.
+const CONFLICT_RETRIES: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(50)).with_max_times(4);
 /// The prefix under which processes write a temporary object to probe the store.
 const PROBES: &str = "probe";
 
@@ -132,8 +132,8 @@ impl ObjectBucket {
 
     /// Writes an object unless it exists, as far as the store can check that.
     async fn put_new(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let mut pause = CONFLICT_PAUSE;
-        for attempt in 1.. {
+        let mut pauses = CONFLICT_RETRIES.build();
+        loop {
             if !self.has_conditions.load(Ordering::Relaxed) {
                 return self.put_after_look(path, payload, options).await;
             }
@@ -144,17 +144,15 @@ impl ObjectBucket {
                     }
                 }
                 Err(exists @ Error::AlreadyExists { .. }) => match self.store.head(path).await {
-                    Err(Error::NotFound { .. }) if attempt < CONFLICTS_MAX => {
-                        tokio::time::sleep(pause).await;
-                        pause *= 2;
-                    }
-                    Err(Error::NotFound { .. }) => return Err(conflict(exists)),
+                    Err(Error::NotFound { .. }) => match pauses.next() {
+                        Some(pause) => tokio::time::sleep(pause).await,
+                        None => return Err(conflict(exists)),
+                    },
                     _ => return Err(exists),
                 },
                 done => return done,
             }
         }
-        unreachable!("the last attempt returns")
     }
 
     async fn put_after_look(

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable as _};
 use bytes::Bytes;
 use model::{BlockId, BlockMeta, ErrorKind, ObjectMeta};
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, path::Path};
@@ -14,32 +15,24 @@ use crate::error::BlockError;
 use crate::layout::object_keys;
 use crate::merge::MergedBlock;
 
-/// How often an operation is tried before its error is returned; the S3 client retries single requests below this.
-const ATTEMPTS_MAX: u32 = 4;
+/// The retries of an operation before its error is returned; the S3 client retries single requests below this.
+const RETRIES: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(200)).with_max_times(3);
 /// Up to this size an object is sent as one request, only if it does not exist yet.
 const SINGLE_PUT_BYTES_MAX: u64 = 16 << 20;
 /// The size of one part of a larger object, of which one is in memory; a store accepts 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
-/// The pause after the first failure; it doubles with each.
-const BACKOFF_FIRST: Duration = Duration::from_millis(200);
 
-/// Tries an operation again while it fails with kind `Unavailable`, up to [`ATTEMPTS_MAX`] times.
-pub(crate) async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, BlockError>
+/// Tries an operation again while it fails with kind `Unavailable`, within [`RETRIES`].
+pub(crate) async fn with_retries<T, F>(attempt: impl FnMut() -> F) -> Result<T, BlockError>
 where
     F: Future<Output = Result<T, BlockError>>,
 {
-    let mut backoff = BACKOFF_FIRST;
-    for _ in 1..ATTEMPTS_MAX {
-        match attempt().await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => {
-                tracing::debug!(%error, ?backoff, "retrying the object store request");
-                tokio::time::sleep(backoff).await;
-                backoff *= 2;
-            }
-            done => return done,
-        }
-    }
-    attempt().await
+    attempt
+        .retry(RETRIES)
+        .when(|error| error.kind() == ErrorKind::Unavailable)
+        .notify(|error, backoff| tracing::debug!(%error, ?backoff, "retrying the object store request"))
+        .await
 }
 
 /// Uploads both objects, chunks first, each only if it does not exist yet.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Map, Number, Value as Json};
 
 use crate::wire::any_value::Value;
@@ -18,7 +19,7 @@ pub(crate) fn text(value: Option<&AnyValue>) -> Cow<'_, str> {
         Some(Value::BoolValue(is_true)) => Cow::Owned(is_true.to_string()),
         Some(Value::IntValue(number)) => Cow::Owned(number.to_string()),
         Some(Value::DoubleValue(number)) => Cow::Owned(float(*number)),
-        Some(Value::BytesValue(bytes)) => Cow::Owned(model::base64::encode(bytes)),
+        Some(Value::BytesValue(bytes)) => Cow::Owned(BASE64_STANDARD.encode(bytes)),
         Some(Value::ArrayValue(_) | Value::KvlistValue(_)) => Cow::Owned(json(value).to_string()),
     }
 }
@@ -49,7 +50,7 @@ fn json(value: Option<&AnyValue>) -> Json {
             Json::from(*number as i64)
         }
         Some(Value::DoubleValue(number)) => Number::from_f64(*number).map_or(Json::Null, Json::Number),
-        Some(Value::BytesValue(bytes)) => Json::String(model::base64::encode(bytes)),
+        Some(Value::BytesValue(bytes)) => Json::String(BASE64_STANDARD.encode(bytes)),
         Some(Value::ArrayValue(list)) => {
             Json::Array(list.values.iter().map(|value| json(Some(value))).collect())
         }

@@ -79,7 +79,8 @@ pub(crate) fn hex<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Erro
 /// Reads bytes in base 64.
 pub(crate) fn base64<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     let text = String::deserialize(from)?;
-    model::base64::decode(&text).ok_or_else(|| D::Error::custom(format!("expected base 64, got {text:?}")))
+    model::encoding::decode_base64(&text)
+        .ok_or_else(|| D::Error::custom(format!("expected base 64, got {text:?}")))
 }
 
 /// Reads the aggregation temporality: delta or cumulative.

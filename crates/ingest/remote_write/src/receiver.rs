@@ -10,6 +10,7 @@ use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};
 use parking_lot::Mutex;
 use scrape::{RelabelResult as Relabeled, relabel};
 use selection::ExternalLabels;
+use service::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -240,7 +241,10 @@ impl RemoteReceiver {
     /// Sends one batch until it gets a final answer.
     async fn deliver(self: Arc<Self>, mut batch: SendBatch) {
         let queue = self.config.queue;
-        let mut pause = Duration::from_millis(queue.backoff_min_ms);
+        let mut backoff = Backoff::new(
+            Duration::from_millis(queue.backoff_min_ms),
+            Duration::from_millis(queue.backoff_max_ms),
+        );
         loop {
             let message = self.message();
             self.drop_old(&mut batch);
@@ -275,8 +279,8 @@ impl RemoteReceiver {
                 SendResult::Later(reason, after) => {
                     self.metrics.retried.inc_by(count);
                     warn!(remote = self.config.name, reason, count, "failed to send batch, retrying");
+                    let pause = backoff.next_pause();
                     tokio::time::sleep(after.unwrap_or(pause)).await;
-                    pause = (pause * 2).min(Duration::from_millis(queue.backoff_max_ms));
                 }
             }
         }

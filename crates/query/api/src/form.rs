@@ -84,25 +84,7 @@ fn parse(text: &str, pairs: &mut Pairs) -> Result<(), String> {
 }
 
 fn percent_decode(text: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        rest = tail;
-        bytes.push(match first {
-            b'+' => b' ',
-            b'%' => {
-                let digits = tail.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-                let byte = digits.filter(|d| d.bytes().all(|b| b.is_ascii_hexdigit()));
-                let byte = byte.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                rest = tail.get(2..).unwrap_or_default();
-                byte.ok_or_else(|| {
-                    let shown = String::from_utf8_lossy(&tail[..tail.len().min(2)]).into_owned();
-                    format!("invalid URL escape {:?}", format!("%{shown}"))
-                })?
-            }
-            byte => *byte,
-        });
-    }
+    let bytes = model::encoding::unescape_query(text).map_err(|error| error.to_string())?;
     String::from_utf8(bytes).map_err(|_| format!("{text:?} is not UTF-8"))
 }
 

@@ -1,8 +1,9 @@
-//! Samples from other servers, and merging two copies of a series.
+//! Samples from other servers.
 
 use std::sync::Arc;
 
 use model::{ErrorKind, LabelSet, Samples, TimeRange};
+use selection::chain;
 use storage::{MemoryReservation, SampleSource, StorageError};
 use tsdb::ChunkEncoding;
 
@@ -44,7 +45,7 @@ impl SampleSource for OtherSamples {
                     })?;
                     push_run(&mut runs, within(&decoded, range));
                 }
-                runs.into_iter().reduce(joined).unwrap_or_default()
+                runs.into_iter().reduce(chain).unwrap_or_default()
             }
         };
         out.extend_from(&found, 0..found.len());
@@ -66,28 +67,6 @@ impl SampleSource for OtherSamples {
     }
 }
 
-/// Two copies of a series; of equal timestamps `own` is used.
-pub(crate) struct JoinedSamples {
-    pub(crate) own: Arc<dyn SampleSource>,
-    pub(crate) other: Arc<dyn SampleSource>,
-}
-
-impl SampleSource for JoinedSamples {
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        let mut own = Samples::default();
-        let mut other = Samples::default();
-        self.own.read(range, &mut own)?;
-        self.other.read(range, &mut other)?;
-        let all = joined(own, other);
-        out.extend_from(&all, 0..all.len());
-        Ok(())
-    }
-
-    fn sample_count_max(&self) -> usize {
-        self.own.sample_count_max() + self.other.sample_count_max()
-    }
-}
-
 fn overlap(a: TimeRange, b: TimeRange) -> bool {
     a.start <= b.end && b.start <= a.end
 }
@@ -105,39 +84,13 @@ fn within(samples: &Samples, range: TimeRange) -> Samples {
 /// is less than half as long as the one before, and chunks in any order take O(n log n).
 fn push_run(runs: &mut Vec<Samples>, mut run: Samples) {
     while let Some(before) = runs.pop_if(|before| precedes(before, &run) || before.len() <= 2 * run.len()) {
-        run = joined(before, run);
+        run = chain(before, run);
     }
     runs.push(run);
 }
 
 fn precedes(first: &Samples, second: &Samples) -> bool {
     first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next)
-}
-
-/// Merges samples in time order; on equal timestamps the first one wins.
-fn joined(mut first: Samples, second: Samples) -> Samples {
-    if precedes(&first, &second) {
-        first.extend_from(&second, 0..second.len());
-        return first;
-    }
-    let mut all = Samples::default();
-    let mut at = 0;
-    let mut from = 0;
-    while at < first.len() && from < second.len() {
-        let one = first.timestamps[at];
-        let other = second.timestamps[from];
-        if one <= other {
-            all.extend_from(&first, at..at + 1);
-            at += 1;
-            from += usize::from(one == other);
-        } else {
-            all.extend_from(&second, from..from + 1);
-            from += 1;
-        }
-    }
-    all.extend_from(&first, at..first.len());
-    all.extend_from(&second, from..second.len());
-    all
 }
 
 #[cfg(test)]
@@ -165,7 +118,7 @@ mod tests {
             (&[], &[(1, 1.0)], &[(1, 1.0)]),
             (&[(1, 1.0)], &[], &[(1, 1.0)]),
         ] {
-            assert_eq!(joined(samples(first), samples(second)), samples(expected), "{first:?} {second:?}");
+            assert_eq!(chain(samples(first), samples(second)), samples(expected), "{first:?} {second:?}");
         }
     }
 

@@ -15,12 +15,12 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{LabelMatcher, ReadQuery, ReadRequest, label_matcher};
-use selection::ExternalLabels;
+use selection::{ExternalLabels, seamed};
 use storage::{MemoryError, QueryMemory, QuerySeries, SampleSource, SelectRequest, StorageError};
 use tracing::{Instrument as _, info_span};
 
 use crate::answer::{self, RemoteSeries};
-use crate::samples::{JoinedSamples, OtherSamples};
+use crate::samples::OtherSamples;
 
 /// Maximum number of idle connections.
 const IDLE_MAX: usize = 8;
@@ -179,7 +179,7 @@ fn joined_source(series: &[QuerySeries]) -> Arc<dyn SampleSource> {
         return Arc::clone(&only.samples);
     }
     let (earlier, later) = series.split_at(series.len() / 2);
-    Arc::new(JoinedSamples { own: joined_source(earlier), other: joined_source(later) })
+    seamed([earlier, later].map(|half| (TimeRange::ALL, joined_source(half))).into())
 }
 
 /// Returns the compressed request. Chunks are preferred: they come one after the other, and stay encoded.

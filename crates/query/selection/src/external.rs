@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use model::regexp::escape;
 use model::{LabelSet, MatchOp, Matcher};
 use storage::StorageError;
 
@@ -172,18 +173,6 @@ impl ExternalLabels {
         };
         new(MatchOp::Regex, pattern).into_iter().collect()
     }
-}
-
-/// Escapes the special characters of a pattern.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if "\\.+*?()|[]{}^$#&-~".contains(c) {
-            escaped.push('\\');
-        }
-        escaped.push(c);
-    }
-    escaped
 }
 
 #[cfg(test)]

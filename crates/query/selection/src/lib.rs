@@ -12,6 +12,7 @@ mod merge;
 mod port;
 mod replicas;
 mod resolution;
+mod seams;
 mod source;
 
 pub use deletes::{DeleteSet, SeriesDelete};
@@ -20,3 +21,4 @@ pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};
 pub use resolution::{ChosenBlock, CoveredElsewhere, choose, coarse_of, reach};
+pub use seams::{SamplePart, seamed};

@@ -116,7 +116,11 @@ fn collect(mut cursor: Box<dyn ReplicaCursor>) -> Samples {
 
 /// Merges all samples in time order; on equal timestamps the first replica wins. Samples keep their hidden counts and
 /// start timestamps.
-pub fn chain(first: Samples, second: Samples) -> Samples {
+pub fn chain(mut first: Samples, second: Samples) -> Samples {
+    if first.timestamps.last().zip(second.timestamps.first()).is_none_or(|(last, next)| last < next) {
+        first.extend_from(&second, 0..second.len());
+        return first;
+    }
     let mut merged = Samples::default();
     let mut at = 0;
     let mut other = 0;

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use model::encoding::escape_query;
+
 use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
     ArgumentKind, CallResult, FunctionArguments, FunctionContext, FunctionFault, FunctionLibrary,
-    TemplateFunction, escape, hosts, humanize,
+    TemplateFunction, hosts, humanize,
 };
 use crate::alert::QuerySample;
 use crate::time::GoDuration;
@@ -89,12 +91,7 @@ static FUNCTIONS: &[TemplateFunction] = &[
         let (sign, size) = text.strip_prefix('-').map_or((1.0, text), |size| (-1.0, size));
         Ok((sign * model::time::parse_duration_ms(size).map_err(String::from)? as f64 / 1e3).into())
     }),
-    TemplateFunction::pure(
-        "urlQueryEscape",
-        TEXT,
-        None,
-        |args| Ok(escape::query_escape(args.text(0)).into()),
-    ),
+    TemplateFunction::pure("urlQueryEscape", TEXT, None, |args| Ok(escape_query(args.text(0)).into())),
 ];
 
 /// Returns the answer to a query, or asks for it.
@@ -140,5 +137,5 @@ fn sort_by_label(args: &FunctionArguments<'_>) -> CallResult {
 
 /// Returns where the web page shows an expression; tab 0 is the graph, 1 the table.
 fn link(expression: &str, tab: u8) -> String {
-    format!("/graph?g0.expr={}&g0.tab={tab}", escape::query_escape(expression))
+    format!("/graph?g0.expr={}&g0.tab={tab}", escape_query(expression))
 }

@@ -1,5 +1,7 @@
 //! The functions that every Go template has.
 
+use model::encoding::escape_query;
+
 use super::{ArgumentKind, FunctionArguments, FunctionBody, TemplateFunction, compare, elements, escape};
 use crate::format;
 
@@ -27,9 +29,7 @@ pub(super) static FUNCTIONS: &[TemplateFunction] = &[
     }),
     TemplateFunction::pure("html", &[], MORE, |args| Ok(escape::html_escape(&format::print(args.0)?).into())),
     TemplateFunction::pure("js", &[], MORE, |args| Ok(escape::js_escape(&format::print(args.0)?).into())),
-    TemplateFunction::pure("urlquery", &[], MORE, |args| {
-        Ok(escape::query_escape(&format::print(args.0)?).into())
-    }),
+    TemplateFunction::pure("urlquery", &[], MORE, |args| Ok(escape_query(&format::print(args.0)?).into())),
     TemplateFunction::pure("call", ANY, MORE, call),
 ];
 

@@ -1,5 +1,6 @@
 //! Values as Go's `encoding/json` writes them: keys in order, and `<`, `>` and `&` escaped.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use model::float::format_plain;
 
 use crate::format::LimitedText;
@@ -23,7 +24,7 @@ fn push(out: &mut LimitedText, value: &TemplateValue) -> Result<(), String> {
         TemplateValue::Float(number) => out.push_str(&float(*number)?),
         TemplateValue::String(text) | TemplateValue::Safe(_, text) => push_string(out, text),
         TemplateValue::Time(time) => push_string(out, &time.format("2006-01-02T15:04:05.999999999Z07:00")),
-        _ if let Some(bytes) = value.as_bytes() => push_string(out, &model::base64::encode(&bytes)),
+        _ if let Some(bytes) = value.as_bytes() => push_string(out, &BASE64_STANDARD.encode(&bytes)),
         TemplateValue::Record(_) if value.type_name() == crate::time::LOCATION.name => out.push_str("{}"),
         TemplateValue::List(list) => {
             out.push('[');

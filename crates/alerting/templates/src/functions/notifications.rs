@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_URL_SAFE, Engine as _};
+use model::encoding::{decode_base64, unescape_query};
+
 use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
-    ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, escape, humanize, json,
+    ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, humanize, json,
     not_too_deep,
 };
 use crate::format::TEXT_BYTES_MAX;
@@ -39,12 +42,10 @@ static FUNCTIONS: &[TemplateFunction] = &[
     TemplateFunction::pure("safeUrl", TEXT, None, |args| {
         Ok(TemplateValue::Safe(SafeKind::Url, args.text(0).into()))
     }),
-    TemplateFunction::pure(
-        "urlUnescape",
-        TEXT,
-        None,
-        |args| Ok(escape::query_unescape(args.text(0))?.into()),
-    ),
+    TemplateFunction::pure("urlUnescape", TEXT, None, |args| {
+        let bytes = unescape_query(args.text(0)).map_err(|error| error.to_string())?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned().into())
+    }),
     TemplateFunction::pure("stringSlice", &[], Some(ArgumentKind::String), |args| {
         Ok(TemplateValue::strings(args.0.iter().filter_map(TemplateValue::as_text)))
     }),
@@ -76,11 +77,10 @@ static FUNCTIONS: &[TemplateFunction] = &[
         Ok(json::write(args.value(0))?.into())
     }),
     TemplateFunction::pure("base64encode", TEXT, None, |args| {
-        let standard = model::base64::encode(args.text(0).as_bytes());
-        Ok(standard.replace('+', "-").replace('/', "_").into())
+        Ok(BASE64_URL_SAFE.encode(args.text(0)).into())
     }),
     TemplateFunction::pure("base64decode", TEXT, None, |args| {
-        let bytes = model::base64::decode(args.text(0)).ok_or("illegal base64 data")?;
+        let bytes = decode_base64(args.text(0)).ok_or("illegal base64 data")?;
         Ok(String::from_utf8_lossy(&bytes).into_owned().into())
     }),
     TemplateFunction::pure("list", &[], Some(ArgumentKind::Any), |args| {

@@ -96,7 +96,7 @@ fn filter_url(text: &str, part: UrlPart, safe: Option<SafeKind>) -> &str {
     if is_unsafe { UNSAFE_URL } else { text }
 }
 
-/// Filters and escapes a part of a URL.
+/// Filters and escapes a part of a URL. As in Go, and unlike `percent_encoding`, digits are lower case and valid escapes stay.
 fn escape_url(text: &str, part: UrlPart, safe: Option<SafeKind>) -> String {
     let is_known = safe == Some(SafeKind::Url);
     let text = filter_url(text, part, safe);

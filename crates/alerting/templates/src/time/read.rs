@@ -1,6 +1,8 @@
 //! Reads times by a layout, as `toDate` does. Parts that the layout omits are zero, or the first of January.
 
-use super::civil::{MONTHS, WEEKDAYS, days_to, seconds_to};
+use model::calendar::days_to;
+
+use super::civil::{MONTHS, WEEKDAYS, seconds_to};
 use super::layout::{LayoutElement, OffsetStyle, next_element};
 use super::zone::DisplayZone;
 use super::{ZERO_SECONDS, ZonedTime};

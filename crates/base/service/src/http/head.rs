@@ -10,6 +10,8 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{AsciiSet, percent_encode};
+
 use super::framing::BodyFraming;
 
 /// Longer request targets do not fit into the `http` crate's URLs, which have 16 bits for their length.
@@ -98,20 +100,11 @@ fn unfold(head: &[u8]) -> Vec<Cow<'_, [u8]>> {
 
 /// Escapes the characters that a URL of the `http` crate may not hold, except control characters: Go refuses those too.
 fn escape(target: &[u8]) -> Cow<'_, [u8]> {
-    let is_escaped = |byte: &u8| matches!(byte, b'"' | b'#' | b'<' | b'>' | b'`' | 0x80..);
-    if !target.iter().any(is_escaped) {
-        return Cow::Borrowed(target);
+    const ESCAPED: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
+    match Cow::from(percent_encode(target, ESCAPED)) {
+        Cow::Borrowed(same) if same.len() == target.len() => Cow::Borrowed(target),
+        escaped => Cow::Owned(escaped.into_owned().into_bytes()),
     }
-    let mut escaped = Vec::with_capacity(target.len() + 32);
-    for byte in target {
-        if is_escaped(byte) {
-            let digit = |value: u8| b"0123456789ABCDEF"[usize::from(value)];
-            escaped.extend_from_slice(&[b'%', digit(byte >> 4), digit(byte & 15)]);
-        } else {
-            escaped.push(*byte);
-        }
-    }
-    Cow::Owned(escaped)
 }
 
 #[cfg(test)]

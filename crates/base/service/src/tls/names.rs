@@ -1,79 +1,30 @@
-//! The names of a certificate.
-//!
-//! Source: RFC 5280, sections 4.1 and 4.2.1.6; X.690 for the encoding.
+//! The subject alternative names of a certificate (RFC 5280, section 4.2.1.6).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
-
-const SEQUENCE: u8 = 0x30;
-const OBJECT_ID: u8 = 0x06;
-const OCTETS: u8 = 0x04;
-/// The extensions among the fields of a certificate.
-const EXTENSIONS: u8 = 0xa3;
-/// 2.5.29.17, the extension with alternative names.
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
-const EMAIL: u8 = 0x81;
-const DNS: u8 = 0x82;
-const URI: u8 = 0x86;
-const IP: u8 = 0x87;
+use x509_parser::extensions::GeneralName;
 
 /// Returns a certificate's alternative names: hosts, addresses, URIs and mailboxes. A damaged certificate has none.
 pub fn alternative_names(certificate: &CertificateDer<'_>) -> Vec<String> {
-    names(certificate).unwrap_or_default()
+    let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return Vec::new() };
+    let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
+    names.value.general_names.iter().filter_map(text).collect()
 }
 
-fn names(certificate: &[u8]) -> Option<Vec<String>> {
-    let certificate = DerElements(certificate).tagged(SEQUENCE)?;
-    let signed = DerElements(certificate).tagged(SEQUENCE)?;
-    let extensions = DerElements(DerElements(signed).tagged(EXTENSIONS)?).tagged(SEQUENCE)?;
-    let is_wanted =
-        |(_, extension): &(u8, &[u8])| DerElements(extension).tagged(OBJECT_ID) == Some(ALTERNATIVE_NAMES);
-    let (_, extension) = DerElements(extensions).find(is_wanted)?;
-    let names = DerElements(DerElements(extension).tagged(OCTETS)?).tagged(SEQUENCE)?;
-    Some(DerElements(names).filter_map(|(kind, name)| text(kind, name)).collect())
-}
-
-fn text(kind: u8, name: &[u8]) -> Option<String> {
-    match kind {
-        EMAIL | DNS | URI => String::from_utf8(name.to_vec()).ok(),
-        IP => {
-            let ip = match name.len() {
-                4 => IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(name).ok()?)),
-                _ => IpAddr::from(Ipv6Addr::from(<[u8; 16]>::try_from(name).ok()?)),
+fn text(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::RFC822Name(name) | GeneralName::DNSName(name) | GeneralName::URI(name) => {
+            Some(name.to_owned())
+        }
+        GeneralName::IPAddress(bytes) => {
+            let ip = match <[u8; 4]>::try_from(bytes) {
+                Ok(v4) => IpAddr::from(v4),
+                Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
             };
             Some(ip.to_canonical().to_string())
         }
         _ => None,
-    }
-}
-
-/// A sequence of encoded elements, each with its tag; ends at the first damaged one.
-struct DerElements<'a>(&'a [u8]);
-
-impl<'a> DerElements<'a> {
-    /// Returns the content of the first element with a tag.
-    fn tagged(mut self, tag: u8) -> Option<&'a [u8]> {
-        self.find(|(found, _)| *found == tag).map(|(_, content)| content)
-    }
-}
-
-impl<'a> Iterator for DerElements<'a> {
-    type Item = (u8, &'a [u8]);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (&[tag, length], mut rest) = self.0.split_first_chunk()?;
-        let mut length = usize::from(length);
-        if length >= 0x80 {
-            // The long form: this many bytes hold the length itself.
-            let (bytes, after) =
-                rest.split_at_checked(length - 0x80).filter(|(bytes, _)| bytes.len() <= 4)?;
-            length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
-            rest = after;
-        }
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, content))
     }
 }
 

@@ -24,7 +24,8 @@ const LABELS_BYTES_MAX: usize = 4 * super::BODY_BYTES_MAX;
 /// # Errors
 /// Pushgateway's message when the path is invalid.
 pub(super) fn group_labels(path: &str) -> Result<Option<GroupLabels>, String> {
-    let path = percent_decode(path)?;
+    let decoded = percent_encoding::percent_decode_str(path).decode_utf8();
+    let path = decoded.map_err(|_| format!("the path is not valid UTF-8: {}", quote(path)))?;
     let Some(rest) = path.strip_prefix("/metrics/job") else { return Ok(None) };
     let encoded = rest.strip_prefix(BASE64_SUFFIX);
     let Some(rest) = encoded.unwrap_or(rest).strip_prefix('/') else { return Ok(None) };
@@ -61,26 +62,7 @@ pub(super) fn group_labels(path: &str) -> Result<Option<GroupLabels>, String> {
 }
 
 fn decode(text: &str) -> Option<String> {
-    String::from_utf8(model::base64::decode(text)?).ok()
-}
-
-fn percent_decode(path: &str) -> Result<String, String> {
-    let mut bytes = Vec::with_capacity(path.len());
-    let mut rest = path.as_bytes();
-    while let Some((first, others)) = rest.split_first() {
-        let digits = others.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        match (first, digits.and_then(|digits| u8::from_str_radix(digits, 16).ok())) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = &others[2..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = others;
-            }
-        }
-    }
-    String::from_utf8(bytes).map_err(|_| format!("the path is not valid UTF-8: {}", quote(path)))
+    String::from_utf8(model::encoding::decode_base64(text)?).ok()
 }
 
 /// Returns the format of a body; an unknown content type means text.

@@ -14,6 +14,7 @@ use kube::core::{ObjectList, Request};
 use kube::{Client, Error};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use service::Backoff;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -108,31 +109,31 @@ impl WatchTask {
     }
 
     async fn run(mut self) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             let mut version = match self.list().await {
                 Ok(version) => version,
                 Err(error) => {
                     self.copy.drop_listed();
-                    self.failed(&error, &mut pause).await;
+                    self.failed(&error, &mut backoff).await;
                     continue;
                 }
             };
             loop {
                 let began = Instant::now();
-                match self.watch(&version, &mut pause).await {
+                match self.watch(&version, &mut backoff).await {
                     Ok(last) => {
                         version = last;
                         if began.elapsed() < GOOD_CONNECTION {
-                            wait(&mut pause).await;
+                            tokio::time::sleep(backoff.next_pause()).await;
                         }
                     }
                     Err(Error::Api(status)) if status.code == GONE => {
                         // A server that keeps returning that status must not be asked for the full list without a pause.
-                        wait(&mut pause).await;
+                        tokio::time::sleep(backoff.next_pause()).await;
                         break;
                     }
-                    Err(error) => self.failed(&error, &mut pause).await,
+                    Err(error) => self.failed(&error, &mut backoff).await,
                 }
             }
         }
@@ -161,7 +162,7 @@ impl WatchTask {
     }
 
     /// Applies the server's events, until the connection ends; returns the last version.
-    async fn watch(&self, version: &str, pause: &mut Duration) -> Result<String, Error> {
+    async fn watch(&self, version: &str, backoff: &mut Backoff) -> Result<String, Error> {
         let mut version = version.to_owned();
         let mut wanted = WatchParams::default().timeout(WATCH_SECONDS);
         (wanted.label_selector, wanted.field_selector) = (text(&self.scope.label), text(&self.scope.field));
@@ -175,7 +176,7 @@ impl WatchTask {
         while let Ok(Some(Ok(line))) = tokio::time::timeout(silence_max, lines.next()).await {
             let Some(event) = event_of(&line)? else { continue };
             version = self.apply(&event)?;
-            *pause = PAUSE_MIN;
+            backoff.reset();
         }
         Ok(version)
     }
@@ -207,10 +208,10 @@ impl WatchTask {
         self.metrics.kubernetes_events.get_or_create(&KubernetesEvent { role: self.kind, event }).inc();
     }
 
-    async fn failed(&self, error: &Error, pause: &mut Duration) {
+    async fn failed(&self, error: &Error, backoff: &mut Backoff) {
         let fault = Some(Arc::from(format!("{}: {}", self.path, reason(error))));
         self.state.send_modify(|state| state.fault = fault);
-        wait(pause).await;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
 }
 
@@ -222,11 +223,6 @@ fn event_of(line: &str) -> Result<Option<EventLine<'_>>, Error> {
         // A server may also send a status by itself.
         Err(error) => Err(serde_json::from_str(line).map_or(Error::SerdeError(error), Error::Api)),
     }
-}
-
-async fn wait(pause: &mut Duration) {
-    tokio::time::sleep(*pause).await;
-    *pause = (*pause * 2).min(PAUSE_MAX);
 }
 
 fn text(selector: &str) -> Option<String> {

@@ -1,18 +1,11 @@
 //! Parts of a date: of the proleptic Gregorian calendar, in UTC, from seconds since the epoch.
 
 use model::TimestampMs;
+use model::calendar::{CivilDate, date_of, day_of_year, days_in_month, weekday};
 
 use crate::function::FunctionKind as K;
 
 const SECONDS_PER_DAY: i128 = 86_400;
-
-struct CivilDate {
-    year: i64,
-    /// 1 to 12.
-    month: i64,
-    /// 1 to 31.
-    day: i64,
-}
 
 /// Returns whole seconds. NaN and values beyond 64 bits become 2^63: on amd64 Go converts them to the smallest
 /// integer, which Prometheus's calendar treats as one more than the greatest.
@@ -25,41 +18,10 @@ fn days_of(seconds: f64) -> i64 {
     whole(seconds).div_euclid(SECONDS_PER_DAY) as i64
 }
 
-/// Splits days since the epoch. Years are counted from March, so that the leap day comes last (Hinnant, "chrono-compatible
-/// low-level date algorithms").
-fn date(days: i64) -> CivilDate {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    CivilDate { year, month, day }
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_in_month(date: &CivilDate) -> i64 {
-    match date.month {
-        2 => 28 + i64::from(is_leap(date.year)),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-fn day_of_year(date: &CivilDate) -> i64 {
-    (1..date.month).map(|month| days_in_month(&CivilDate { month, ..*date })).sum::<i64>() + date.day
-}
-
 /// Prints a time in RFC 3339, `2006-01-02T15:04:05Z`; milliseconds are cut off.
 pub(in crate::exec) fn text(time_ms: TimestampMs) -> String {
     let seconds = i128::from(time_ms.0 / 1000);
-    let CivilDate { year, month, day } = date(seconds.div_euclid(SECONDS_PER_DAY) as i64);
+    let CivilDate { year, month, day } = date_of(seconds.div_euclid(SECONDS_PER_DAY) as i64);
     let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
     let hour = second_of_day / 3600;
     let minute = second_of_day / 60 % 60;
@@ -72,13 +34,12 @@ pub(super) fn function(kind: K) -> Option<fn(f64) -> f64> {
     Some(match kind {
         K::Minute => |s| (whole(s).rem_euclid(3600) / 60) as f64,
         K::Hour => |s| (whole(s).rem_euclid(SECONDS_PER_DAY) / 3600) as f64,
-        // The epoch was a Thursday; Sunday is 0.
-        K::DayOfWeek => |s| (days_of(s) + 4).rem_euclid(7) as f64,
-        K::DayOfMonth => |s| date(days_of(s)).day as f64,
-        K::DayOfYear => |s| day_of_year(&date(days_of(s))) as f64,
-        K::DaysInMonth => |s| days_in_month(&date(days_of(s))) as f64,
-        K::Month => |s| date(days_of(s)).month as f64,
-        K::Year => |s| date(days_of(s)).year as f64,
+        K::DayOfWeek => |s| weekday(days_of(s)) as f64,
+        K::DayOfMonth => |s| date_of(days_of(s)).day as f64,
+        K::DayOfYear => |s| day_of_year(days_of(s)) as f64,
+        K::DaysInMonth => |s| days_in_month(days_of(s)) as f64,
+        K::Month => |s| date_of(days_of(s)).month as f64,
+        K::Year => |s| date_of(days_of(s)).year as f64,
         _ => return None,
     })
 }
