@@ -32,7 +32,7 @@ pub enum ScraperError {
     Encoding(String),
     /// The response has no supported format.
     #[error("{0}")]
-    ContentType(String),
+    ContentType(scrape::ContentTypeError),
     /// A malformed line.
     #[error(transparent)]
     Parse(#[from] ParseError),

@@ -4,6 +4,8 @@
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
 //! new edge between crates is therefore a visible change of this file.
 
+#[path = "layering/errors.rs"]
+mod errors;
 #[path = "layering/fields.rs"]
 mod fields;
 #[path = "layering/graph.rs"]
@@ -220,6 +222,26 @@ fn files_and_functions_keep_their_limits() {
     }
     println!("files of more than {} lines:\n{}", LIMITS.file_lines_noted, noted.join("\n"));
     faults.extend(sizes::check_long_functions(&long, &LONG_FUNCTIONS));
+    assert_none(&faults);
+}
+
+#[test]
+fn errors_that_cross_a_crate_are_typed() {
+    let metadata = metadata();
+    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
+    let mut faults = Vec::new();
+    for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
+        let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
+        let is_test_package =
+            ["tests/", "simulation/", "fuzz/", "bench/"].iter().any(|dir| name.starts_with(dir));
+        if !is_test_package && !sizes::is_test_file(&name) {
+            let lines =
+                errors::string_errors(&fs::read_to_string(&path).expect("a source file is readable text"));
+            faults.extend(
+                lines.iter().map(|line| format!("{name}:{line}: the error is a String: give it a type")),
+            );
+        }
+    }
     assert_none(&faults);
 }
 

@@ -95,7 +95,8 @@ impl OtlpService {
 async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<EncodedMessage, Status> {
     let encoding =
         request.headers().get("grpc-encoding").map_or("", |value| value.to_str().unwrap_or("unreadable"));
-    let announced = Compression::of_name(encoding).map_err(Status::unimplemented)?;
+    let announced =
+        Compression::of_name(encoding).map_err(|error| Status::unimplemented(error.to_string()))?;
     let bytes_max = PREFIX_BYTES + MESSAGE_BYTES_MAX;
     let body = api::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
     let body = body.map_err(|error| match error {

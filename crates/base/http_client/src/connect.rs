@@ -15,6 +15,7 @@ use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::HttpClientError;
 use crate::client::HttpClientSettings;
 use crate::dial::ByteStream;
 use crate::proxy::{proxy_of, tunnel};
@@ -85,8 +86,8 @@ pub async fn open_stream(
     client: &HttpClientSettings,
     url: &HttpUrl,
     protocol: &str,
-) -> Result<TokioIo<impl AsyncRead + AsyncWrite + Send + Unpin + use<>>, String> {
-    Ok(TokioIo::new(reach(client, url, Some(protocol)).await?))
+) -> Result<TokioIo<impl AsyncRead + AsyncWrite + Send + Unpin + use<>>, HttpClientError> {
+    Ok(TokioIo::new(reach(client, url, Some(protocol)).await.map_err(HttpClientError::Connect)?))
 }
 
 /// Connects to the server of a URL: through a proxy, over TLS, or both, as the configuration says.

@@ -12,7 +12,7 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-type OpenStream = dyn Fn(&HttpUrl) -> Result<Box<dyn ByteStream>, String> + Send + Sync;
+type OpenStream = dyn Fn(&HttpUrl) -> io::Result<Box<dyn ByteStream>> + Send + Sync;
 
 /// Opens byte streams to servers; over TCP by default.
 #[derive(Clone, Default)]
@@ -21,7 +21,7 @@ pub struct StreamDialer(Option<Arc<OpenStream>>);
 impl StreamDialer {
     /// Creates a dialer that gets its streams from `open` instead of TCP.
     pub fn dialing(
-        open: impl Fn(&HttpUrl) -> Result<Box<dyn ByteStream>, String> + Send + Sync + 'static,
+        open: impl Fn(&HttpUrl) -> io::Result<Box<dyn ByteStream>> + Send + Sync + 'static,
     ) -> Self {
         Self(Some(Arc::new(open)))
     }
@@ -32,7 +32,7 @@ impl StreamDialer {
     /// With the reason, worded like Go's.
     pub(crate) async fn dial(&self, url: &HttpUrl) -> Result<Box<dyn ByteStream>, String> {
         if let Some(open) = &self.0 {
-            return open(url);
+            return open(url).map_err(|error| error.to_string());
         }
         let stream = TcpStream::connect(url.host_and_port()?).await.map_err(|error| match error.kind() {
             // Worded like Go's dialer.

@@ -16,6 +16,12 @@ pub enum HttpClientError {
         /// Error of the file system.
         reason: std::io::Error,
     },
+    /// A stream could not be opened, for this reason.
+    #[error("{0}")]
+    Connect(String),
+    /// The AWS region is unknown.
+    #[error("the AWS region is unknown: set region in the configuration, or AWS_REGION")]
+    NoAwsRegion,
     /// No connection, or it broke.
     #[error("{method} {url:?}: {reason}")]
     Request {

@@ -79,20 +79,24 @@ impl fmt::Display for BlockId {
     }
 }
 
-impl std::str::FromStr for BlockId {
-    type Err = String;
+/// A text that is not a [`BlockId`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a block id: expected 26 characters of base 32")]
+pub struct InvalidBlockId(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl std::str::FromStr for BlockId {
+    type Err = InvalidBlockId;
+
+    fn from_str(text: &str) -> Result<Self, InvalidBlockId> {
         let bytes = text.as_bytes();
         if bytes.len() != 26 || bytes[0] > b'7' {
-            return Err(format!("{text:?} is not a block id: expected 26 characters of base 32"));
+            return Err(InvalidBlockId(text.to_owned()));
         }
         bytes
             .iter()
             .try_fold(0u128, |id, byte| {
                 let digit = CROCKFORD.iter().position(|c| c == byte);
-                let digit =
-                    digit.ok_or_else(|| format!("{text:?} is not a block id: {:?}", char::from(*byte)))?;
+                let digit = digit.ok_or_else(|| InvalidBlockId(text.to_owned()))?;
                 Ok(id << 5 | digit as u128)
             })
             .map(Self)

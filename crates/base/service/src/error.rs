@@ -20,6 +20,9 @@ pub enum ServiceError {
     /// Logging is already initialised in this process.
     #[error("logging is already initialized")]
     LogsTwice,
+    /// A user's password is not hashed.
+    #[error("not a password hashed by bcrypt, which begins with $2 and has 60 characters")]
+    PasswordHash,
 }
 
 /// Joins an error and its sources into one line, outermost first, for logs and messages.

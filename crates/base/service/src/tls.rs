@@ -53,6 +53,12 @@ pub enum TlsError {
     /// A certificate is not valid as an authority.
     #[error("certificate authority: {0}")]
     Authority(String),
+    /// The `cipher` or `curve` of this name exists in Go, but not here.
+    #[error("{0} {1} is not supported")]
+    Unsupported(&'static str, String),
+    /// No `cipher` or `curve` has this name.
+    #[error("unknown {0}: {1}")]
+    Unknown(&'static str, String),
     /// The client and server could not agree on versions, cipher suites or curves.
     #[error("TLS settings: {0}")]
     Settings(#[source] rustls::Error),

@@ -67,7 +67,7 @@ impl KnownPlace {
     ) -> Result<SeriesHandle, String> {
         let hash = match known {
             Some(known) => known.hash,
-            None => form.apply(labels.decode()?).stable_hash(),
+            None => form.apply(labels.decode().map_err(|error| error.to_string())?).stable_hash(),
         };
         Ok(SeriesHandle::placed(labels, form.clone(), hash, known.map(Self::place), recoveries))
     }
@@ -193,13 +193,13 @@ pub(crate) fn fingerprint(labels: &SeriesLabels, seed: u64) -> LabelsFingerprint
 mod tests {
     use bytes::Bytes;
     use model::LabelSet;
-    use storage::SentLabels;
+    use storage::{InvalidLabels, SentLabels};
 
     use super::*;
 
     fn sent(name: &str) -> SeriesLabels {
         let decode = |bytes: &[u8]| match bytes {
-            b"bad" => Err("bad labels".to_owned()),
+            b"bad" => Err(InvalidLabels("bad labels".to_owned())),
             name => Ok(LabelSet::from_pairs([("__name__", String::from_utf8_lossy(name))])),
         };
         SeriesLabels::Sent(SentLabels { bytes: Bytes::copy_from_slice(name.as_bytes()), decode })
@@ -276,7 +276,8 @@ mod tests {
     fn sent_bytes_and_label_sets_have_fingerprints_of_their_own() {
         let set = LabelSet::from_pairs([("a", "b")]);
         let bytes = Bytes::copy_from_slice(set.as_bytes());
-        let sent = SeriesLabels::Sent(SentLabels { bytes, decode: |_| Err("not asked".to_owned()) });
+        let sent =
+            SeriesLabels::Sent(SentLabels { bytes, decode: |_| Err(InvalidLabels("not asked".to_owned())) });
         assert_ne!(fingerprint(&sent, 1), fingerprint(&SeriesLabels::Set(set), 1));
         assert_ne!(fingerprint(&sent, 1), fingerprint(&sent, 2));
     }

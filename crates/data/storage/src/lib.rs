@@ -32,4 +32,4 @@ pub use reads::{ClusterRead, ReadBy, ShardRead};
 pub use request_memory::{
     GrowingReservation, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage,
 };
-pub use series_labels::{SentLabels, SeriesLabels};
+pub use series_labels::{InvalidLabels, SentLabels, SeriesLabels};

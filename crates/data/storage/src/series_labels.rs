@@ -21,9 +21,14 @@ pub enum SeriesLabels {
 pub struct SentLabels {
     /// The bytes as sent. Equal bytes are equal labels; the reverse need not hold.
     pub bytes: Bytes,
-    /// Decodes the bytes. The error is the reason, in words for the sender, why the series cannot be stored.
-    pub decode: fn(&[u8]) -> Result<LabelSet, String>,
+    /// Decodes the bytes.
+    pub decode: fn(&[u8]) -> Result<LabelSet, InvalidLabels>,
 }
+
+/// Why sent labels cannot be stored, worded for their sender.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidLabels(pub String);
 
 impl PartialEq for SentLabels {
     fn eq(&self, other: &Self) -> bool {
@@ -49,8 +54,8 @@ impl SeriesLabels {
     /// Returns the label set; decodes sent labels each time.
     ///
     /// # Errors
-    /// Returns the reason, worded for the sender, why the sent labels cannot be stored.
-    pub fn decode(&self) -> Result<LabelSet, String> {
+    /// When the sent labels cannot be stored.
+    pub fn decode(&self) -> Result<LabelSet, InvalidLabels> {
         match self {
             Self::Set(labels) => Ok(labels.clone()),
             Self::Sent(sent) => (sent.decode)(&sent.bytes),

@@ -17,12 +17,25 @@ pub enum ExpositionFormat {
     Protobuf,
 }
 
+/// Why the format of a response is unknown, in Prometheus's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ContentTypeError {
+    /// The response has no content type.
+    #[error(
+        "non-compliant scrape target sending blank Content-Type and no fallback_scrape_protocol specified for target"
+    )]
+    Blank,
+    /// This content type is no exposition format.
+    #[error("received unsupported Content-Type {} and no fallback_scrape_protocol specified for target", quote(.0))]
+    Unsupported(String),
+}
+
 impl ExpositionFormat {
     /// Detects the format from the `Content-Type` header, `""` when there is none.
     ///
     /// # Errors
-    /// Prometheus's message, when the header names no format that can be read and no other is configured.
-    pub fn of_content_type(header: &str, fallback: Option<ScrapeProtocol>) -> Result<Self, String> {
+    /// When the header names no format that can be read and no other is configured.
+    pub fn of_content_type(header: &str, fallback: Option<ScrapeProtocol>) -> Result<Self, ContentTypeError> {
         let mut parts = header.split(';').map(|part| part.trim().to_ascii_lowercase());
         let media_type = parts.next().unwrap_or_default();
         let is_second = parts.any(|part| matches!(part.as_str(), "version=2.0.0" | "version=\"2.0.0\""));
@@ -38,13 +51,8 @@ impl ExpositionFormat {
                 Ok(Self::OpenMetrics)
             }
             (_, Some(_)) => Ok(Self::Text),
-            ("", None) => Err("non-compliant scrape target sending blank Content-Type and no \
-                               fallback_scrape_protocol specified for target"
-                .to_owned()),
-            (_, None) => Err(format!(
-                "received unsupported Content-Type {} and no fallback_scrape_protocol specified for target",
-                quote(header)
-            )),
+            ("", None) => Err(ContentTypeError::Blank),
+            (_, None) => Err(ContentTypeError::Unsupported(header.to_owned())),
         }
     }
 }
@@ -107,7 +115,7 @@ mod tests {
         ];
         for (header, fallback, expected) in cases {
             assert_eq!(
-                ExpositionFormat::of_content_type(header, fallback),
+                ExpositionFormat::of_content_type(header, fallback).map_err(|error| error.to_string()),
                 expected.map_err(str::to_owned),
                 "{header}"
             );

@@ -28,6 +28,6 @@ pub mod write;
 
 pub use entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 pub use error::{ParseError, ParsePosition};
-pub use format::{ExpositionFormat, accept_header};
+pub use format::{ContentTypeError, ExpositionFormat, accept_header};
 pub use parser::{ExpositionParser, HistogramForm};
 pub use relabel::{RelabelResult, RelabelStep, relabel, relabel_steps};

@@ -50,7 +50,7 @@ impl WebAccess {
             None => new_token().map_err(|error| error.to_string()),
         };
         let token = token.map_err(|reason| fault(&reason))?;
-        let make = move |files: &mut FollowedFiles| {
+        let make = move |files: &mut FollowedFiles| -> Result<_, String> {
             let (rules, warnings) = read(&file, files)?;
             warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
             Ok(rules)
@@ -133,7 +133,7 @@ fn server_tls(tls: &TlsServer, http2: bool, files: &mut FollowedFiles) -> Result
     let key = read_source(&tls.key, files)?;
     let mut server =
         ServerTls::new(tls::identity(&certificate, &key).map_err(|error| service::chain(&error))?);
-    server.provider = tls::provider(&tls.cipher_suites, &tls.curves)?;
+    server.provider = tls::provider(&tls.cipher_suites, &tls.curves).map_err(|error| error.to_string())?;
     server.prefers_own_order = tls.prefers_own_order;
     let versions = [(TlsVersion::V1_3, &tls::TLS13), (TlsVersion::V1_2, &tls::TLS12)];
     let is_spoken = |version: TlsVersion| tls.version_min <= version && version <= tls.version_max;

@@ -214,5 +214,5 @@ fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), String> {
             return Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]"));
         }
     };
-    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING))?))
+    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING)).map_err(|error| error.to_string())?))
 }

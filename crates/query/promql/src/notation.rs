@@ -20,6 +20,11 @@ use crate::ast::NodeKind;
 /// How often one item may repeat its value.
 const REPEATED_MAX: usize = 10_000_000;
 
+/// A syntax error in the notation.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NotationError(String);
+
 /// One point of a sequence.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SequenceValue {
@@ -44,7 +49,7 @@ pub struct SeriesLine {
 ///
 /// # Errors
 /// A message that describes the syntax error.
-pub fn parse_series(line: &str) -> Result<Option<SeriesLine>, String> {
+pub fn parse_series(line: &str) -> Result<Option<SeriesLine>, NotationError> {
     let end = metric_end(line)?;
     let labels = parse_metric(&line[..end])?;
     let rest = &line[end..];
@@ -55,7 +60,7 @@ pub fn parse_series(line: &str) -> Result<Option<SeriesLine>, String> {
 }
 
 /// Finds where the metric ends: at the first space or `@` outside of braces.
-fn metric_end(line: &str) -> Result<usize, String> {
+fn metric_end(line: &str) -> Result<usize, NotationError> {
     let mut quote = None;
     let mut depth = 0;
     let mut escaped = false;
@@ -72,18 +77,20 @@ fn metric_end(line: &str) -> Result<usize, String> {
             _ => {}
         }
     }
-    if depth == 0 { Ok(line.len()) } else { Err(format!("no end of the metric in {line:?}")) }
+    if depth == 0 { Ok(line.len()) } else { Err(NotationError(format!("no end of the metric in {line:?}"))) }
 }
 
 /// Decodes a quoted text as PromQL does.
 ///
 /// # Errors
 /// When it is not a quoted text.
-pub fn unquote(text: &str) -> Result<String, String> {
-    let expr = crate::parse(text).map_err(|e| format!("{text}: {e}"))?;
+pub fn unquote(text: &str) -> Result<String, NotationError> {
+    let expr = crate::parse(text).map_err(|e| NotationError(format!("{text}: {e}")))?;
     match &expr.node(expr.root()).kind {
-        NodeKind::String(bytes) => String::from_utf8(bytes.to_vec()).map_err(|e| e.to_string()),
-        _ => Err(format!("{text} is not a string")),
+        NodeKind::String(bytes) => {
+            String::from_utf8(bytes.to_vec()).map_err(|e| NotationError(e.to_string()))
+        }
+        _ => Err(NotationError(format!("{text} is not a string"))),
     }
 }
 
@@ -91,13 +98,16 @@ pub fn unquote(text: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// A message that describes the syntax error.
-pub fn parse_metric(text: &str) -> Result<LabelSet, String> {
+pub fn parse_metric(text: &str) -> Result<LabelSet, NotationError> {
     let (name, inside) = text.split_once('{').unwrap_or((text, "}"));
     let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '.');
     if let Some(wrong) = name.trim().chars().find(|c| !is_name(*c)) {
-        return Err(format!("unexpected {wrong:?} in the metric {text:?}"));
+        return Err(NotationError(format!("unexpected {wrong:?} in the metric {text:?}")));
     }
-    let mut rest = inside.strip_suffix('}').ok_or_else(|| format!("no closing brace in {text:?}"))?.trim();
+    let mut rest = inside
+        .strip_suffix('}')
+        .ok_or_else(|| NotationError(format!("no closing brace in {text:?}")))?
+        .trim();
     let mut labels = LabelSet::empty().to_builder();
     labels.set(METRIC_NAME, name.trim());
     while !rest.is_empty() {
@@ -105,7 +115,7 @@ pub fn parse_metric(text: &str) -> Result<LabelSet, String> {
         let after = after.trim_start();
         if let Some(after) = after.strip_prefix('=') {
             if !after.trim_start().starts_with(['"', '\'', '`']) {
-                return Err(format!("the value of {label} is not in quotes in {text:?}"));
+                return Err(NotationError(format!("the value of {label} is not in quotes in {text:?}")));
             }
             let (value, after) = word(after.trim_start())?;
             labels.set(label, value);
@@ -121,12 +131,12 @@ pub fn parse_metric(text: &str) -> Result<LabelSet, String> {
 }
 
 /// Splits off an identifier or a quoted text.
-fn word(text: &str) -> Result<(String, &str), String> {
-    let first = text.chars().next().ok_or("a label is missing")?;
+fn word(text: &str) -> Result<(String, &str), NotationError> {
+    let first = text.chars().next().ok_or_else(|| NotationError("a label is missing".to_owned()))?;
     if !matches!(first, '"' | '\'' | '`') {
         let end = text.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | '.'))).unwrap_or(text.len());
         if end == 0 {
-            return Err(format!("no label begins with {first:?}"));
+            return Err(NotationError(format!("no label begins with {first:?}")));
         }
         return Ok((text[..end].to_owned(), &text[end..]));
     }
@@ -139,31 +149,33 @@ fn word(text: &str) -> Result<(String, &str), String> {
             _ => {}
         }
     }
-    Err(format!("no closing quote in {text:?}"))
+    Err(NotationError(format!("no closing quote in {text:?}")))
 }
 
 /// Parses a sequence of values.
 ///
 /// # Errors
 /// A message that names the invalid item.
-pub fn parse_values(text: &str) -> Result<Vec<SequenceValue>, String> {
+pub fn parse_values(text: &str) -> Result<Vec<SequenceValue>, NotationError> {
     let mut points = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
         let end = item_end(rest)?;
-        parse_item(&rest[..end], &mut points)?;
+        parse_item(&rest[..end], &mut points).map_err(NotationError)?;
         rest = rest[end..].trim_start();
     }
     Ok(points)
 }
 
 /// Finds where an item ends: at the first space outside of a histogram literal.
-fn item_end(text: &str) -> Result<usize, String> {
+fn item_end(text: &str) -> Result<usize, NotationError> {
     let mut index = 0;
     while index < text.len() {
         if text[index..].starts_with("{{") {
-            index +=
-                text[index..].find("}}").ok_or_else(|| format!("no end of the histogram in {text:?}"))? + 2;
+            index += text[index..]
+                .find("}}")
+                .ok_or_else(|| NotationError(format!("no end of the histogram in {text:?}")))?
+                + 2;
         } else if text[index..].starts_with([' ', '\t']) {
             return Ok(index);
         } else {

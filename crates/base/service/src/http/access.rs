@@ -19,6 +19,7 @@ use rustls::ServerConfig;
 use tokio::time::Instant;
 
 use super::passwords::{self, PasswordChecker};
+use crate::ServiceError;
 use crate::files::FollowedValue;
 
 /// Paths that need no credentials.
@@ -44,7 +45,7 @@ impl AccessRules {
     ///
     /// # Errors
     /// If it is not a bcrypt hash.
-    pub fn check_hash(hash: &str) -> Result<(), String> {
+    pub fn check_hash(hash: &str) -> Result<(), ServiceError> {
         passwords::check_hash(hash)
     }
 }
@@ -198,7 +199,7 @@ mod tests {
 
     #[tokio::test]
     async fn callers_are_known_by_what_the_rules_demand() {
-        let dir = FollowedValue::new("test", |_| Ok(AccessRules::default())).unwrap();
+        let dir = FollowedValue::new::<ServiceError>("test", |_| Ok(AccessRules::default())).unwrap();
         let access = HttpAccess::new(Arc::new(dir), Some("token"));
         let basic = |text: &str| format!("Basic {}", STANDARD.encode(text));
         for (demands, authorization, has_certificate, route, expected) in [
@@ -235,7 +236,7 @@ mod tests {
     fn only_users_and_certificates_are_credentials() {
         assert!(!HttpAccess::default().needs_credentials());
         for (demands, expected) in [("", false), ("limit", false), ("users", true), ("certificate", true)] {
-            let followed = FollowedValue::new("test", move |_| Ok(rules(demands))).unwrap();
+            let followed = FollowedValue::new::<ServiceError>("test", move |_| Ok(rules(demands))).unwrap();
             assert_eq!(HttpAccess::new(Arc::new(followed), None).needs_credentials(), expected, "{demands}");
         }
     }

@@ -118,11 +118,8 @@ impl PasswordChecker {
 ///
 /// # Errors
 /// If it is not a bcrypt hash.
-pub(super) fn check_hash(hash: &str) -> Result<(), String> {
-    let parts = bcrypt::HashParts::from_str(hash);
-    parts
-        .map(drop)
-        .map_err(|_| "not a password hashed by bcrypt, which begins with $2 and has 60 characters".to_owned())
+pub(super) fn check_hash(hash: &str) -> Result<(), crate::ServiceError> {
+    bcrypt::HashParts::from_str(hash).map(drop).map_err(|_| crate::ServiceError::PasswordHash)
 }
 
 #[cfg(test)]
@@ -174,7 +171,7 @@ mod tests {
     fn hashes_of_all_tools_are_taken() {
         let hash = bcrypt::hash("a", 4).unwrap();
         for version in ["$2a$", "$2b$", "$2y$"] {
-            assert_eq!(check_hash(&hash.replace("$2b$", version)), Ok(()), "{version}");
+            assert!(check_hash(&hash.replace("$2b$", version)).is_ok(), "{version}");
         }
         assert!(check_hash("doe").is_err());
     }

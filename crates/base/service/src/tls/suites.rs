@@ -3,6 +3,8 @@
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{NamedGroup, ProtocolVersion, SupportedCipherSuite};
 
+use super::TlsError;
+
 /// Supported by Go's servers, but not here.
 const UNSUPPORTED: [&str; 5] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
@@ -26,11 +28,11 @@ pub fn default_provider() -> CryptoProvider {
 ///
 /// # Errors
 /// Names an unknown or unsupported suite or curve.
-pub fn provider(suites: &[String], curves: &[String]) -> Result<CryptoProvider, String> {
+pub fn provider(suites: &[String], curves: &[String]) -> Result<CryptoProvider, TlsError> {
     let mut provider = default_provider();
-    let refuse = |what: &str, name: &str| match UNSUPPORTED.contains(&name) {
-        true => format!("{what} {name} is not supported"),
-        false => format!("unknown {what}: {name}"),
+    let refuse = |what, name: &str| match UNSUPPORTED.contains(&name) {
+        true => TlsError::Unsupported(what, name.to_owned()),
+        false => TlsError::Unknown(what, name.to_owned()),
     };
     if !suites.is_empty() {
         let known = std::mem::take(&mut provider.cipher_suites);
@@ -75,7 +77,7 @@ mod tests {
     fn suites_and_curves_are_known_by_go_s_names() {
         let read = |suites: &[&str], curves: &[&str]| {
             let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
-            let provider = provider(&owned(suites), &owned(curves))?;
+            let provider = provider(&owned(suites), &owned(curves)).map_err(|error| error.to_string())?;
             Ok::<_, String>((provider.cipher_suites.len(), provider.kx_groups.len()))
         };
         assert_eq!(name_of(&provider(&[], &[]).unwrap().cipher_suites[0]), "TLS_AES_128_GCM_SHA256");

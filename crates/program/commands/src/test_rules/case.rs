@@ -81,7 +81,8 @@ fn load(test: &RuleTest) -> Result<MemoryStorage, String> {
     let mut loaded = Vec::new();
     for (series, values) in &test.input_series {
         let fault = |reason: String| format!("input series {series:?}: {reason}");
-        let line = parse_series(&format!("{} {values}", series.trim())).map_err(fault)?;
+        let line =
+            parse_series(&format!("{} {values}", series.trim())).map_err(|error| fault(error.to_string()))?;
         let line = line.ok_or_else(|| fault("start timestamps are not supported here".to_owned()))?;
         let interval_ms = i64::try_from(test.interval_ms).unwrap_or(i64::MAX);
         loaded.push(LoadedSeries { line, interval_ms, starts: Vec::new() });
@@ -220,11 +221,11 @@ fn last_case_ms(test: &RuleTest) -> i64 {
 }
 
 fn expected_sample(labels: &str, value: f64, histogram: &str) -> Result<ShownSample, String> {
-    let labels = parse_metric(labels.trim())?;
+    let labels = parse_metric(labels.trim()).map_err(|error| error.to_string())?;
     if histogram.is_empty() {
         return Ok(ShownSample { labels, value, histogram: String::new() });
     }
-    match parse_values(histogram)?.as_slice() {
+    match parse_values(histogram).map_err(|error| error.to_string())?.as_slice() {
         [SequenceValue::Histogram(literal)] => {
             Ok(ShownSample { labels, value, histogram: histogram_text(&literal.histogram) })
         }

@@ -12,7 +12,7 @@ use model::LabelSet;
 use model::exemplar::LABEL_CHARS_MAX;
 use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, FieldValue, MessageFields, read_label};
-use storage::{SentLabels, SeriesLabels};
+use storage::{InvalidLabels, SentLabels, SeriesLabels};
 
 use super::decode::WriteError;
 
@@ -28,7 +28,7 @@ pub(crate) type Pair<'a> = (&'a [u8], &'a [u8]);
 
 /// Passes a run of label fields on.
 pub(super) fn sent(bytes: Bytes) -> SeriesLabels {
-    SeriesLabels::Sent(SentLabels { bytes, decode: decode_labels })
+    SeriesLabels::Sent(SentLabels { bytes, decode: |run| decode_labels(run).map_err(InvalidLabels) })
 }
 
 /// Shows each label in a run of label fields to `visit`, with the place of its field. Returns `None` when they cannot be read.

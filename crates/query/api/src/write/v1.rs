@@ -248,7 +248,10 @@ mod tests {
         ] {
             let bytes = series(&[labels, vec![sample(7, 1.0)]].concat());
             let decoded = decode_bytes(&bytes).unwrap();
-            assert_eq!(decoded.request.series[0].labels.decode(), Err(reason.to_owned()));
+            assert_eq!(
+                decoded.request.series[0].labels.decode(),
+                Err(storage::InvalidLabels(reason.to_owned()))
+            );
         }
     }
 

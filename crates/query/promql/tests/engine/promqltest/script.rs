@@ -96,7 +96,7 @@ fn load(head: &str, body: &[&str], nhcb: bool) -> Result<ScriptCommand, String> 
     let mut series = Vec::new();
     let mut starts = Vec::new();
     for text in body {
-        let Some(line) = parse_series(text)? else {
+        let Some(line) = parse_series(text).map_err(|error| error.to_string())? else {
             starts = parse_starts(text)?;
             continue;
         };
@@ -193,7 +193,7 @@ fn body_line(eval: &mut EvalCase, line: &str) -> Result<bool, String> {
         eval.scalar = Some(value);
         return Ok(false);
     }
-    eval.series.extend(parse_series(line)?);
+    eval.series.extend(parse_series(line).map_err(|error| error.to_string())?);
     Ok(true)
 }
 
@@ -207,7 +207,7 @@ fn expect(eval: &mut EvalCase, directive: &str) -> Result<(), String> {
         "no_warn" => eval.warnings.none = true,
         "no_info" => eval.infos.none = true,
         "ordered" => eval.ordered = true,
-        "string" => eval.text = Some(unquote(rest)?),
+        "string" => eval.text = Some(unquote(rest).map_err(|error| error.to_string())?),
         "range" => {
             let words: Vec<&str> = rest.split_whitespace().collect();
             let ["vector", "from", start, "to", _, "step", step] = words[..] else {
