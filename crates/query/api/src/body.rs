@@ -24,9 +24,6 @@ pub enum BodyError {
     /// It ends early, or cannot be decompressed.
     #[error("{0}")]
     Unreadable(String),
-    /// Its compression has this unknown name.
-    #[error("unsupported compression: {0}, supported: [gzip, deflate]")]
-    UnsupportedCompression(String),
     /// Its sender is too slow.
     #[error("the body did not arrive within {} seconds", BODY_TIMEOUT.as_secs())]
     Late,
@@ -39,7 +36,7 @@ impl BodyError {
     /// Returns `Unavailable` if the same request may succeed later, and `Invalid` otherwise.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::TooLarge(_) | Self::Unreadable(_) | Self::UnsupportedCompression(_) => ErrorKind::Invalid,
+            Self::TooLarge(_) | Self::Unreadable(_) => ErrorKind::Invalid,
             Self::Late | Self::Memory(_) => ErrorKind::Unavailable,
         }
     }
@@ -62,17 +59,22 @@ pub enum Compression {
     Deflate,
 }
 
+/// The name of a compression that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported compression: {0}, supported: [gzip, deflate]")]
+pub struct UnsupportedCompression(String);
+
 impl Compression {
     /// Reads the value of `Content-Encoding` or `grpc-encoding`, which is empty if there is none.
     ///
     /// # Errors
-    /// [`BodyError::UnsupportedCompression`] for any other name.
-    pub fn of_name(name: &str) -> Result<Self, BodyError> {
+    /// For any other name.
+    pub fn of_name(name: &str) -> Result<Self, UnsupportedCompression> {
         match name {
             "" | "identity" => Ok(Self::Identity),
             "gzip" => Ok(Self::Gzip),
             "deflate" => Ok(Self::Deflate),
-            other => Err(BodyError::UnsupportedCompression(other.to_owned())),
+            other => Err(UnsupportedCompression(other.to_owned())),
         }
     }
 

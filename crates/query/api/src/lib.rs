@@ -59,7 +59,9 @@ mod write;
 use std::sync::Arc;
 
 pub use self::otlp::{OTLP_PATHS, OtlpReceiver};
-pub use body::{BodyError, Compression, read_body, read_prefixed_body, request_memory};
+pub use body::{
+    BodyError, Compression, UnsupportedCompression, read_body, read_prefixed_body, request_memory,
+};
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;
