@@ -14,18 +14,30 @@ use tests::signed::{
 
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 
+/// Returns a command whose home is `dir`, and for which all of AWS is at `url`.
+fn isolated_norn(dir: &Path, url: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    command.current_dir(dir).env_clear().env("HOME", dir).envs([
+        ("AWS_REGION", "eu-west-1"),
+        ("AWS_ENDPOINT_URL_STS", url),
+        ("AWS_ENDPOINT_URL_SSO", url),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", url),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        // Catches requests for any endpoint that is missing above.
+        ("HTTPS_PROXY", url),
+    ]);
+    command
+}
+
 /// Starts Norn as a pod with EKS Pod Identity.
 async fn start(dir: &Path, aws: &SignedServer, flag: &str) -> NornProcess {
     let address = format!("127.0.0.1:{}", free_ports(1));
     let url = format!("http://{}", aws.address());
     fs::write(dir.join("token"), "pod").expect("a file");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    let mut command = isolated_norn(dir, &url);
     command.args(["standalone", "--data.dir=data", &format!("--web.listen-address={address}"), flag]);
-    command.env_clear().envs([
-        ("AWS_REGION", "eu-west-1"),
-        ("AWS_ENDPOINT_URL_STS", &url),
-        ("AWS_METADATA_ENDPOINT", &url),
-        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &format!("{url}{POD_IDENTITY_PATH}")),
+    command.envs([
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*format!("{url}{POD_IDENTITY_PATH}")),
         ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token"),
         ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
     ]);
@@ -106,6 +118,66 @@ async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
     assert!(norn.log_text().contains("403 Forbidden"), "the log says why");
     let shown = api.get("/api/v1/status/config").await.expect("an answer").1;
     assert!(shown.contains("sigv4") && !shown.contains(SECRET_KEY), "{shown}");
+}
+
+#[tokio::test]
+async fn the_bucket_takes_credentials_from_each_source() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
+    let aws = SignedServer::start().await.expect("a free port");
+    let url = format!("http://{}", aws.address());
+    let profiles = format!(
+        "[default]\naws_access_key_id = {ACCESS_KEY}\naws_secret_access_key = {SECRET_KEY}\n\
+         [profile role]\nrole_arn = arn:aws:iam::7:role/r\nsource_profile = default\n\
+         [profile sso]\nsso_start_url = https://sso.invalid/start\nsso_region = eu-west-1\nsso_account_id = 7\nsso_role_name = r\n"
+    );
+    fs::create_dir_all(dir.path().join(".aws/sso/cache")).expect("a directory");
+    write(".aws/config", &profiles);
+    // `aws sso login` names the file by the SHA-1 of the start URL.
+    let login = r#"{"accessToken": "t", "expiresAt": "2100-01-01T00:00:00Z"}"#;
+    write(".aws/sso/cache/24259bbb4f9566835fa614515705228e45bf6f67.json", login);
+    write("token", "pod");
+    let pod = format!("{url}{POD_IDENTITY_PATH}");
+    let cases = [
+        ("default", vec![], Ok(ACCESS_KEY)),
+        (
+            "keys",
+            vec![
+                ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
+                ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+                ("AWS_PROFILE", "role"),
+            ],
+            Ok(ACCESS_KEY),
+        ),
+        ("role", vec![("AWS_PROFILE", "role")], Ok(ROLE_KEY)),
+        ("sso", vec![("AWS_PROFILE", "sso")], Ok(ROLE_KEY)),
+        ("irsa", vec![("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), ("AWS_ROLE_ARN", "r")], Ok(ROLE_KEY)),
+        (
+            "pod",
+            vec![
+                ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*pod),
+                ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token"),
+            ],
+            Ok(ROLE_KEY),
+        ),
+        ("typo", vec![("AWS_PROFILE", "rloe")], Err("rloe")),
+        ("none", vec![("AWS_CONFIG_FILE", "absent")], Err("cannot get AWS credentials")),
+    ];
+    for (bucket, variables, expected) in cases {
+        let config = json!({"bucket": bucket, "endpoint": aws.address(), "insecure": true});
+        write("bucket.yml", &json!({"type": "S3", "config": config}).to_string());
+        let mut command = tokio::process::Command::from(isolated_norn(dir.path(), &url));
+        command.args(["bucket", "ls", "--objstore.config-file=bucket.yml"]).envs(variables);
+        let output = command.output().await.expect("it starts");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let key = aws.verified(&format!("/{bucket}")).pop().map(|request| request.access_key);
+        assert_eq!(
+            (output.status.success(), key.as_deref()),
+            (expected.is_ok(), expected.ok()),
+            "{bucket}: {stderr}"
+        );
+        assert!(expected.err().is_none_or(|reason| stderr.contains(reason)), "{bucket}: {stderr}");
+    }
 }
 
 /// Waits for a number of messages at a path, and returns the parameters of the last one.

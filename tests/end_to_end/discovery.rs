@@ -154,7 +154,7 @@ async fn ec2_with_its_own_keys_does_not_send_the_session_token_of_the_process() 
     command.arg(format!("--web.listen-address={address}"));
     // With keys in the environment, neither ~/.aws nor the metadata service is consulted.
     command.env("AWS_ACCESS_KEY_ID", "process-key").env("AWS_SECRET_ACCESS_KEY", "process-secret");
-    command.env("AWS_SESSION_TOKEN", "process-token");
+    command.env("AWS_SESSION_TOKEN", "process-token").env("AWS_EC2_METADATA_DISABLED", "true");
     let mut norn = NornProcess::spawn(dir.path(), "standalone", &address, command);
     norn.ready().await;
     let headers =

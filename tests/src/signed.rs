@@ -1,7 +1,7 @@
 //! A server that accepts only requests with a valid AWS Signature Version 4, and remembers them.
 //!
 //! `s3s` verifies signature and body; it shares no code with the signer. It knows the services `s3` and `sts` only, so clients
-//! sign for [`SERVICE`]. The server also plays STS and the agent of EKS Pod Identity, which issue a second key.
+//! sign for [`SERVICE`]. The server also plays STS, single sign-on and the agent of EKS Pod Identity, which issue a second key.
 
 use std::io;
 use std::sync::Arc;
@@ -31,6 +31,7 @@ pub const SECRET_KEY: &str = "user-secret";
 pub const ROLE_KEY: &str = "ROLEKEY";
 /// Where pods get credentials, without a signature.
 pub const POD_IDENTITY_PATH: &str = "/pod/credentials";
+const SSO_PATH: &str = "/federation/credentials";
 const ROLE_SECRET: &str = "role-secret";
 const ROLE_TOKEN: &str = "role-token";
 
@@ -118,32 +119,56 @@ impl S3Route for VerifiedRoute {
         let has_token = request.headers.get("x-amz-security-token").is_some_and(|token| token == ROLE_TOKEN);
         match &request.credentials {
             Some(credentials) if (credentials.access_key == ROLE_KEY) == has_token => Ok(()),
-            None if request.uri.path() == POD_IDENTITY_PATH => Ok(()),
+            None if [POD_IDENTITY_PATH, SSO_PATH, "/"].contains(&request.uri.path()) => Ok(()),
             _ => Err(s3_error!(AccessDenied, "no signature, or the wrong session token")),
         }
     }
 
     async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
-        let Some(credentials) = request.credentials else {
-            let issued = serde_json::json!({
-                "AccessKeyId": ROLE_KEY,
-                "SecretAccessKey": ROLE_SECRET,
-                "Token": ROLE_TOKEN,
-                "Expiration": "2100-01-01T00:00:00Z",
-            });
-            return Ok(S3Response::new(Body::from(issued.to_string())));
-        };
         let body = request.input.collect().await.map_err(|error| s3_error!(BadDigest, "{error}"))?.to_bytes();
-        let answer = match body.starts_with(b"Action=AssumeRole&") {
-            true => format!(
-                "<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>{ROLE_KEY}</AccessKeyId>\
-                 <SecretAccessKey>{ROLE_SECRET}</SecretAccessKey><SessionToken>{ROLE_TOKEN}</SessionToken>\
-                 </Credentials></AssumeRoleResult></AssumeRoleResponse>"
-            ),
-            false => String::new(),
-        };
         let path = request.uri.path().to_owned();
+        let Some(credentials) = request.credentials else {
+            return Ok(S3Response::new(Body::from(unsigned_answer(&path, &body)?)));
+        };
+        let answer = if body.starts_with(b"Action=AssumeRole&") {
+            sts_answer("AssumeRole")
+        } else if request.uri.query().is_some_and(|query| query.contains("list-type=")) {
+            "<ListBucketResult/>".to_owned()
+        } else {
+            String::new()
+        };
         self.0.lock().push(VerifiedRequest { path, access_key: credentials.access_key, body });
         Ok(S3Response::new(Body::from(answer)))
     }
+}
+
+/// Issues the role's key to a client that has only a token.
+fn unsigned_answer(path: &str, body: &[u8]) -> S3Result<String> {
+    let issued = match path {
+        POD_IDENTITY_PATH => serde_json::json!({
+            "AccessKeyId": ROLE_KEY,
+            "SecretAccessKey": ROLE_SECRET,
+            "Token": ROLE_TOKEN,
+            "Expiration": "2100-01-01T00:00:00Z",
+        }),
+        SSO_PATH => serde_json::json!({"roleCredentials": {
+            "accessKeyId": ROLE_KEY,
+            "secretAccessKey": ROLE_SECRET,
+            "sessionToken": ROLE_TOKEN,
+            "expiration": 4_102_444_800_000_u64,
+        }}),
+        _ if body.starts_with(b"Action=AssumeRoleWithWebIdentity&") => {
+            return Ok(sts_answer("AssumeRoleWithWebIdentity"));
+        }
+        _ => return Err(s3_error!(AccessDenied, "no signature")),
+    };
+    Ok(issued.to_string())
+}
+
+fn sts_answer(action: &str) -> String {
+    format!(
+        "<{action}Response><{action}Result><Credentials><AccessKeyId>{ROLE_KEY}</AccessKeyId>\
+         <SecretAccessKey>{ROLE_SECRET}</SecretAccessKey><SessionToken>{ROLE_TOKEN}</SessionToken>\
+         <Expiration>2100-01-01T00:00:00Z</Expiration></Credentials></{action}Result></{action}Response>"
+    )
 }

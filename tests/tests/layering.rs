@@ -28,7 +28,7 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 /// Lowest first; a crate may import only crates of lower layers.
 const LAYERS: [&[&str]; 8] = [
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
     &[
         "head",
         "block",
@@ -105,7 +105,8 @@ const FORBIDDEN: [(&str, &str, &str); 11] = [
 ];
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
-const OWNERS: [DependencyOwner; 22] = [
+const OWNERS: [DependencyOwner; 23] = [
+    DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
     DependencyOwner { dependency: "parquet*", crates: &["block"], roles: false },
@@ -113,7 +114,16 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "http_client"],
+        crates: &[
+            "block",
+            "ingester",
+            "gateway",
+            "compactor",
+            "commands",
+            "simulation",
+            "http_client",
+            "aws_identity",
+        ],
         roles: false,
     },
     DependencyOwner {

@@ -1,18 +1,23 @@
-//! Signs requests for AWS with Signature Version 4. Where the credentials come from is in `credentials`.
+//! Signs requests for AWS with Signature Version 4. Credentials come from `aws_identity`.
 
-mod credentials;
+use std::sync::Arc;
+use std::time::SystemTime;
 
+use aws_identity::{AssumedRole, AwsCredentials, AwsIdentity, StsTransport, TransportError};
 use config::http_client::Sigv4Config;
 use config::{HttpUrl, UrlScheme};
 use http::header::{AUTHORIZATION, HOST};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use tokio::sync::OnceCell;
 use url::{Position, Url};
 
-use self::credentials::AwsCredentials;
 use crate::session::PendingRequest;
+use crate::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
+
+/// The longest response of STS that is read.
+const STS_RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Signs the requests of one section of the configuration.
 #[derive(Debug)]
@@ -34,32 +39,57 @@ impl AwsSigner {
     }
 
     /// Returns the region that requests are signed for.
-    pub(crate) async fn region(&self) -> Result<&str, String> {
-        Ok(&self.credentials().await?.region)
+    pub(crate) async fn region(&self) -> Result<&str, HttpClientError> {
+        Ok(self.credentials().await?.region())
     }
 
     /// Signs a request. One for `SERVICE.amazonaws.com` goes to the service's endpoint in the region, which the configuration
     /// may not know.
     pub(crate) async fn sign(&self, request: PendingRequest<'_>) -> Result<SignedHead, String> {
-        let credentials = self.credentials().await?;
-        let credential =
-            credentials.current().await.map_err(|reason| format!("AWS credentials: {reason}"))?;
+        let credentials = self.credentials().await.map_err(|error| error.to_string())?;
+        let credential = credentials.valid_at(SystemTime::now()).await.map_err(|error| error.to_string())?;
         let service = &self.config.service;
         let mut url = request.url.clone();
         if url.address.strip_suffix(".amazonaws.com") == Some(service) {
-            url.address = aws_endpoint(service, &credentials.region).address;
+            url.address = aws_endpoint(service, credentials.region()).address;
         }
-        sign(PendingRequest { url: &url, ..request }, &credential, service, &credentials.region)
+        sign(PendingRequest { url: &url, ..request }, &credential, service, credentials.region())
     }
 
-    async fn credentials(&self) -> Result<&AwsCredentials, String> {
-        let find = async || {
-            let config = self.config.clone();
-            let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-            let found = service::blocking(move || AwsCredentials::find(&config, &variable)).await;
-            found.map_err(|error| error.to_string())?
-        };
-        self.credentials.get_or_try_init(find).await
+    async fn credentials(&self) -> Result<&AwsCredentials, HttpClientError> {
+        self.credentials.get_or_try_init(|| credentials_of(&self.config)).await
+    }
+}
+
+async fn credentials_of(config: &Sigv4Config) -> Result<AwsCredentials, HttpClientError> {
+    let Sigv4Config { region, keys, profile, role, uses_fips_sts, sts_http, .. } = config.clone();
+    let region = match region {
+        Some(region) => region,
+        None => aws_identity::default_region(profile.as_deref()).await.ok_or(HttpClientError::NoAwsRegion)?,
+    };
+    let keys = keys.map(|(key_id, secret)| AwsCredential {
+        key_id,
+        secret_key: secret.expose().to_owned(),
+        token: None,
+    });
+    let transport = Arc::new(StsClient(HttpClientSettings::new(&sts_http)));
+    let role = role.map(|role| AssumedRole { arn: role.arn, external_id: role.external_id, transport });
+    Ok(AwsCredentials::new(AwsIdentity { region, keys, profile, role, uses_fips_sts }))
+}
+
+#[derive(Debug)]
+struct StsClient(Arc<HttpClientSettings>);
+
+#[async_trait::async_trait]
+impl StsTransport for StsClient {
+    async fn send(&self, request: Request<Vec<u8>>) -> Result<(StatusCode, Vec<u8>), TransportError> {
+        let (head, body) = request.into_parts();
+        let url = HttpUrl::parse(&head.uri.to_string())?;
+        let request =
+            HttpRequestHead { method: head.method, url: &url, headers: &head.headers, body: body.into() };
+        let mut session = HttpSession::new(Arc::clone(&self.0));
+        let response = session.send(request).await?;
+        Ok((response.status(), session.read(response, STS_RESPONSE_BYTES_MAX).await?))
     }
 }
 

@@ -43,8 +43,8 @@ impl HttpClientSettings {
     ///
     /// # Errors
     /// When requests are not signed, or neither configuration, environment nor profile names a region.
-    pub async fn aws_region(&self) -> Result<&str, String> {
-        self.signer.as_ref().ok_or("requests are not signed for AWS")?.region().await
+    pub async fn aws_region(&self) -> Result<&str, HttpClientError> {
+        self.signer.as_ref().ok_or(HttpClientError::NoAwsRegion)?.region().await
     }
 }
 

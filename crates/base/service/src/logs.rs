@@ -21,7 +21,8 @@ use crate::spans::{self, SpanLayer};
 use line::{LineFormat, LogFields};
 
 /// Dependencies whose INFO messages do not help operators.
-const QUIET_TARGETS: [&str; 10] = [
+const QUIET_TARGETS: [&str; 11] = [
+    "aws_",
     "h2",
     "hickory_net",
     "hickory_resolver",

@@ -3,7 +3,6 @@
 //! Source of the keys: Thanos `docs/storage.md`. Unsupported options are refused by name, so that a file copied
 //! from a Thanos fleet either works as written or says why not.
 
-mod aws_files;
 mod region;
 mod thanos;
 
@@ -11,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_identity::{AwsCredentials, AwsIdentity};
 use base64::Engine;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
@@ -19,6 +19,8 @@ use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, Retry
 use crate::bucket::open_bucket;
 use crate::error::BlockError;
 
+/// The region of a bucket for which none is known.
+const DEFAULT_REGION: &str = "us-east-1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest a single request may take, the upload of a large block included.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -147,7 +149,7 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         retry_timeout: REQUEST_RETRY_TIME_MAX,
     };
     let builder = match &s3.credentials {
-        S3Credentials::Environment => aws_files::add_to(AmazonS3Builder::from_env())?,
+        S3Credentials::Environment => AmazonS3Builder::from_env(),
         S3Credentials::Static { access_key, secret_key, session_token } => {
             let builder =
                 AmazonS3Builder::new().with_access_key_id(access_key).with_secret_access_key(secret_key);
@@ -160,10 +162,12 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let known = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let region = s3.region.clone().or_else(|| region::of_endpoint(&s3.endpoint)).or(known);
     let region = region.or_else(|| region::of_bucket(s3, &format!("{scheme}://{host}"), &client));
-    let builder = match region {
-        Some(region) => builder.with_region(region),
-        None => builder,
-    };
+    let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
+    let mut builder = builder.with_region(&region);
+    if s3.credentials == S3Credentials::Environment {
+        let identity = AwsIdentity { region, ..AwsIdentity::default() };
+        builder = builder.with_credentials(Arc::new(AwsCredentials::new(identity)));
+    }
     let builder = builder
         .with_bucket_name(&s3.bucket)
         .with_endpoint(format!("{scheme}://{host}"))

@@ -49,7 +49,7 @@ impl Ec2Finder {
     }
 
     async fn connect(&mut self) -> Result<Ec2Region, String> {
-        let name = self.client.aws_region().await?.to_owned();
+        let name = self.client.aws_region().await.map_err(|error| error.to_string())?.to_owned();
         let endpoint = self.instances.endpoint.clone().unwrap_or_else(|| aws_endpoint("ec2", &name));
         let mut region = Ec2Region { name, endpoint, zones: Vec::new() };
         // Without the right to see zones, targets only lack one label.

@@ -8,7 +8,7 @@ use object_store::aws::resolve_bucket_region;
 use object_store::client::{HttpConnector, HttpRequest, HttpRequestBody, ReqwestConnector};
 use tracing::warn;
 
-use super::S3Config;
+use super::{S3Config, S3Credentials};
 
 /// Timeout of the request for the region.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,9 +24,10 @@ pub(super) fn of_endpoint(endpoint: &str) -> Option<String> {
     (is_region && !region.starts_with("external")).then(|| region.to_owned())
 }
 
-/// Asks for the region of a bucket; `None` when the store does not say (such stores mostly accept any region).
+/// Asks for the region of a bucket, else takes that of the AWS profile; `None` without either (such stores mostly accept any region).
 pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> Option<String> {
     let is_aws = s3.endpoint.split(':').next()?.ends_with(".amazonaws.com");
+    let uses_profile = s3.credentials == S3Credentials::Environment;
     let bucket = s3.bucket.clone();
     let client = client.clone();
     let url =
@@ -43,7 +44,10 @@ pub(super) fn of_bucket(s3: &S3Config, origin: &str, client: &ClientOptions) -> 
                     ask(&url, &client).await
                 }
             };
-            tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok()?
+            match tokio::time::timeout(ANSWER_TIMEOUT, answer).await.ok().flatten() {
+                None if uses_profile => aws_identity::default_region(None).await,
+                region => region,
+            }
         })
     });
     let region = asked.join().ok().flatten();

@@ -1,0 +1,130 @@
+//! Chooses the source of credentials, in the order of `docs/aws.md`.
+//!
+//! The SDK's default chain is not used: it prefers the environment to a configured profile and the default profile to a pod's
+//! role, and takes the instance's role when a named profile is missing.
+
+use std::sync::Arc;
+
+use aws_config::Region;
+use aws_config::ecs::EcsCredentialsProvider;
+use aws_config::environment::EnvironmentVariableCredentialsProvider;
+use aws_config::imds::credentials::ImdsCredentialsProvider;
+use aws_config::meta::credentials::CredentialsProviderChain;
+use aws_config::meta::region::ProvideRegion as _;
+use aws_config::profile::{ProfileFileCredentialsProvider, ProfileFileRegionProvider};
+use aws_config::provider_config::ProviderConfig;
+use aws_config::retry::RetryConfig;
+use aws_config::sts::AssumeRoleProvider;
+use aws_config::web_identity_token::WebIdentityTokenCredentialsProvider;
+use aws_credential_types::Credentials;
+use aws_credential_types::provider::{self, ProvideCredentials as _, SharedCredentialsProvider};
+use object_store::aws::AwsCredential;
+
+use crate::transport::{StsTransport, sdk_client};
+
+/// Attempts of a request for credentials. Callers retry too, and their time limit would hide the reason.
+const ATTEMPTS_MAX: u32 = 2;
+
+/// Whose credentials are wanted; without keys, profile and role, those of the process.
+#[derive(Debug, Default)]
+pub struct AwsIdentity {
+    /// The region whose STS is asked.
+    pub region: String,
+    /// Keys from the configuration, which win over all other sources.
+    pub keys: Option<AwsCredential>,
+    /// A profile in `~/.aws`, which wins over the environment.
+    pub profile: Option<String>,
+    /// A role to assume with the credentials that were found.
+    pub role: Option<AssumedRole>,
+    /// Whether the FIPS endpoint of STS is used, unless the environment names an endpoint.
+    pub uses_fips_sts: bool,
+}
+
+/// An IAM role to assume.
+#[derive(Debug)]
+pub struct AssumedRole {
+    /// Like `arn:aws:iam::123456789012:role/monitoring`.
+    pub arn: String,
+    /// The id that the role's owner requires; empty for none.
+    pub external_id: String,
+    /// The way to STS.
+    pub transport: Arc<dyn StsTransport>,
+}
+
+impl AwsIdentity {
+    /// Fetches new credentials. Providers are built each time, since they would keep a broken profile after its repair.
+    pub(crate) async fn fetch(&self) -> provider::Result {
+        let region = Region::new(self.region.clone());
+        let retries = RetryConfig::standard().with_max_attempts(ATTEMPTS_MAX);
+        let uses_fips = self.uses_fips_sts && variable("AWS_ENDPOINT_URL_STS").is_none();
+        let config = ProviderConfig::without_region()
+            .with_region(Some(region.clone()))
+            .with_retry_config(retries.clone())
+            .with_use_fips(Some(uses_fips));
+        let own = self.source(&config).provide_credentials().await?;
+        let Some(role) = &self.role else { return Ok(own) };
+        let sts = aws_config::from_env()
+            .region(region)
+            .retry_config(retries)
+            .use_fips(uses_fips)
+            .credentials_provider(own)
+            .http_client(sdk_client(Arc::clone(&role.transport)))
+            .load()
+            .await;
+        let mut assumed = AssumeRoleProvider::builder(&role.arn).session_name("norn").configure(&sts);
+        if !role.external_id.is_empty() {
+            assumed = assumed.external_id(&role.external_id);
+        }
+        assumed.build().await.provide_credentials().await
+    }
+
+    fn source(&self, config: &ProviderConfig) -> SharedCredentialsProvider {
+        let profile = |name: &str| {
+            ProfileFileCredentialsProvider::builder().configure(config).profile_name(name).build()
+        };
+        let container = EcsCredentialsProvider::builder().configure(config);
+        if let Some(AwsCredential { key_id, secret_key, token }) = &self.keys {
+            SharedCredentialsProvider::new(Credentials::new(
+                key_id,
+                secret_key,
+                token.clone(),
+                None,
+                "configuration",
+            ))
+        } else if let Some(name) = &self.profile {
+            SharedCredentialsProvider::new(profile(name))
+        } else if variable("AWS_ACCESS_KEY_ID").is_some() {
+            SharedCredentialsProvider::new(EnvironmentVariableCredentialsProvider::new())
+        } else if variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() {
+            SharedCredentialsProvider::new(
+                WebIdentityTokenCredentialsProvider::builder().configure(config).build(),
+            )
+        } else if variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").is_some() {
+            SharedCredentialsProvider::new(container.build())
+        } else if let Some(name) = variable("AWS_PROFILE") {
+            SharedCredentialsProvider::new(profile(&name))
+        } else {
+            SharedCredentialsProvider::new(
+                CredentialsProviderChain::first_try("default profile", profile("default"))
+                    .or_else("ECS task", container.build())
+                    .or_else("instance", ImdsCredentialsProvider::builder().configure(config).build()),
+            )
+        }
+    }
+}
+
+/// Returns the region of the environment, else of a profile (by default that of `AWS_PROFILE`). Sends no request.
+pub async fn default_region(profile: Option<&str>) -> Option<String> {
+    if let Some(region) = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")) {
+        return Some(region);
+    }
+    let mut files = ProfileFileRegionProvider::builder();
+    if let Some(name) = profile {
+        files = files.profile_name(name);
+    }
+    Some(files.build().region().await?.to_string())
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
