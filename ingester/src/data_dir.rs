@@ -113,7 +113,7 @@ impl DataDir {
             Ok(Some(identity)) => {
                 let DiskLevel { level, release } = identity.level.clone().unwrap_or_default();
                 let readable = ClusterLevel::NEWEST.check_reads(level, &release, "what lies there");
-                readable.map_err(|reason| fail(&reason, None))?;
+                readable.map_err(|error| fail(&error.to_string(), None))?;
                 identity
             }
             Ok(None) => new_identity(path).map_err(|e| fail("cannot be written", Some(e)))?,

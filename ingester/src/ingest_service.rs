@@ -87,8 +87,8 @@ fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
 impl IngestService {
     async fn delete_from_head(self, request: DeleteRequest) -> Result<TakenDelete, Status> {
         let DeleteRequest { shard, order, is_undoable } = request;
-        let decoded = DeleteOrder::decode(&order).and_then(|order| order.check().map(|()| order));
-        let decoded = decoded.map_err(|reason| status(ErrorKind::Invalid, reason))?;
+        let decoded = DeleteOrder::decode(&order).map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
+decoded.check().map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
         let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
         let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
         if !replica.group.is_leader() {

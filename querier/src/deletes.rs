@@ -68,7 +68,7 @@ impl SeriesDeletes {
         let labels =
             self.fleet.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
         let order = DeleteOrder { id, selectors, labels, start_ms: range.start, end_ms: range.end };
-        order.check().map_err(|text| StorageError::new(ErrorKind::Invalid, text))?;
+        order.check().map_err(|error| StorageError::new(ErrorKind::Invalid, error.to_string()))?;
         if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
             return Err(unavailable(format!(
@@ -211,7 +211,7 @@ impl Admin for SeriesDeletes {
 
     async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
         let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
-        let id = DeleteId::try_from(id.to_owned()).map_err(invalid)?;
+        let id = DeleteId::try_from(id.to_owned()).map_err(|error| invalid(error.to_string()))?;
         let state = self.fleet.session.state();
         if !state.catalogue.knows_delete(id) {
             return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));

@@ -226,23 +226,24 @@ impl ShardCommand {
     /// # Errors
     /// One line when a newer release wrote it, or the bytes are damaged.
     pub(crate) fn decode(bytes: &[u8], level: ClusterLevel) -> Result<Self, String> {
+let check = |needed, what| level.check_reads(needed, "", what).map_err(|error| error.to_string());
         if bytes.get(1) == Some(&KIND_LIMIT) {
-            level.check_reads(ClusterLevel::SERIES_LIMITS, "", "a limit of series")?;
+            check(ClusterLevel::SERIES_LIMITS, "a limit of series")?;
         }
         if matches!(bytes.get(1), Some(&(KIND_LATE_WINDOW | KIND_LATE_HEAD))) {
-            level.check_reads(ClusterLevel::LATE_SAMPLES, "", "an entry about late samples")?;
+            check(ClusterLevel::LATE_SAMPLES, "an entry about late samples")?;
         }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
-            level.check_reads(ClusterLevel::KEPT_SAMPLES, "", "a drop that keeps samples")?;
+            check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
         }
         let known = match bytes.first() {
             Some(&FORMAT) => Self::decode_plain(Bytes::copy_from_slice(bytes)),
             Some(&FORMAT_COMPRESSED) => {
-                level.check_reads(LEVEL_COMPRESSED, "", "a compressed append")?;
+                check(LEVEL_COMPRESSED, "a compressed append")?;
                 as_plain(bytes).and_then(Self::decode_plain)
             }
             Some(&FORMAT_PACKED) => {
-                level.check_reads(ClusterLevel::PACKED_APPENDS, "", "a packed append")?;
+                check(ClusterLevel::PACKED_APPENDS, "a packed append")?;
                 Self::decode_packed(bytes)
             }
             _ => None,

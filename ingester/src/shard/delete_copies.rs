@@ -176,7 +176,7 @@ impl CopySource {
     ) -> Result<MergedBlock, CopyError> {
         let of_order = session::labels_of_delete(&self.order);
         let external = of_order.unwrap_or_else(|| ExternalLabels::new(&spec.external_labels));
-        let selectors = self.order.compile().map_err(CopyError::Invalid)?;
+        let selectors = self.order.compile().map_err(|error| CopyError::Invalid(error.to_string()))?;
         let localized: Vec<Vec<Matcher>> =
             selectors.iter().map(|matchers| external.localize(matchers)).collect();
         let is_selected = |series: &HeadSeries| {

@@ -60,11 +60,11 @@ impl ShardDeletes {
         order: &[u8],
         here: TakenDelete,
     ) -> Result<TakenDelete, String> {
-        let order = DeleteOrder::decode(order)?;
+        let order = DeleteOrder::decode(order).map_err(|error| error.to_string())?;
         if let Some((_, taken)) = self.taken.iter().find(|(id, _)| *id == order.id) {
             return Ok(*taken);
         }
-        let selectors = order.compile()?;
+        let selectors = order.compile().map_err(|error| error.to_string())?;
         let of_order = session::labels_of_delete(&order);
         let external = of_order.as_ref().unwrap_or(&self.external);
         let localized: Vec<Vec<Matcher>> = selectors.iter().map(|m| external.localize(m)).collect();

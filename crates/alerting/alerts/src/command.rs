@@ -144,6 +144,23 @@ pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
     labels.as_bytes().len() + alert.len() + 10
 }
 
+/// Why bytes are no command of the book.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BookFormatError {
+    /// They are damaged.
+    #[error("not a command of the alert book: {0}")]
+    Malformed(ReadError),
+    /// There are this many, which is too many.
+    #[error("a command of the alert book has {0} bytes, more than {COMMAND_BYTES_MAX}")]
+    TooLong(usize),
+    /// A newer release wrote them.
+    #[error("commands of the alert book of version {0} are not known")]
+    Version(u8),
+    /// There are none.
+    #[error("an empty command")]
+    Empty,
+}
+
 /// A change of the book.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BookCommand {
@@ -201,21 +218,13 @@ impl BookCommand {
     /// Reads a command.
     ///
     /// # Errors
-    /// A message when the bytes are malformed, or of a newer version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+    /// If the bytes are malformed, or of a newer version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, BookFormatError> {
         match bytes {
-            [VERSION, body @ ..] if bytes.len() <= COMMAND_BYTES_MAX => {
-                Self::read(&mut ByteCursor::new(body))
-                    .map_err(|error| format!("not a command of the alert book: {error}"))
-            }
-            [VERSION, ..] => {
-                let bytes = bytes.len();
-                Err(format!(
-                    "a command of the alert book has {bytes} bytes, the most there may be are {COMMAND_BYTES_MAX}"
-                ))
-            }
-            [version, ..] => Err(format!("commands of the alert book of version {version} are not known")),
-            [] => Err("an empty command".to_owned()),
+            [VERSION, ..] if bytes.len() > COMMAND_BYTES_MAX => Err(BookFormatError::TooLong(bytes.len())),
+            [VERSION, body @ ..] => Self::read(&mut ByteCursor::new(body)).map_err(BookFormatError::Malformed),
+            [version, ..] => Err(BookFormatError::Version(*version)),
+            [] => Err(BookFormatError::Empty),
         }
     }
 
@@ -326,13 +335,11 @@ mod tests {
                 "not a command of the alert book: malformed at byte 3: an unknown kind of command",
             ),
         ] {
-            assert_eq!(BookCommand::decode(bytes), Err(expected.to_owned()));
+            assert_eq!(BookCommand::decode(bytes).unwrap_err().to_string(), expected);
         }
         let mut long =
             BookCommand::Drop { right: GroupRight { group: String::new(), epoch: Epoch(1) } }.encode();
         long.resize(COMMAND_BYTES_MAX + 1, 0);
-        assert!(
-            BookCommand::decode(&long).is_err_and(|error| error.contains("the most there may be are 262144"))
-        );
+        assert_eq!(BookCommand::decode(&long), Err(BookFormatError::TooLong(long.len())));
     }
 }

@@ -20,5 +20,5 @@ mod rule;
 pub use alarm::Alarm;
 pub use alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 pub use book::{AlertBookState, BookError, GroupBook, RuleBook};
-pub use command::{BookCommand, COMMAND_BYTES_MAX, GroupRight, RuleChange, RuleId, VERSION};
+pub use command::{BookCommand, BookFormatError, COMMAND_BYTES_MAX, GroupRight, RuleChange, RuleId, VERSION};
 pub use rule::{AlertNotice, AlertTimes, FoundAlert, RuleError, RuleMemory, RuleTerms};

@@ -241,6 +241,7 @@ impl Catalogue {
 
     /// Removes tombstoned blocks and marked orphans whose objects are deleted. Ignores others.
     pub(crate) fn purge(&mut self, ids: &[BlockId]) {
+        let ids: BTreeSet<BlockId> = ids.iter().copied().collect();
         self.orphans.retain(|id, noticed| noticed.is_none() || !ids.contains(id));
         let gone = |entry: &BlockEntry| ids.contains(&entry.meta.id) && entry.state != BlockState::Active;
         self.blocks.retain(|_, entry| !gone(entry));

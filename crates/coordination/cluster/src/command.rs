@@ -3,9 +3,12 @@
 //! Commands are JSON: there are few per second, they stay in logs and manifests for ever, and people read them when
 //! something is wrong. Fields are only ever added, with defaults.
 
+mod needs;
+
 use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::error::{FormatError, decode_json};
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
 use crate::ha_pair::{ElectedReplica, HaReport};
 use crate::history::HistoryChange;
@@ -419,41 +422,20 @@ impl ControlCommand {
     /// Decodes a command.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed, or from a newer version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|e| format!("not a control command of this version: {e}"))
+    /// [`FormatError::Malformed`] if the bytes are malformed, or from a newer version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+ decode_json(bytes, "a control command")
     }
 
     /// Decodes a command like a member that reads levels up to `level`.
     ///
     /// # Errors
     /// See [`ControlCommand::decode`]; also if the command needs a higher level: one line that names the release to start.
-    pub fn decode_at(bytes: &[u8], level: ClusterLevel) -> Result<Self, String> {
+    pub fn decode_at(bytes: &[u8], level: ClusterLevel) -> Result<Self, FormatError> {
         let command = Self::decode(bytes)?;
         let (needed, release) = command.needs();
         level.check_reads(needed, release, "a control command")?;
         Ok(command)
-    }
-
-    /// Returns the level needed to read this command, and the first release with that level if the command names it.
-    pub fn needs(&self) -> (ClusterLevel, &str) {
-        match self {
-            Self::RaiseLevel { level, release, .. } => (*level, release),
-            Self::Restore { state, .. } => (state.level, ""),
-            Self::HearSamples { .. } => (ClusterLevel::HA_PAIR_SPANS, ""),
-            Self::PublishLateBlock { .. } => (ClusterLevel::LATE_SAMPLES, ""),
-            Self::ForgetImports { .. } => (ClusterLevel::IMPORTED_SLOTS, ""),
-            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
-                (ClusterLevel::IMPORTED_SLOTS, "")
-            }
-            Self::RequireKey { .. } => (ClusterLevel::CLUSTER_KEY, ""),
-            Self::WantSettings { .. } => (ClusterLevel::CHANGEABLE_SETTINGS, ""),
-            Self::Join { role: MemberRole::Alertmanager, .. } => (ClusterLevel::ALERT_BOOK, ""),
-            Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => (ClusterLevel::SERIES_LIMITS, ""),
-            Self::ChangeHistory { .. } => (ClusterLevel::UNDO, ""),
-            Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => (ClusterLevel::RETIRED_BLOCKS, ""),
-            _ => (ClusterLevel::FIRST, ""),
-        }
     }
 }
 
@@ -466,8 +448,8 @@ impl ControlResponse {
     /// Decodes a response.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|e| format!("not a control response of this version: {e}"))
+    /// [`FormatError::Malformed`] if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+ decode_json(bytes, "a control response")
     }
 }

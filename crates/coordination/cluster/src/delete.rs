@@ -15,8 +15,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use model::{BlockId, BlockMeta, MatchOp, Matcher, ShardId, TimeRange, TimestampMs, regexp};
+use model::{BlockId, BlockMeta, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
 use serde::{Deserialize, Serialize};
+
+use crate::error::{FormatError, InvalidDelete, decode_json};
 
 /// Maximum number of unfinished requests.
 pub const DELETES_MAX: usize = 1000;
@@ -45,12 +47,12 @@ impl From<DeleteId> for String {
 }
 
 impl TryFrom<String> for DeleteId {
-    type Error = String;
+    type Error = InvalidDelete;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidDelete> {
         let id = u128::from_str_radix(&text, 16).ok().filter(|_| text.len() == 32);
         id.map(Self)
-            .ok_or_else(|| format!("{text:?} is not the id of a delete: expected 32 hexadecimal digits"))
+            .ok_or(InvalidDelete::Id(text))
     }
 }
 
@@ -76,13 +78,13 @@ impl From<&Matcher> for MatcherText {
 impl MatcherText {
     /// Returns the matcher.
     ///
-    /// Fails with an explanation if the operator is unknown or the pattern does not compile.
-    pub fn compile(&self) -> Result<Matcher, String> {
+    /// # Errors
+    /// If the operator is unknown or the pattern does not compile.
+    pub fn compile(&self) -> Result<Matcher, InvalidDelete> {
         let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let op = all.into_iter().find(|op| op.as_str() == self.op);
-        let op = op.ok_or_else(|| format!("{:?} is not a matcher operator", self.op))?;
-        let compiled = Matcher::new(op, self.name.as_str(), self.value.as_str());
-        compiled.map_err(|error: regexp::RegexpError| error.to_string())
+let op = op.ok_or_else(|| InvalidDelete::Operator(self.op.clone()))?;
+Ok(Matcher::new(op, self.name.as_str(), self.value.as_str())?)
     }
 }
 
@@ -120,9 +122,9 @@ impl DeleteOrder {
     /// Decodes an order.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|e| format!("not a delete order of this version: {e}"))
+    /// [`FormatError::Malformed`] if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+ decode_json(bytes, "a delete order")
     }
 
     /// Returns the time range of the deleted samples.
@@ -134,7 +136,7 @@ impl DeleteOrder {
     ///
     /// # Errors
     /// As [`MatcherText::compile`].
-    pub fn compile(&self) -> Result<Vec<Vec<Matcher>>, String> {
+    pub fn compile(&self) -> Result<Vec<Vec<Matcher>>, InvalidDelete> {
         let selector = |matchers: &Vec<MatcherText>| matchers.iter().map(MatcherText::compile).collect();
         self.selectors.iter().map(selector).collect()
     }
@@ -162,14 +164,12 @@ impl DeleteOrder {
     /// Checks the order itself.
     ///
     /// # Errors
-    /// An explanation if its selectors do not compile or are too long.
-    pub fn check(&self) -> Result<(), String> {
+    /// If its selectors do not compile or are too long.
+    pub fn check(&self) -> Result<(), InvalidDelete> {
         let text = |matcher: &MatcherText| matcher.name.len() + matcher.op.len() + matcher.value.len();
         let bytes: usize = self.selectors.iter().flatten().map(text).sum();
         if bytes > DELETE_SELECTORS_BYTES_MAX {
-            return Err(format!(
-                "the selectors of a delete take {bytes} bytes, more than {DELETE_SELECTORS_BYTES_MAX}"
-            ));
+            return Err(InvalidDelete::TooLong(bytes));
         }
         self.compile().map(drop)
     }

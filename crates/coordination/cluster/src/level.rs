@@ -11,6 +11,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::FormatError;
+
 /// The release of this binary.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
@@ -67,6 +69,8 @@ impl ClusterLevel {
     pub const UNDO: Self = Self(4);
     /// Since this level the bucket names its owner, and leaders ship their logs to it.
     pub const OWNED_BUCKET: Self = Self(4);
+    /// Since this level a recovery writes the control state to the log in parts.
+    pub const RESTORE_IN_PARTS: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.
@@ -80,21 +84,14 @@ impl ClusterLevel {
     /// Checks that a reader of level `self` can read data of level `written`.
     ///
     /// # Errors
-    /// One line that names the release to start, if `written` is higher. `release` is the first release that reads it
+    /// [`FormatError::TooNew`] if `written` is higher. `release` is the first release that reads it
     /// according to the writer; empty if unknown.
-    pub fn check_reads(self, written: Self, release: &str, what: &str) -> Result<(), String> {
+    pub fn check_reads(self, written: Self, release: &str, what: &'static str) -> Result<(), FormatError> {
         if written <= self {
             return Ok(());
         }
-        let release = written.first_release().unwrap_or(release);
-        let needed = if release.is_empty() {
-            "a newer release".to_owned()
-        } else {
-            format!("norn {release} or newer")
-        };
-        Err(format!(
-            "{what} needs cluster level {written}, and norn {RELEASE} reads up to level {self}: start {needed}"
-        ))
+let release = written.first_release().unwrap_or(release).to_owned();
+Err(FormatError::TooNew { what, written, reader: self, release })
     }
 
     /// Returns whether this is the first level; for serde.
@@ -139,7 +136,7 @@ mod tests {
     #[test]
     fn what_is_too_new_is_refused_with_the_release_that_reads_it() {
         let check = |reader, written, release| {
-            ClusterLevel(reader).check_reads(ClusterLevel(written), release, "this disk")
+            ClusterLevel(reader).check_reads(ClusterLevel(written), release, "this disk").map_err(|error| error.to_string())
         };
         assert_eq!(check(1, 1, ""), Ok(()));
         assert_eq!(check(1, 0, ""), Ok(()));

@@ -20,6 +20,7 @@
 pub mod catalogue;
 pub mod command;
 pub mod delete;
+mod error;
 pub mod ha_pair;
 pub mod history;
 pub mod import;
@@ -44,6 +45,7 @@ pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
+pub use error::{FormatError, InvalidDelete, RebuildError, UnknownRole};
 pub use ha_pair::{ElectedReplica, HaReport};
 pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};

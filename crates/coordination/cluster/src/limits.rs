@@ -14,6 +14,7 @@ use model::ids::SLOT_COUNT;
 use model::{NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::error::{FormatError, decode_json};
 use crate::{ControlResponse, ControlState, ShardMap, StateError};
 
 /// Maximum number of values with their own limit.
@@ -80,9 +81,9 @@ impl ShardLimits {
     /// Decodes limits.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|e| format!("not shard limits of this version: {e}"))
+    /// [`FormatError::Malformed`] if the bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+ decode_json(bytes, "shard limits")
     }
 }
 

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use model::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::UnknownRole;
+
 /// Function of a process in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -59,15 +61,11 @@ impl fmt::Display for MemberRole {
 }
 
 impl FromStr for MemberRole {
-    type Err = String;
+    type Err = UnknownRole;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownRole> {
         let role = Self::ALL.into_iter().find(|role| role.as_str() == text);
-        role.ok_or_else(|| {
-            format!(
-                "{text:?} is not a role: expected scraper, ingester, gateway, querier, compactor, ruler or alertmanager"
-            )
-        })
+        role.ok_or_else(|| UnknownRole(text.to_owned()))
     }
 }
 

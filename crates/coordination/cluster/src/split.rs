@@ -136,9 +136,9 @@ impl ShardMap {
     }
 }
 
-/// Returns the split that is due for a shard whose head holds more than `series_max` series.
+/// Returns the split that is due for a shard that has more than `series_max` series in its own slots.
 ///
-/// The head holds handed-over series until their windows are published; until then no other split is due.
+/// After a split, no other one is due until the parent has published a window from after the border.
 pub fn due(state: &ControlState, parent: ShardId, series: u64, series_max: u64) -> Option<ControlCommand> {
     let map = &state.shard_map;
     if series <= series_max || map.unfinished().is_some() || map.shards.len() >= SHARDS_MAX {

@@ -1,29 +1,32 @@
 //! The control state: applies commands, and encodes snapshots.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
-use model::{BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
+use model::{Epoch, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 use crate::catalogue::Catalogue;
-use crate::command::{ControlCommand, ControlResponse, FirstIngester, LeaseFence};
-use crate::delete::{DeleteOrder, ShardDelete};
+use crate::command::{ControlCommand, ControlResponse, LeaseFence};
+use crate::error::{FormatError, decode_json};
 use crate::ha_pair::ElectedReplica;
-use crate::import::{ImportState, ImportUnit};
-use crate::job::{JobId, JobOrder};
 use crate::lease::Lease;
 use crate::level::ClusterLevel;
 use crate::limits::SeriesLimits;
 use crate::member::{ClusterMember, MemberRole};
 use crate::placement::{GroupName, GroupPlacement};
-use crate::planner;
 use crate::pushed::{PushedChange, PushedGroups};
 use crate::retention::ClusterRetention;
 use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
 
+mod blocks;
+mod execute;
+mod founding;
 mod history;
+mod jobs;
+mod leases;
 mod members;
 mod placements;
 mod rebuild;
@@ -33,11 +36,9 @@ pub use rebuild::SurveyedBlock;
 
 /// Maximum number of members, including dead ones; further joins are refused.
 const MEMBERS_MAX: usize = 10_000;
-/// Maximum number of leases.
-const LEASES_MAX: usize = 100_000;
 
 /// Settings of all members. Those of [`WantedSettings`] can change; the others are fixed when the cluster is founded.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Name of the cluster.
     pub name: String,
@@ -152,6 +153,9 @@ fn has_no_limits(limits: &Arc<SeriesLimits>) -> bool {
 }
 
 impl ControlState {
+    /// The longest encoding that is accepted in parts: about four million blocks. S3 takes a manifest of at most 5 GiB.
+    pub const BYTES_MAX: u64 = 4 << 30;
+
     /// Applies a command. The version grows even if the command is refused.
     pub fn apply(&mut self, command: ControlCommand) -> ControlResponse {
         self.version += 1;
@@ -198,84 +202,21 @@ impl ControlState {
         serde_json::to_vec(self).expect("all keys are text or numbers, and no serializer fails")
     }
 
+    /// Returns the length of the encoding. Takes as long as encoding, but no memory.
+    pub fn encoded_bytes(&self) -> u64 {
+        let mut count = ByteCount(0);
+        serde_json::to_writer(&mut count, self).expect("neither the serializers nor the counter fail");
+        count.0
+    }
+
     /// Decodes a state.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed, or have a level that this release does not read.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let fault = |e| format!("not a control state of this version: {e}");
-        let state: Self = serde_json::from_slice(bytes).map_err(fault)?;
+    /// If the bytes are malformed, or have a level that this release does not read.
+    pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
+        let state: Self = decode_json(bytes, "a control state")?;
         ClusterLevel::NEWEST.check_reads(state.level, "", "the cluster's state")?;
         Ok(state)
-    }
-
-    fn execute(&mut self, command: ControlCommand) -> Result<ControlResponse, StateError> {
-        match command {
-            ControlCommand::Establish { settings, ingesters } => self.establish(settings, ingesters),
-            ControlCommand::Restore { state, uuid, ingesters } => self.restore(*state, uuid, ingesters),
-            ControlCommand::Join { name, role, zone, grpc_address, http_address, disk_id, claimed } => {
-                let new = ClusterMember::new(name, role);
-                let member = ClusterMember { zone, grpc_address, http_address, disk_id, ..new };
-                self.join(member, claimed)
-            }
-            ControlCommand::RaiseLevel { level, newest_member, .. } => self.raise_level(level, newest_member),
-            ControlCommand::RequireKey { newest_member } => self.require_key(newest_member),
-            ControlCommand::WantSettings { node, epoch, wanted } => self.want_settings(node, epoch, wanted),
-            ControlCommand::Drain { node, draining } => self.drain(node, draining),
-            ControlCommand::Forget { node, epoch } => self.forget(node, epoch),
-            ControlCommand::Place { group, epoch, replicas } => self.place(group, epoch, replicas),
-            ControlCommand::PreferLeader { shard, node } => self.prefer_leader(shard, node),
-            ControlCommand::ReportVoters { group, epoch, voters } => self.report_voters(group, epoch, voters),
-            ControlCommand::Expire { node, epoch } => self.expire(node, epoch),
-            ControlCommand::PlaceShards { map } => self.place_shards(map),
-            ControlCommand::SplitShard { parent, shard, replicas } => {
-                self.edit_shards(|map| map.split(parent, shard, replicas))
-            }
-            ControlCommand::BeginShard { shard, from_ms: ms } => self.edit_shards(|map| map.begin(shard, ms)),
-            ControlCommand::PublishBlock { meta } => self.publish(*meta),
-            ControlCommand::PublishLateBlock { meta, cut_at_ms } => {
-                self.edit(|blocks, version| blocks.publish_late(*meta, cut_at_ms, version))
-            }
-            ControlCommand::TombstoneBlocks { ids, at_ms, reason, fence } => {
-                self.edit_under(&fence, |blocks, version| blocks.discard(&ids, at_ms, &reason, version))
-            }
-            ControlCommand::RetireBlocks { ids, at_ms, reason, fence } => {
-                self.edit_under(&fence, |blocks, version| blocks.retire(&ids, at_ms, &reason, version))
-            }
-            ControlCommand::ReviveBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.revive(&ids)),
-            ControlCommand::TakeBackBlocks { ids, fence } => {
-                self.edit_under(&fence, |all, _| all.take_back(&ids))
-            }
-            ControlCommand::PurgeBlocks { ids, fence } => self.edit_under(&fence, |all, _| all.purge(&ids)),
-            ControlCommand::ClaimJob { order, node, member_epoch } => self.claim(order, node, member_epoch),
-            ControlCommand::CommitJob { job, epoch, outputs, at_ms } => {
-                let level = self.level;
-                self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version, level))
-            }
-            ControlCommand::AbortJob { job, epoch, bad } => {
-                self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
-            }
-            ControlCommand::ClaimImport { unit, outputs, node, member_epoch } => {
-                self.claim_import(&unit, outputs, node, member_epoch)
-            }
-            ControlCommand::CommitImport { unit, epoch, blocks, at_ms } => {
-                self.commit_import(&unit, epoch, blocks, at_ms)
-            }
-            ControlCommand::ForgetImports { units } => self.edit(|blocks, _| blocks.forget_imports(&units)),
-            ControlCommand::AcquireLease { lease, node, member_epoch: at } => self.acquire(lease, node, at),
-            ControlCommand::ReleaseLease { fence } => self.release(&fence),
-            ControlCommand::RequestDelete { order, shards, at_ms } => {
-                self.request_delete(order, &shards, at_ms)
-            }
-            ControlCommand::ChangeHistory { change } => self.change_history(change),
-            ControlCommand::AssessDeletes { found } => self.edit(|blocks, _| blocks.assess_deletes(&found)),
-            ControlCommand::ChangePushed { change } => self.change_pushed(change),
-            ControlCommand::HearReplica { pair, replica, at_ms } => self.hear_replica(pair, &replica, at_ms),
-            ControlCommand::HearSamples { pair, report } => self.hear_samples(pair, &report),
-            ControlCommand::SetSeriesLimits { limits } => self.set_series_limits(limits),
-            ControlCommand::ReportHeads { node, epoch, full } => self.report_heads(node, epoch, full),
-            ControlCommand::CleanDeletes { at_ms } => self.edit(|all, next| all.clean_deletes(at_ms, next)),
-        }
     }
 
     /// Changes the catalogue, which needs the version of the state.
@@ -307,67 +248,6 @@ impl ControlState {
         Arc::make_mut(&mut self.pushed).apply(change).map(|()| ControlResponse::Done)
     }
 
-    fn establish(
-        &mut self,
-        settings: ClusterSettings,
-        first: Vec<FirstIngester>,
-    ) -> Result<ControlResponse, StateError> {
-        if let Some(founded) = &self.settings {
-            return Err(StateError::Conflict(format!("the cluster {:?} is founded already", founded.name)));
-        }
-        let voters = first.iter().map(|first| first.node).take(planner::control_voters(first.len()));
-        self.control = GroupPlacement::first(voters.collect());
-        self.add_founders(first);
-        self.settings = Some(Arc::new(settings));
-        Ok(ControlResponse::Done)
-    }
-
-    /// Takes over the settings, shards and blocks of a lost cluster. Its members, their rights and their work in
-    /// progress are dropped; samples that were in no block are lost.
-    fn restore(
-        &mut self,
-        lost: Self,
-        uuid: String,
-        first: Vec<FirstIngester>,
-    ) -> Result<ControlResponse, StateError> {
-        let Some(settings) = lost.settings.clone() else {
-            return Err(StateError::Conflict("the state to restore has no cluster settings".to_owned()));
-        };
-        if self.settings.is_none() {
-            // Members that are still running may have seen later versions of the lost cluster than its last manifest.
-            let version = lost.version + RECOVERY_LEAP;
-            let last_epoch = lost.last_epoch + RECOVERY_LEAP;
-            *self = Self { version, last_epoch, settings: None, ..lost };
-            for node in std::mem::take(&mut self.members).into_keys() {
-                self.take_rights(node);
-            }
-            for shard in Arc::make_mut(&mut self.shard_map).shards.values_mut() {
-                *shard = GroupPlacement::default();
-            }
-        }
-        self.establish(ClusterSettings { uuid, ..(*settings).clone() }, first)
-    }
-
-    fn add_founders(&mut self, first: Vec<FirstIngester>) {
-        for FirstIngester { node, name, grpc_address } in first {
-            let member = ClusterMember {
-                node,
-                epoch: Epoch(0),
-                name,
-                role: MemberRole::Ingester,
-                zone: String::new(),
-                grpc_address,
-                http_address: String::new(),
-                disk_id: String::new(),
-                live: false,
-                draining: false,
-                heads_full: false,
-            };
-            self.next_node = self.next_node.max(node.0);
-            self.members.insert(node, member);
-        }
-    }
-
     /// Ends the leases and jobs of a membership, and its say in the settings.
     fn take_rights(&mut self, node: NodeId) {
         self.wanted_settings.remove(&node);
@@ -380,93 +260,6 @@ impl ControlState {
         }
     }
 
-    fn claim(
-        &mut self,
-        order: JobOrder,
-        node: NodeId,
-        member_epoch: Epoch,
-    ) -> Result<ControlResponse, StateError> {
-        self.check_membership(node, member_epoch)?;
-        let job = JobId::of(&order);
-        if self.catalogue.claim_of(job, &order, node)?.is_none() {
-            let lease = Lease { holder: node, epoch: self.next_epoch() };
-            Arc::make_mut(&mut self.catalogue).open_job(job, order, lease);
-        }
-        let claimed = self.catalogue.job(job).expect("it was there or has been opened");
-        let deletes = self.catalogue.job_deletes(claimed);
-        Ok(ControlResponse::Claimed {
-            job,
-            epoch: claimed.lease.epoch,
-            outputs: claimed.outputs.clone(),
-            deletes,
-        })
-    }
-
-    fn request_delete(
-        &mut self,
-        order: DeleteOrder,
-        shards: &[ShardDelete],
-        at_ms: TimestampMs,
-    ) -> Result<ControlResponse, StateError> {
-        if let Some(missing) = self.shard_ids().find(|id| shards.iter().all(|taken| taken.shard != *id)) {
-            return Err(StateError::Conflict(format!("the delete is missing in the log of shard {missing}")));
-        }
-        Arc::make_mut(&mut self.catalogue).request_delete(order, shards, at_ms)?;
-        Ok(ControlResponse::Done)
-    }
-
-    fn claim_import(
-        &mut self,
-        unit: &ImportUnit,
-        outputs: u32,
-        node: NodeId,
-        member_epoch: Epoch,
-    ) -> Result<ControlResponse, StateError> {
-        self.check_membership(node, member_epoch)?;
-        match self.catalogue.import_of(unit, outputs, node)? {
-            Some(ImportState::Done) => Ok(ControlResponse::ImportDone),
-            Some(ImportState::Open { outputs, lease }) => {
-                Ok(ControlResponse::ImportClaimed { epoch: lease.epoch, outputs: outputs.clone() })
-            }
-            None => {
-                let lease = Lease { holder: node, epoch: self.next_epoch() };
-                let epoch = lease.epoch;
-                let outputs = Arc::make_mut(&mut self.catalogue).open_import(unit, outputs, lease);
-                Ok(ControlResponse::ImportClaimed { epoch, outputs })
-            }
-        }
-    }
-
-    fn commit_import(
-        &mut self,
-        unit: &ImportUnit,
-        epoch: Epoch,
-        imported: Vec<BlockMeta>,
-        at_ms: TimestampMs,
-    ) -> Result<ControlResponse, StateError> {
-        self.check_imported(&imported)?;
-        let level = self.level;
-        self.try_edit(|blocks, version| blocks.commit_import(unit, epoch, imported, at_ms, version, level))
-    }
-
-    /// Checks that blocks can belong to this cluster: its shards, its external labels, not cut from a head.
-    fn check_imported(&self, blocks: &[BlockMeta]) -> Result<(), StateError> {
-        let settings = self.settings.as_ref().ok_or(StateError::NotFounded)?;
-        let is_ours = |block: &BlockMeta| {
-            self.shard_map.shards.contains_key(&block.shard)
-                && block.external_labels == *settings.founding_labels()
-                && block.cut_index == 0
-                && (block.resolution_ms == 0 || self.level >= ClusterLevel::IMPORTED_SLOTS)
-        };
-        match blocks.iter().find(|block| !is_ours(block)) {
-            None => Ok(()),
-            Some(block) => Err(StateError::Conflict(format!(
-                "block {} has a shard or external labels that are not this cluster's",
-                block.id
-            ))),
-        }
-    }
-
     pub(crate) fn check_membership(&self, node: NodeId, epoch: Epoch) -> Result<(), StateError> {
         if self.is_current(node, epoch) {
             return Ok(());
@@ -474,53 +267,21 @@ impl ControlState {
         Err(StateError::Fenced(format!("node {node} has no live membership with epoch {epoch}")))
     }
 
-    fn acquire(
-        &mut self,
-        name: String,
-        node: NodeId,
-        member_epoch: Epoch,
-    ) -> Result<ControlResponse, StateError> {
-        self.check_membership(node, member_epoch)?;
-        if let Some(lease) = self.leases.get(&name) {
-            let own = lease.holder == node;
-            let fault = || StateError::Conflict(format!("lease {name:?} is held by node {}", lease.holder));
-            return if own { Ok(ControlResponse::Leased { epoch: lease.epoch }) } else { Err(fault()) };
-        }
-        if self.leases.len() >= LEASES_MAX {
-            return Err(StateError::Limit(format!("{LEASES_MAX} leases are held, which is the limit")));
-        }
-        let epoch = self.next_epoch();
-        self.leases.insert(name, Lease { holder: node, epoch });
-        Ok(ControlResponse::Leased { epoch })
-    }
-
-    fn publish(&mut self, meta: BlockMeta) -> Result<ControlResponse, StateError> {
-        let published = Arc::make_mut(&mut self.catalogue).publish(meta);
-        published.map(|_| ControlResponse::Done).map_err(StateError::Conflict)
-    }
-
-    fn release(&mut self, fence: &LeaseFence) -> Result<ControlResponse, StateError> {
-        self.check(fence)?;
-        self.leases.remove(&fence.lease);
-        Ok(ControlResponse::Done)
-    }
-
-    /// Checks that a lease is still held with its epoch.
-    ///
-    /// # Errors
-    /// [`StateError::Fenced`] if it is not.
-    pub fn check(&self, fence: &LeaseFence) -> Result<(), StateError> {
-        match self.leases.get(&fence.lease) {
-            Some(lease) if lease.epoch == fence.epoch => Ok(()),
-            _ => Err(StateError::Fenced(format!(
-                "lease {:?} is no longer held with epoch {}",
-                fence.lease, fence.epoch
-            ))),
-        }
-    }
-
     fn next_epoch(&mut self) -> Epoch {
         self.last_epoch += 1;
         Epoch(self.last_epoch)
+    }
+}
+
+struct ByteCount(u64);
+
+impl io::Write for ByteCount {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

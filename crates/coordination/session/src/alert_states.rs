@@ -34,7 +34,8 @@ impl AlertStates {
             let applied = Arc::make_mut(&mut self.alertmanager).apply(command);
             return applied.map(drop).map_err(|fault| fault.to_string());
         }
-        self.book.apply(BookCommand::decode(command)?).map_err(|fault| fault.to_string())
+        let command = BookCommand::decode(command).map_err(|fault| fault.to_string())?;
+self.book.apply(command).map_err(|fault| fault.to_string())
     }
 
     /// Returns commands that build an equal state from an empty one, generated lazily.

@@ -87,7 +87,7 @@ impl ControlClient {
             async move { client.propose(request).await.map(tonic::Response::into_inner) }
         };
         let answer = self.on_leader(state, call).await?;
-        match ControlResponse::decode(&answer.response).map_err(SessionError::Malformed)? {
+        match ControlResponse::decode(&answer.response).map_err(malformed)? {
             ControlResponse::Refused(fault) => Err(SessionError::Refused(fault)),
             response => Ok(response),
         }
@@ -119,7 +119,7 @@ impl ControlClient {
             async move { AlertBookClient::new(channel).change(request).await.map(tonic::Response::into_inner) }
         };
         let answer = self.on_leaders_channel(state, call).await?;
-        match ControlResponse::decode(&answer.response).map_err(SessionError::Malformed)? {
+        match ControlResponse::decode(&answer.response).map_err(malformed)? {
             ControlResponse::Refused(fault) => Err(SessionError::Refused(fault)),
             _ => Ok(()),
         }
@@ -142,7 +142,7 @@ impl ControlClient {
         };
         let changed = self.on_leaders_channel(state, call).await?;
         let answer = answer::decode(&changed.response);
-        Ok((changed.index, answer.map_err(|fault| SessionError::Malformed(fault.to_string()))?))
+        Ok((changed.index, answer.map_err(malformed)?))
     }
 
     /// Reads the alert state of a rule group.
@@ -162,8 +162,8 @@ impl ControlClient {
             let next = tokio::time::timeout(ATTEMPT_TIMEOUT, commands.message()).await;
             let next = next.map_err(|_| broken("the alert book was not sent in time".to_owned()))?;
             let Some(next) = next.map_err(|status| broken(status.message().to_owned()))? else { break };
-            let command = BookCommand::decode(&next.command).map_err(SessionError::Malformed)?;
-            book.apply(command).map_err(|fault| SessionError::Malformed(fault.to_string()))?;
+            let command = BookCommand::decode(&next.command).map_err(malformed)?;
+            book.apply(command).map_err(malformed)?;
         }
         Ok(book.group(group).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
@@ -211,6 +211,10 @@ impl ControlClient {
             }
         })
     }
+}
+
+fn malformed(error: impl std::error::Error) -> SessionError {
+SessionError::Malformed(error.to_string())
 }
 
 /// Decides what follows from the result of one attempt.

@@ -5,7 +5,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use cluster::{ClusterLevel, ControlState, DeleteOrder};
+use cluster::{ClusterLevel, ControlState, DeleteOrder, InvalidDelete};
 use model::LabelSet;
 use selection::{ExternalLabels, SeriesDelete};
 
@@ -24,8 +24,8 @@ pub fn labels_of_delete(order: &DeleteOrder) -> Option<ExternalLabels> {
 /// Compiles a delete for readers of blocks.
 ///
 /// # Errors
-/// An explanation if this release cannot read a selector.
-pub fn compile_delete(state: &ControlState, order: &DeleteOrder) -> Result<SeriesDelete, String> {
+/// If this release cannot read a selector.
+pub fn compile_delete(state: &ControlState, order: &DeleteOrder) -> Result<SeriesDelete, InvalidDelete> {
     let founding = || Some(ExternalLabels::new(state.settings.as_ref()?.founding_labels()));
     let external = Arc::new(labels_of_delete(order).or_else(founding).unwrap_or_default());
     Ok(SeriesDelete { selectors: order.compile()?, external, range: order.range() })

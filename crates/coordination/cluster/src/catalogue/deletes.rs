@@ -103,7 +103,7 @@ impl Catalogue {
 
     /// Checks that a new request is well-formed, and that there is room for it.
     pub(super) fn admit_delete(&self, order: &DeleteOrder) -> Result<(), StateError> {
-        order.check().map_err(StateError::Conflict)?;
+        order.check().map_err(|error| StateError::Conflict(error.to_string()))?;
         if self.deletes.len() >= DELETES_MAX {
             let text = format!(
                 "{DELETES_MAX} deletes wait to be folded into blocks, the most there may be: try again later"

@@ -10,7 +10,7 @@ use model::ids::SLOT_COUNT;
 use model::{BlockMeta, HashSlot, ShardId, TimestampMs};
 
 use super::{ClusterSettings, ControlState};
-use crate::{Catalogue, ClusterLevel, ClusterRetention, RetentionRules, ShardMap};
+use crate::{Catalogue, ClusterLevel, ClusterRetention, RebuildError, RetentionRules, ShardMap};
 
 /// A block in a bucket.
 #[derive(Clone, Debug)]
@@ -26,16 +26,16 @@ impl ControlState {
     /// own but the external labels: see [`ControlState::adopt_settings`].
     ///
     /// # Errors
-    /// An explanation if there are no blocks, or no shard map fits them.
-    pub fn of_blocks(blocks: &[SurveyedBlock], version: u64, at_ms: TimestampMs) -> Result<Self, String> {
+    /// If there are no blocks, or no shard map fits them.
+    pub fn of_blocks(blocks: &[SurveyedBlock], version: u64, at_ms: TimestampMs) -> Result<Self, RebuildError> {
         let metas: Vec<BlockMeta> = blocks.iter().map(|block| block.meta.clone()).collect();
-        let newest = metas.iter().max_by_key(|meta| meta.range.end).ok_or("there are no intact blocks")?;
+        let newest = metas.iter().max_by_key(|meta| meta.range.end).ok_or(RebuildError::NoBlocks)?;
         let last = metas.iter().map(|meta| meta.shard.0).fold(1, u32::max).min(u32::from(SLOT_COUNT));
         // Fewer initial shards mean more splits; more mean shards without blocks.
         let mut counts = (1..=last).rev().chain(last + 1..=u32::from(SLOT_COUNT));
         let (shards, map) = counts
             .find_map(|count| Some((count, fitting_map(blocks, count, last)?)))
-            .ok_or("no shard map fits the series of these blocks: they are from several clusters, or a whole shard is missing")?;
+            .ok_or(RebuildError::NoShardMap)?;
         let settings = ClusterSettings {
             name: String::new(),
             uuid: String::new(),

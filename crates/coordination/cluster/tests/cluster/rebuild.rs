@@ -1,6 +1,6 @@
 //! A control state from blocks alone: its shard map fits the blocks, and no sample is left out.
 
-use cluster::{ControlState, SurveyedBlock};
+use cluster::{ControlState, RebuildError, SurveyedBlock};
 use model::{BlockId, BlockMeta, BlockRange, HashSlot, ShardId, TimestampMs};
 
 fn block(id: u128, shard: u32, times: (i64, i64), slots: (u64, u64)) -> SurveyedBlock {
@@ -10,7 +10,7 @@ fn block(id: u128, shard: u32, times: (i64, i64), slots: (u64, u64)) -> Surveyed
     SurveyedBlock { meta, slots: Some(HashSlot::of_hash(slots.0)..=HashSlot::of_hash(slots.1)) }
 }
 
-fn rebuilt(blocks: &[SurveyedBlock]) -> Result<ControlState, String> {
+fn rebuilt(blocks: &[SurveyedBlock]) -> Result<ControlState, RebuildError> {
     ControlState::of_blocks(blocks, 1, TimestampMs(0))
 }
 

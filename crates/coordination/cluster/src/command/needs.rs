@@ -1,0 +1,45 @@
+//! The cluster level of each command.
+//!
+//! No match here has a wildcard: a command without a level would stop the replicas of the previous release during an upgrade.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use crate::{ClusterLevel, ControlCommand, HistoryChange, MemberRole, PushedChange};
+
+impl ControlCommand {
+    /// Returns the level needed to read this command, and the first release with that level if the command names it.
+    pub fn needs(&self) -> (ClusterLevel, &str) {
+        let level = match self {
+            Self::RaiseLevel { level, release, .. } => return (*level, release),
+            Self::Restore { state, .. } => state.level,
+            Self::Join { role, .. } => of_role(*role),
+            Self::ChangeHistory { change } => of_history(change),
+            Self::ChangePushed { change } => of_pushed(change),
+            Self::HearSamples { .. } => ClusterLevel::HA_PAIR_SPANS,
+            Self::PublishLateBlock { .. } => ClusterLevel::LATE_SAMPLES,
+            Self::ForgetImports { .. } => ClusterLevel::IMPORTED_SLOTS,
+            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => ClusterLevel::IMPORTED_SLOTS,
+            Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
+            Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,
+            Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => ClusterLevel::SERIES_LIMITS,
+            Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => ClusterLevel::RETIRED_BLOCKS,
+            Self::Establish { .. } | Self::Expire { .. } | Self::Drain { .. } | Self::Forget { .. } | Self::Place { .. } | Self::PreferLeader { .. } | Self::ReportVoters { .. } | Self::PlaceShards { .. } | Self::SplitShard { .. } | Self::BeginShard { .. } | Self::PublishBlock { .. } | Self::TombstoneBlocks { .. } | Self::PurgeBlocks { .. } | Self::ClaimJob { .. } | Self::CommitJob { .. } | Self::AbortJob { .. } | Self::ClaimImport { .. } | Self::CommitImport { .. } | Self::AcquireLease { .. } | Self::ReleaseLease { .. } | Self::RequestDelete { .. } | Self::AssessDeletes { .. } | Self::CleanDeletes { .. } | Self::HearReplica { .. } | Self::TakeBackBlocks { .. } => ClusterLevel::FIRST,
+        };
+        (level, "")
+    }
+}
+
+fn of_role(role: MemberRole) -> ClusterLevel {
+    match role {
+        MemberRole::Alertmanager => ClusterLevel::ALERT_BOOK,
+        MemberRole::Scraper | MemberRole::Ingester | MemberRole::Gateway | MemberRole::Querier | MemberRole::Compactor | MemberRole::Ruler => ClusterLevel::FIRST,
+    }
+}
+
+fn of_history(change: &HistoryChange) -> ClusterLevel {
+    match change { HistoryChange::SetRetention { .. } | HistoryChange::OpenDelete { .. } | HistoryChange::ReserveCopy { .. } | HistoryChange::KeepCopy { .. } | HistoryChange::CancelDelete { .. } | HistoryChange::FinalizeDeletes { .. } | HistoryChange::ForgetBlocks { .. } | HistoryChange::UnforgetBlocks { .. } | HistoryChange::SetAside { .. } => ClusterLevel::UNDO, }
+}
+
+fn of_pushed(change: &PushedChange) -> ClusterLevel {
+    match change { PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. } => ClusterLevel::FIRST, }
+}
