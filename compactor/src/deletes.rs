@@ -38,7 +38,7 @@ impl BlockDeletions for JobErase {
 
 fn compile(state: &ControlState, order: &DeleteOrder) -> Result<Arc<SeriesDelete>, CompactorError> {
     let compiled = session::compile_delete(state, order);
-    compiled.map(Arc::new).map_err(|reason| CompactorError::Delete { id: order.id, reason })
+    compiled.map(Arc::new).map_err(|error| CompactorError::Delete { id: order.id, reason: error.to_string() })
 }
 
 impl JobErase {

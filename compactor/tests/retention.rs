@@ -104,6 +104,8 @@ impl RetentionBench {
             fence: LeaseFence { lease, epoch },
         });
         assert_eq!(done, ControlResponse::Done);
+        // A member that never says what it reads would keep all objects.
+        self.control.expire(node);
     }
 
     fn path(&self, key: &str) -> std::path::PathBuf {

@@ -1,10 +1,15 @@
 //! A cluster's right to its bucket.
 //!
 //! Order: [`owner`] is the record that names the owner, `fence` decides whether this cluster may change the bucket, `store`
-//! applies that to each write and deletion, and `keeper` sends the heartbeat and reports a lost right.
+//! applies that to each write and deletion, and `keeper` sends the heartbeat and reports a lost right. `manifest` writes the
+//! control state there; [`founding`] and [`content`] read a bucket that no cluster of this process uses yet.
 
+pub mod content;
 pub(crate) mod fence;
+pub mod founding;
+pub(crate) mod ha_spans;
 mod keeper;
+pub(crate) mod manifest;
 pub mod owner;
 mod store;
 
@@ -14,6 +19,7 @@ use std::time::Duration;
 
 use cluster::ControlState;
 use consensus::RaftGroup;
+use control::{AlertFeed, ControlFeed, ControlPlane};
 use object_store::ObjectStore;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -23,14 +29,12 @@ use session::ClusterSession;
 use tokio::sync::watch;
 
 use crate::IngesterConfig;
-use crate::control::alert_feed::AlertFeed;
-use crate::control::feed::ControlFeed;
-use crate::control::manifest::{ManifestStore, ManifestWriter};
 use crate::shard::HostedShards;
 use crate::shipping::{self, LogLabel};
 use fence::BucketFence;
 pub use fence::FenceError;
 use keeper::BucketKeeper;
+use manifest::{ManifestStore, ManifestWriter};
 pub use store::GuardedStore;
 
 /// The longest interval of the owner's heartbeat. A takeover waits for three.
@@ -98,13 +102,14 @@ pub(crate) struct ClusterBucket {
 impl ClusterBucket {
     pub(crate) fn new(
         ingester: &IngesterConfig,
-        control: RaftGroup,
-        feed: Arc<ControlFeed>,
+        plane: &ControlPlane,
         spool_dir: PathBuf,
         context: &ServiceContext,
     ) -> Self {
         let objects = ingester.objects.clone();
         let config = ingester.bucket;
+        let control = plane.group.clone();
+        let feed = plane.feed.clone();
         let metrics = BucketMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
         let interval = config.heartbeat_interval();

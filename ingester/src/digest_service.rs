@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use control::consensus_status;
 use model::{ErrorKind, ShardId};
 use proto::control::digests_server::Digests;
 use proto::control::{GetDigestRequest, GetDigestResponse, TakeDigestRequest, TakeDigestResponse};
 use proto::error::{not_leader, status};
 use tonic::{Request, Response, Status};
 
-use crate::control::service::consensus_status;
 use crate::shard::HostedShards;
 use crate::shard::command::ShardCommand;
 use peers::PeerAddresses;

@@ -2,24 +2,25 @@
 //!
 //! The log is told how much it may take. When that is used up, the disk counts as full and samples are refused.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{RaftGroup, RaftHost, WalHealth};
+use control::ControlFeed;
 use head::HeadStats;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{error, info, warn};
 
 use crate::IngesterError;
-use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
 /// How often the disk is measured.
 const ROUND: Duration = Duration::from_millis(500);
-/// Room for what is written between two rounds, and for the control group's snapshot.
+/// Room for what is written between two rounds.
 const MARGIN_BYTES: u64 = 16 << 20;
 /// How often logs are replaced by snapshots while the disk is full.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(30);
@@ -31,6 +32,23 @@ service::metrics! {
         full: Gauge = "full",
         /// Space that is kept free for publishing blocks
         reserve_bytes: Gauge = "reserve_bytes",
+        /// 1 while the free space cannot be measured, so that the reserve is not kept
+        unmeasured: Gauge = "unmeasured",
+    }
+}
+
+impl DiskMetrics {
+    /// Logs only changes. A disk that cannot be measured still refuses new segments when it is full.
+    fn report(&self, dir: &Path, measured: io::Result<()>) {
+        let was_measured = self.unmeasured.set(i64::from(measured.is_err())) == 0;
+        let dir = dir.display();
+        match measured {
+            Err(error) if was_measured => {
+                error!(%dir, %error, "cannot measure free disk space, so none is reserved for publishing: check the volume")
+            }
+            Ok(()) if !was_measured => info!(%dir, "free disk space is measured again"),
+            _ => {}
+        }
     }
 }
 
@@ -38,6 +56,8 @@ service::metrics! {
 pub(crate) struct DiskReserve {
     /// A directory on the disk.
     pub(crate) dir: PathBuf,
+    /// The size of the control state, whose snapshot needs room too.
+    pub(crate) state_bytes: Gauge,
     pub(crate) host: Arc<RaftHost>,
     pub(crate) control: RaftGroup,
     pub(crate) shards: Arc<HostedShards>,
@@ -58,7 +78,7 @@ impl DiskReserve {
     async fn watch(&self) {
         let mut compacted: Option<Instant> = None;
         loop {
-            self.measure().await;
+            self.metrics.report(&self.dir, self.measure().await);
             tokio::time::sleep(ROUND).await;
             let is_full = self.host.health() == WalHealth::DiskFull;
             self.metrics.full.set(i64::from(is_full));
@@ -69,7 +89,7 @@ impl DiskReserve {
         }
     }
 
-    async fn measure(&self) {
+    async fn measure(&self) -> io::Result<()> {
         let window_ms = self.feed.state().settings.as_ref().map_or(0, |settings| settings.block_duration_ms);
         let replicas = self.shards.list();
         // Shards whose blocks do not fit at the same time fail, free their files and try again.
@@ -78,16 +98,12 @@ impl DiskReserve {
             let of_late: u64 = late.heads().map(|head| room_to_publish(&head.stats(), window_ms)).sum();
             room_to_publish(&replica.head().stats(), window_ms) + of_late
         });
-        let reserve = (largest.max().unwrap_or(0) + MARGIN_BYTES).cast_signed();
+        let reserve = (largest.max().unwrap_or(0) + MARGIN_BYTES).cast_signed() + self.state_bytes.get();
         self.metrics.reserve_bytes.set(reserve);
         let dir = self.dir.clone();
-        // A disk that cannot be measured still refuses new segments when it is full.
-        if let Ok(Ok(disk)) = service::blocking(move || rustix::fs::statvfs(&dir)).await
-            && disk.f_blocks > 0
-        {
-            let free = i64::try_from(disk.f_bavail.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
-            self.host.set_room(free - reserve);
-        }
+        let free = service::blocking(move || free_bytes(&dir)).await??;
+        self.host.set_room(free - reserve);
+        Ok(())
     }
 
     /// Takes snapshots of all groups: they share the log's segments, so one group's old entries keep all later ones.
@@ -106,4 +122,27 @@ fn room_to_publish(head: &HeadStats, window_ms: i64) -> u64 {
     let span_ms = head.min_ms.zip(head.max_ms).map_or(0, |(min, max)| max.0.saturating_sub(min.0));
     let windows = (span_ms / window_ms.max(1)).max(1).cast_unsigned();
     2 * (head.bytes + head.spooled_bytes / windows)
+}
+
+fn free_bytes(dir: &Path) -> io::Result<i64> {
+    let disk = rustix::fs::statvfs(dir)?;
+    if disk.f_blocks == 0 {
+        return Err(io::Error::other("the file system reports no size"));
+    }
+    Ok(i64::try_from(disk.f_bavail.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_cannot_be_measured_is_reported() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let metrics = DiskMetrics::default();
+        for (path, expected) in [(dir.path().join("gone"), 1), (dir.path().to_owned(), 0)] {
+            metrics.report(&path, free_bytes(&path).map(drop));
+            assert_eq!(metrics.unmeasured.get(), expected);
+        }
+    }
 }

@@ -63,6 +63,9 @@ pub enum IngesterError {
     /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("the object store does not say whether it holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),
+    /// The first control state was not committed.
+    #[error("cannot commit the first control state")]
+    Founding(#[from] control::ProposalError),
     /// The Raft host does not open.
     #[error("Raft cannot start")]
     Consensus(#[from] consensus::ConsensusError),

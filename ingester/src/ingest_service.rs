@@ -7,6 +7,7 @@ use std::time::Duration;
 use batch::BatchOutcome;
 use bytes::Bytes;
 use cluster::DeleteOrder;
+use control::{ControlFeed, consensus_status};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
@@ -20,8 +21,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::control::feed::ControlFeed;
-use crate::control::service::consensus_status;
 use crate::limits::series_use::SeriesUse;
 use crate::metrics::IngesterMetrics;
 use crate::shard::HostedShards;
@@ -87,8 +86,9 @@ fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
 impl IngestService {
     async fn delete_from_head(self, request: DeleteRequest) -> Result<TakenDelete, Status> {
         let DeleteRequest { shard, order, is_undoable } = request;
-        let decoded = DeleteOrder::decode(&order).map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
-decoded.check().map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
+        let decoded =
+            DeleteOrder::decode(&order).map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
+        decoded.check().map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
         let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
         let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
         if !replica.group.is_leader() {

@@ -3,7 +3,7 @@
 //! Life cycle:
 //! 1. [`DataDir::open`] locks the data directory and reads, or makes, the identity of its disk.
 //! 2. [`admit`] finds out which node this disk belongs to; [`IngesterRole::build`] opens the Raft host and joins the control group.
-//! 3. [`IngesterRole::start`] spawns the workers: the control leader's duties (`control`), one host that starts the shards the
+//! 3. [`IngesterRole::start`] spawns the workers: `founder`, the control leader's duties, one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
 //!    reconciler of its members (`membership`). `pushes` receives pushed samples. `limits` keeps new series out.
 //!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there.
@@ -15,20 +15,22 @@
 mod admission;
 pub mod bucket;
 mod config;
-mod control;
 mod data_dir;
 mod digest_service;
 mod disk_reserve;
 mod error;
 mod evaluate;
+mod founder;
 mod ingest_service;
 mod limits;
 mod membership;
 mod metrics;
 mod peer_status;
+mod pod_watch;
 mod pushes;
 mod reads;
 mod role;
+mod settings;
 mod shard;
 pub mod shipping;
 mod store_service;
@@ -36,8 +38,8 @@ pub mod survivor;
 mod unreadable;
 
 pub use admission::{admit, early_routes};
+pub use bucket::{content as bucket_content, founding};
 pub use config::{IngesterConfig, LogConfig};
-pub use control::{bucket_content, founding};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
 pub use pushes::PushConfig;

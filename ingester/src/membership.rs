@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use cluster::{ClusterMember, ControlCommand, ControlState, GroupName, MemberRole};
 use consensus::{ConsensusError, GroupMembers, RaftGroup};
+use control::ControlFeed;
 use model::NodeId;
 use session::ClusterSession;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use crate::control::feed::ControlFeed;
 use crate::peer_status::replicas_at;
 
 /// The interval between rounds, while there is work to do and otherwise.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
+use control::ControlFeed;
 use head::ExemplarStats;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -68,6 +69,8 @@ service::metrics! {
         level: Gauge = "level",
         /// Raft groups with two replicas in one availability zone
         groups_sharing_zone: Gauge = "groups_sharing_zone",
+        /// Size of the control state as JSON; each member holds it, and each manifest
+        pub(crate) state_bytes: Gauge = "state_bytes",
     }
 }
 
@@ -75,6 +78,31 @@ impl ClusterMetrics {
     pub(crate) fn set(&self, state: &ControlState) {
         self.level.set(i64::from(state.level.0));
         self.groups_sharing_zone.set(state.groups_sharing_zone() as i64);
+    }
+
+    /// Measures the control state after it has changed, until shutdown.
+    pub(crate) async fn measure_state(
+        self,
+        feed: Arc<ControlFeed>,
+        shutdown: CancellationToken,
+    ) -> Result<(), crate::IngesterError> {
+        /// Measuring costs as much as encoding.
+        const PAUSE: Duration = Duration::from_secs(60);
+        let mut states = feed.subscribe();
+        let mut measured = 0;
+        let measure = async {
+            while states.wait_for(|state| state.version > measured && state.settings.is_some()).await.is_ok()
+            {
+                let state = feed.state();
+                measured = state.version;
+                if let Ok(bytes) = service::blocking(move || state.encoded_bytes()).await {
+                    self.state_bytes.set(bytes.cast_signed());
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        shutdown.run_until_cancelled(measure).await;
+        Ok(())
     }
 }
 

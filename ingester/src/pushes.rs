@@ -20,6 +20,7 @@ use cluster::ClusterLevel;
 use config::OtlpConfig;
 use config::norn::HaPairLabels;
 use consensus::{ConsensusError, RaftGroup};
+use control::ControlFeed;
 use model::TimestampMs;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
@@ -31,7 +32,6 @@ use self::ha_pairs::HaPairsPort;
 use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
-use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::consensus_status;
 use head::Head;
 use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::error::{not_leader, status};
@@ -14,7 +15,6 @@ use proto::store::served::How;
 use proto::store::{ChangeMark, Consistency, LateRange, Served, ShardChanges, ShardScope};
 use tonic::Status;
 
-use crate::control::service::consensus_status;
 use crate::shard::HostedShards;
 use crate::shard::late::{LateHeads, range_of};
 use crate::shard::replica::ShardReplica;

@@ -10,16 +10,15 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::Router;
 use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
-use consensus::{GroupId, GroupState, HostConfig, RaftGroup, RaftHost, WalHealth};
+use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
+use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
 use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
-use proto::alerts::alert_book_server::AlertBookServer;
 use proto::connect::{InProcessStore, MESSAGE_BYTES_MAX};
-use proto::control::control_server::ControlServer;
+use proto::control::GroupStatus;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
-use proto::notifications::notifications_server::NotificationsServer;
 use proto::raft::raft_server::RaftServer;
 use proto::store::store_server::StoreServer;
 use service::ServiceContext;
@@ -29,28 +28,20 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::bucket::ClusterBucket;
-use crate::control::alert_feed::AlertFeed;
-use crate::control::alerts::{AlertBookService, AlertProposer};
-use crate::control::feed::ControlFeed;
-use crate::control::key_rule::KeyRule;
-use crate::control::leader::ControlLeader;
-use crate::control::leases::LeaseTable;
-use crate::control::level::LevelKeeper;
-use crate::control::machine::ControlMachine;
-use crate::control::notifications::NotificationsService;
-use crate::control::pod_watch::PodWatch;
-use crate::control::service::ControlService;
 use crate::digest_service::DigestService;
 use crate::disk_reserve::{DiskMetrics, DiskReserve};
+use crate::founder::ClusterFounder;
 use crate::ingest_service::IngestService;
 use crate::limits::memory::HeadsMemory;
 use crate::limits::series_use::SeriesUse;
 use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
+use crate::pod_watch::PodWatch;
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
 use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::late_budget::LateBudget;
+use crate::shard::replica::ShardReplica;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::{SELECTION_CACHE_BYTES_MAX, StoreService};
 use crate::unreadable::UnreadableReplicas;
@@ -68,12 +59,8 @@ pub struct IngesterRole {
     pushes: PushReceivers,
     node: NodeId,
     host: Arc<RaftHost>,
-    control: RaftGroup,
-    feed: Arc<ControlFeed>,
-    alerts: Arc<AlertFeed>,
+    control: ControlPlane,
     bucket: ClusterBucket,
-    leases: Arc<LeaseTable>,
-    level: Arc<LevelKeeper>,
     addresses: Arc<PeerAddresses>,
     shards: Arc<HostedShards>,
     /// The series limits from the current configuration.
@@ -107,22 +94,18 @@ impl IngesterRole {
         let addresses = Arc::new(PeerAddresses::new(first));
         let connector = session.connector().clone();
         let transport = Arc::new(GrpcTransport::new(founding, connector, addresses.clone()));
-        let raft = HostConfig {
-            wal: config.log.wal,
-            is_copy: data.is_copy(),
-            ..HostConfig::new(node, data.raft_dir())
+        let host = open_host(&config, node, &data, transport).await?;
+        let control = ControlConfig {
+            cluster: config.settings.name.clone(),
+            node,
+            // A cluster is founded once, also when the list of first ingesters has grown since by this one.
+            founders: if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) },
+            level: session.config().software.level,
+            lease: config.lease,
+            raise_level_after: config.raise_level_after,
+            objects: config.objects.clone(),
         };
-        let host = match &config.log.disk {
-            Some(disk) => RaftHost::open_on(raft, disk.clone(), transport).await?,
-            None => RaftHost::open(raft, transport).await?,
-        };
-        let feed = ControlFeed::new();
-        let alerts = AlertFeed::new();
-        let level = session.config().software.level;
-        let machine = Box::new(ControlMachine::new(feed.clone(), alerts.clone(), level));
-        // A cluster is founded once, also when the list of first ingesters has grown since by this one.
-        let founders = if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) };
-        let control = host.start_group(GroupId::CONTROL, machine, &founders).await?;
+        let control = ControlPlane::start(control, &host, addresses.clone()).await?;
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
@@ -130,8 +113,8 @@ impl IngesterRole {
         let pushes = PushReceivers::new(
             config.pushes.clone(),
             context,
-            control.clone(),
-            feed.clone(),
+            control.group.clone(),
+            control.feed.clone(),
             session.clone(),
             writer,
             shards.clone(),
@@ -144,15 +127,13 @@ impl IngesterRole {
             series_use: series_use.clone(),
         });
         Ok(Self {
-            bucket: ClusterBucket::new(&config, control.clone(), feed.clone(), chunks_dir.clone(), context),
+            bucket: ClusterBucket::new(&config, &control, chunks_dir.clone(), context),
             series_use,
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             wanted: watch::Sender::new(None),
             context: context.clone(),
             host: Arc::new(host),
-            leases: Arc::default(),
-            level: Arc::new(LevelKeeper::new(config.objects.clone(), config.raise_level_after)),
             shards,
             chunks_dir,
             data: Arc::new(Mutex::new(data)),
@@ -161,8 +142,6 @@ impl IngesterRole {
             pushes,
             node,
             control,
-            feed,
-            alerts,
             addresses,
             metrics,
             founding,
@@ -172,37 +151,11 @@ impl IngesterRole {
     /// Returns the gRPC services: Raft, control, appends, reads.
     pub fn grpc_routes(&self) -> Routes {
         let raft = RaftService::new(self.founding, self.node, self.host.clone(), self.context.shutdown());
-        let (has_seen_cluster, disk_id) = {
-            let data = self.data.lock();
-            (data.has_seen_cluster(), data.disk_id())
-        };
-        let control = ControlService {
-            cluster: self.config.settings.name.clone(),
-            node: self.node,
-            lease: self.config.lease,
-            group: self.control.clone(),
-            feed: self.feed.clone(),
-            leases: self.leases.clone(),
-            level: self.level.clone(),
-            addresses: self.addresses.clone(),
-            shards: self.shards.clone(),
-            has_seen_cluster,
-            disk_id,
-            founding: self.founding,
-            shutdown: self.context.shutdown(),
-        };
-        let proposer = AlertProposer::new(self.control.clone(), self.feed.clone(), self.addresses.clone());
-        let notifications = NotificationsService {
-            proposer: proposer.clone(),
-            alerts: self.alerts.clone(),
-            shutdown: self.context.shutdown(),
-        };
-        let alerts = AlertBookService { proposer, alerts: self.alerts.clone() };
         let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
         let ingest = IngestService {
             copier: Arc::new(copier),
             shards: self.shards.clone(),
-            feed: self.feed.clone(),
+            feed: self.control.feed.clone(),
             addresses: self.addresses.clone(),
             metrics: self.metrics.clone(),
             series_use: self.series_use.clone(),
@@ -211,10 +164,11 @@ impl IngesterRole {
         };
         let digests = DigestService { shards: self.shards.clone(), addresses: self.addresses.clone() };
         let limit = MESSAGE_BYTES_MAX;
-        Routes::new(RaftServer::new(raft).max_decoding_message_size(limit).max_encoding_message_size(limit))
-            .add_service(ControlServer::new(control).max_encoding_message_size(limit))
-            .add_service(AlertBookServer::new(alerts))
-            .add_service(NotificationsServer::new(notifications).max_encoding_message_size(limit))
+        self.control
+            .routes(self.local_node(), self.context.shutdown())
+            .add_service(
+                RaftServer::new(raft).max_decoding_message_size(limit).max_encoding_message_size(limit),
+            )
             .add_service(IngestServer::new(ingest).max_decoding_message_size(limit))
             .add_service(DigestsServer::new(digests))
             .add_service(self.pushes.otlp_service())
@@ -257,44 +211,24 @@ impl IngesterRole {
     /// Spawns the workers.
     pub fn start(&self) {
         let shutdown = || self.context.shutdown();
-        let leader = ControlLeader {
-            group: self.control.clone(),
-            feed: self.feed.clone(),
-            leases: self.leases.clone(),
-            level: self.level.clone(),
-            key_rule: KeyRule::new(self.session.connector().has_key(), self.config.raise_level_after),
-            lease: self.config.lease,
-            replace_after: self.config.replace_after,
-            bucket: self.bucket.clone(),
-            settings: self.config.settings.clone(),
-            limits: self.limits.clone(),
-            first_ingesters: self.config.first_ingesters.clone(),
-            gate: self.context.gate("founding"),
-        };
-        self.context.spawn("control leader", leader.run(shutdown()));
-        let membership = GroupMembership {
-            name: GroupName::Control,
-            node: self.node,
-            group: self.control.clone(),
-            feed: self.feed.clone(),
-            session: self.session.clone(),
-        };
-        self.context.spawn("members of the control group", membership.run(shutdown()));
-        let metrics = self.metrics.cluster.clone();
-        let notes = keep_notes(self.feed.clone(), self.data.clone(), metrics, shutdown());
-        self.context.spawn("notes on the disk", notes);
+        self.start_control();
         let unreadable = UnreadableReplicas {
             context: self.context.clone(),
             count: self.metrics.unreadable_replicas.clone(),
         };
-        unreadable.watch("the control group".to_owned(), self.control.clone(), shutdown());
-        self.bucket.start(&self.context, self.session.clone(), self.shards.clone(), self.alerts.clone());
+        unreadable.watch("the control group".to_owned(), self.control.group.clone(), shutdown());
+        self.bucket.start(
+            &self.context,
+            self.session.clone(),
+            self.shards.clone(),
+            self.control.alerts.clone(),
+        );
         let shards = ShardHost {
             node: self.node,
             context: self.context.clone(),
             host: self.host.clone(),
-            control: self.control.clone(),
-            feed: self.feed.clone(),
+            control: self.control.group.clone(),
+            feed: self.control.feed.clone(),
             session: self.session.clone(),
             addresses: self.addresses.clone(),
             shards: self.shards.clone(),
@@ -317,9 +251,52 @@ impl IngesterRole {
         self.context.spawn("metrics", self.metrics.clone().refresh(self.shards.clone(), shutdown()));
         if let Some(set) = self.config.own_set.clone() {
             let node = self.node;
-            let group = self.control.clone();
-            let feed = self.feed.clone();
+            let group = self.control.group.clone();
+            let feed = self.control.feed.clone();
             self.context.spawn("pod watch", PodWatch { node, group, feed, set }.run(shutdown()));
+        }
+    }
+
+    fn start_control(&self) {
+        let shutdown = || self.context.shutdown();
+        let duties = DutyConfig {
+            has_key: self.session.connector().has_key(),
+            replace_after: self.config.replace_after,
+            limits: self.limits.clone(),
+            first_ingesters: self.config.first_ingesters.clone(),
+        };
+        self.context.spawn("control leader", self.control.clone().run_duties(duties, shutdown()));
+        let founder = ClusterFounder {
+            plane: self.control.clone(),
+            bucket: self.bucket.clone(),
+            settings: self.config.settings.clone(),
+            first_ingesters: self.config.first_ingesters.clone(),
+            gate: self.context.gate("founding"),
+        };
+        self.context.spawn("founder", founder.run(shutdown()));
+        let membership = GroupMembership {
+            name: GroupName::Control,
+            node: self.node,
+            group: self.control.group.clone(),
+            feed: self.control.feed.clone(),
+            session: self.session.clone(),
+        };
+        self.context.spawn("members of the control group", membership.run(shutdown()));
+        let metrics = self.metrics.cluster.clone();
+        let notes = keep_notes(self.control.feed.clone(), self.data.clone(), metrics, shutdown());
+        self.context.spawn("notes on the disk", notes);
+        let size = self.metrics.cluster.clone().measure_state(self.control.feed.clone(), shutdown());
+        self.context.spawn("size of the control state", size);
+    }
+
+    fn local_node(&self) -> LocalNode {
+        let shards = self.shards.clone();
+        let data = self.data.lock();
+        LocalNode {
+            has_seen_cluster: data.has_seen_cluster(),
+            disk_id: data.disk_id(),
+            founding: self.founding,
+            shards: Box::new(move || shards.list().iter().map(|replica| shard_status(replica)).collect()),
         }
     }
 
@@ -333,7 +310,7 @@ impl IngesterRole {
         let heads_memory = HeadsMemory {
             bytes_max: self.config.heads_bytes_max,
             shards: self.shards.clone(),
-            feed: self.feed.clone(),
+            feed: self.control.feed.clone(),
             session: self.session.clone(),
             metrics: self.metrics.limits.clone(),
         };
@@ -345,16 +322,16 @@ impl IngesterRole {
             self.context.metrics().register(|registry| metrics.register(registry));
             let reserve = DiskReserve {
                 dir: self.chunks_dir.clone(),
+                state_bytes: self.metrics.cluster.state_bytes.clone(),
                 host: self.host.clone(),
-                control: self.control.clone(),
+                control: self.control.group.clone(),
                 shards: self.shards.clone(),
-                feed: self.feed.clone(),
+                feed: self.control.feed.clone(),
                 metrics,
             };
             self.context.spawn("disk reserve", reserve.run(shutdown()));
         }
-        let settings =
-            crate::control::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
+        let settings = crate::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
         self.context.spawn("settings of the cluster", settings);
     }
 
@@ -376,7 +353,7 @@ impl IngesterRole {
                 return reason;
             }
             let replicas = self.shards.list();
-            let groups = replicas.iter().map(|replica| &replica.group).chain([&self.control]);
+            let groups = replicas.iter().map(|replica| &replica.group).chain([&self.control.group]);
             for group in groups {
                 if let GroupState::Stopped(reason) = group.status().state {
                     // A group that is stopped on purpose is removed from the list first.
@@ -395,6 +372,25 @@ impl IngesterRole {
     pub async fn stop(&self) {
         self.host.stop().await;
     }
+}
+
+async fn open_host(
+    config: &IngesterConfig,
+    node: NodeId,
+    data: &DataDir,
+    transport: Arc<GrpcTransport>,
+) -> Result<RaftHost, ConsensusError> {
+    let raft =
+        HostConfig { wal: config.log.wal, is_copy: data.is_copy(), ..HostConfig::new(node, data.raft_dir()) };
+    match &config.log.disk {
+        Some(disk) => RaftHost::open_on(raft, disk.clone(), transport).await,
+        None => RaftHost::open(raft, transport).await,
+    }
+}
+
+fn shard_status(replica: &ShardReplica) -> GroupStatus {
+    let head = replica.head().stats();
+    GroupStatus { series: head.series, samples: head.samples, ..control::group_status(&replica.group) }
 }
 
 /// Returns the founders of the control group, if this node is one of them.

@@ -175,7 +175,7 @@ async fn delete_unneeded(
         return Ok(());
     }
     // Until this cluster has a manifest, a recovery needs the logs of the one before.
-    bucket.manifests.flush(crate::control::manifest::ManifestScope::Lasting).await?;
+    bucket.manifests.flush(crate::bucket::manifest::ManifestScope::Lasting).await?;
     // Checked after the listing, which then has nothing of a later owner.
     bucket.fence.check().await?;
     for object in unneeded {

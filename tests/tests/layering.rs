@@ -24,7 +24,7 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 9] = [
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
     &[
@@ -41,6 +41,7 @@ const LAYERS: [&[&str]; 8] = [
         "alertmanager",
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
+    &["control"],
     &ROLES,
     &["commands"],
     &["norn"],
@@ -48,7 +49,7 @@ const LAYERS: [&[&str]; 8] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 6] = [
+const EXCEPTIONS: [LayerException; 9] = [
     LayerException {
         from: "norn",
         to: "tests",
@@ -74,6 +75,24 @@ const EXCEPTIONS: [LayerException; 6] = [
         reason: "its tests need a control group",
     },
     LayerException {
+        from: "ingester",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "querier",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "scraper",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
         from: "ruler",
         to: "tests",
         kind: DependencyKind::Dev,
@@ -88,7 +107,9 @@ const EXCEPTIONS: [LayerException; 6] = [
 ];
 
 /// Edges that the layers would allow and that must not be: what a crate must not know.
-const FORBIDDEN: [(&str, &str, &str); 11] = [
+const FORBIDDEN: [(&str, &str, &str); 13] = [
+    ("control", "head", "the control group keeps no samples"),
+    ("control", "block", "the control group keeps no samples"),
     ("api", "head", "the HTTP API sees data only through the storage ports"),
     ("api", "block", "the HTTP API sees data only through the storage ports"),
     ("api", "service", "the HTTP API does not know which process it runs in"),
@@ -111,12 +132,32 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "http_client"],
+        crates: &[
+            "block",
+            "control",
+            "tests",
+            "ingester",
+            "gateway",
+            "compactor",
+            "commands",
+            "simulation",
+            "http_client",
+        ],
         roles: false,
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "commands", "tests", "simulation"],
+        crates: &[
+            "proto",
+            "otlp",
+            "session",
+            "peers",
+            "control",
+            "tracer",
+            "commands",
+            "tests",
+            "simulation",
+        ],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::owner::BucketOwner;
-use crate::control::founding;
+use crate::bucket::founding;
 
 /// Why the bucket must not be changed now.
 #[derive(Debug, thiserror::Error)]
@@ -208,9 +208,9 @@ impl BucketFence {
             return Ok(Some(state));
         }
         let bytes = self.objects.get(&object.location).await?.bytes().await?;
-        let decoded = ControlState::decode(&bytes);
+        let decoded = founding::decode_manifest(bytes).await;
         let state =
-            decoded.inspect_err(|reason| warn!(manifest = %object.location, reason, "damaged manifest"));
+            decoded.inspect_err(|reason| warn!(manifest = %object.location, %reason, "damaged manifest"));
         let state = state.ok().map(Arc::new);
         *self.cached.lock() = state.clone().map(|state| (object.clone(), state));
         Ok(state)

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use cluster::ClusterLevel;
 use consensus::ConsensusError;
+use control::ControlFeed;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use crate::control::feed::ControlFeed;
 use crate::shard::command::ShardCommand;
 use crate::shard::replica::ShardReplica;
 

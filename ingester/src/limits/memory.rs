@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlCommand};
+use control::ControlFeed;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::metrics::LimitMetrics;
-use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
 /// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.

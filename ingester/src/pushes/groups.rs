@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cluster::{ControlCommand, ControlState, GroupPush, PushedChange, SeriesLimits};
 use consensus::RaftGroup;
+use control::ControlFeed;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, TimestampMs};
 use session::ClusterSession;
@@ -17,7 +18,6 @@ use tracing::warn;
 
 use super::sampler::{sample, series};
 use super::{despite_election, now_ms};
-use crate::control::feed::ControlFeed;
 
 /// How long a push waits for shards to reserve its new series. It covers an election; a job that ends soon must not
 /// lose its metrics to a longer outage of a shard, so the push is then accepted unchecked.

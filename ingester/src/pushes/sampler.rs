@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
 use consensus::RaftGroup;
+use control::ControlFeed;
 use model::labels::METRIC_NAME;
 use model::pushed::PushedGroup;
 use model::{LabelSet, MetricMetadata, SampleValue, TimestampMs};
@@ -16,8 +17,6 @@ use scrape::{ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm}
 use storage::{SeriesWrite, WriteRequest};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-
-use crate::control::feed::ControlFeed;
 
 /// The worker; runs on every ingester but acts only while it leads the control group.
 pub(crate) struct PushedGroupSampler {

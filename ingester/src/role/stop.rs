@@ -1,7 +1,8 @@
 //! Prepares the cluster for an ingester's stop, so that the stop causes no outage.
 //!
 //! 1. A pod that its StatefulSet restarts waits until the other replicas have a majority without it. Kubernetes updates pods
-//!    one by one and evicts them within a budget, but checks only readiness, and deletes what it is told to delete.
+//!    one by one and evicts them within a budget, but checks only readiness, and deletes what it is told to delete. So that two
+//!    pods do not count on each other, only the holder of a lease may stop.
 //! 2. A pod that goes for good, since the set shrank, first has others take over its replicas; so does any node with
 //!    `drain_on_stop`.
 //! 3. Leadership goes to others: that costs writers a redirect instead of an election.
@@ -15,6 +16,7 @@ use discovery::kubernetes::AfterStop;
 use futures::future::join_all;
 use model::NodeId;
 use proto::control::GroupStatus;
+use session::{ClusterSession, SessionError};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -29,6 +31,17 @@ const PREPARE_TIMEOUT: Duration = Duration::from_secs(240);
 const ROUND: Duration = Duration::from_millis(500);
 /// How long a stopping node waits for others to take over what it leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The right to stop. It ends with the membership of its holder.
+const STOP_LEASE: &str = "ingester/stop";
+
+/// Why a node must not stop yet.
+#[derive(Debug, thiserror::Error)]
+enum StopObstacle {
+    #[error("groups {0:?} have no majority without this node")]
+    Needed(Vec<u32>),
+    #[error("the control group has not granted the stop")]
+    NotGranted(#[from] SessionError),
+}
 
 impl IngesterRole {
     /// Prepares the others for the stop of this node, as far as the time allows.
@@ -62,7 +75,7 @@ impl IngesterRole {
     /// Returns all groups with a replica here.
     fn groups(&self) -> Vec<RaftGroup> {
         let shards = self.shards.list();
-        shards.iter().map(|replica| replica.group.clone()).chain([self.control.clone()]).collect()
+        shards.iter().map(|replica| replica.group.clone()).chain([self.control.group.clone()]).collect()
     }
 
     /// Has other nodes take over all replicas; cancels the drain when time runs out.
@@ -73,7 +86,7 @@ impl IngesterRole {
             return;
         }
         info!(?timeout, "giving all replicas to others");
-        let mut states = self.feed.subscribe();
+        let mut states = self.control.feed.subscribe();
         let gone = states.wait_for(|state| !state.holds_replicas(self.node));
         if tokio::time::timeout(timeout, gone).await.is_ok() {
             info!("others hold all replicas");
@@ -89,40 +102,47 @@ impl IngesterRole {
         }
     }
 
-    /// Waits until each group here has a majority without this node.
+    /// Waits until each group here has a majority without this node, and no other node is about to stop.
     async fn wait_until_spared(&self) {
+        // Groups of one or two voters gain nothing from waiting.
+        if self.needed_by(&BTreeMap::new()).is_empty() {
+            return;
+        }
+        let needed_by = || async { self.needed_by(&self.ask_peers(&self.groups()).await) };
         let deadline = Instant::now() + PREPARE_TIMEOUT;
-        let mut is_told = false;
-        loop {
-            let groups = self.groups();
-            let peers = self.ask_peers(&groups).await;
-            let needed = groups.iter().filter(|group| {
-                let status = group.status();
-                let voters = status.voters.iter().copied().collect();
-                !is_spared(self.node, group.id().0, &voters, status.last_log_index.unwrap_or(0), &peers)
-            });
-            let needed: Vec<u32> = needed.map(|group| group.id().0).collect();
-            if needed.is_empty() {
-                return;
-            }
-            if !is_told {
-                info!(groups = ?needed, "other replicas have no majority without this node; waiting for them");
-                is_told = true;
-            }
+        let mut logged = String::new();
+        while let Err(obstacle) = request_stop(&self.session, needed_by).await {
+            let reason = service::chain(&obstacle);
             if Instant::now() >= deadline {
-                warn!(groups = ?needed, "stopping although other replicas have no majority: writes wait until this node is back");
+                warn!(reason, "stopping without permission: writes may wait until this node is back");
                 return;
+            }
+            if reason != logged {
+                info!(reason, "waiting to stop");
+                logged = reason;
             }
             tokio::time::sleep(ROUND).await;
         }
     }
 
-    /// Asks all other voters for the status of their replicas; omits voters that do not answer.
+    /// Returns the groups that have no majority among these peers.
+    fn needed_by(&self, peers: &BTreeMap<NodeId, Vec<GroupStatus>>) -> Vec<u32> {
+        let needed = self.groups().into_iter().filter(|group| {
+            let status = group.status();
+            let voters = status.voters.iter().copied().collect();
+            !is_spared(self.node, group.id().0, &voters, status.last_log_index.unwrap_or(0), peers)
+        });
+        needed.map(|group| group.id().0).collect()
+    }
+
+    /// Asks the other voters for the status of their replicas. Omits those that do not answer, and those that have left: they
+    /// may answer for another moment.
     async fn ask_peers(&self, groups: &[RaftGroup]) -> BTreeMap<NodeId, Vec<GroupStatus>> {
+        let state = self.session.state();
         let voters: BTreeSet<NodeId> = groups
             .iter()
             .flat_map(|group| group.members().voters)
-            .filter(|node| *node != self.node)
+            .filter(|node| *node != self.node && state.members.get(node).is_some_and(|member| member.live))
             .collect();
         let answers = join_all(voters.into_iter().map(|node| async move {
             Some((node, replicas_at(&self.session, &self.addresses.get(node)?).await?))
@@ -131,7 +151,7 @@ impl IngesterRole {
     }
 
     async fn hand_over_one(&self, group: &RaftGroup) {
-        let state = self.feed.state();
+        let state = self.control.feed.state();
         let may_lead = |node: &NodeId| {
             *node != self.node
                 && state.members.get(node).is_some_and(|member| member.live && !member.draining)
@@ -146,6 +166,24 @@ impl IngesterRole {
             drop(leadership.wait_for(|seen| seen.leader.is_some_and(|leader| leader != self.node)).await);
         }
     }
+}
+
+/// Takes the right to stop, if no group needs this node. A node that has to wait does not keep it from nodes of other groups.
+async fn request_stop<F: Future<Output = Vec<u32>>>(
+    session: &ClusterSession,
+    needed_by: impl Fn() -> F,
+) -> Result<(), StopObstacle> {
+    let mut needed = needed_by().await;
+    if needed.is_empty() {
+        let held = session.take_lease(STOP_LEASE).await?;
+        // The previous holder may have left since the first answer.
+        needed = needed_by().await;
+        if needed.is_empty() {
+            return Ok(());
+        }
+        session.release_lease(&held.fence).await?;
+    }
+    Err(StopObstacle::Needed(needed))
 }
 
 /// Returns whether a group keeps a quorum without a node. With two voters or one it never does, so there is nothing to wait for.
@@ -170,6 +208,12 @@ fn is_spared(
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use ::tests::control::{LONG_LEASE, MemControl};
+    use cluster::MemberRole;
+    use proto::connect::Connector;
+
     use super::*;
 
     #[test]
@@ -201,5 +245,26 @@ mod tests {
         );
         check(&[1, 2], &[], true, "two never go on without one");
         check(&[1], &[], true, "it is alone");
+    }
+
+    #[tokio::test]
+    async fn of_two_nodes_that_count_on_each_other_only_one_stops() {
+        let control = MemControl::new(&Connector::default(), LONG_LEASE).founded();
+        let first = control.session(MemberRole::Ingester, "a").await;
+        let second = control.session(MemberRole::Ingester, "b").await;
+        let spared = || ready(Vec::new());
+        request_stop(&first, spared).await.expect("nobody else stops");
+        assert!(matches!(request_stop(&second, spared).await, Err(StopObstacle::NotGranted(_))));
+
+        let leaving = first.membership().expect("it joined").node;
+        let first_leaves_after_answering = || {
+            let is_live = second.state().members[&leaving].live;
+            control.expire(leaving);
+            ready(if is_live { Vec::new() } else { vec![7] })
+        };
+        let refused = request_stop(&second, first_leaves_after_answering).await;
+        assert!(matches!(refused, Err(StopObstacle::Needed(_))), "{refused:?}");
+        assert!(control.state().leases.is_empty(), "it does not hold up others");
+        request_stop(&second, spared).await.expect("the first one is back");
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{GroupLeader, RaftGroup};
+use control::ControlFeed;
 use model::NodeId;
 use parking_lot::Mutex;
 use service::ReadyGate;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::HostedShards;
 use crate::DataDir;
-use crate::control::feed::ControlFeed;
 
 /// The pause before lagging replicas are checked again, unless something changes sooner.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);

@@ -226,7 +226,7 @@ impl ShardCommand {
     /// # Errors
     /// One line when a newer release wrote it, or the bytes are damaged.
     pub(crate) fn decode(bytes: &[u8], level: ClusterLevel) -> Result<Self, String> {
-let check = |needed, what| level.check_reads(needed, "", what).map_err(|error| error.to_string());
+        let check = |needed, what| level.check_reads(needed, "", what).map_err(|error| error.to_string());
         if bytes.get(1) == Some(&KIND_LIMIT) {
             check(ClusterLevel::SERIES_LIMITS, "a limit of series")?;
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cluster::{ClusterSettings, ControlState, GroupName, GroupPlacement};
 use consensus::{ConsensusError, GroupId, NewerFormat, RaftGroup, RaftHost};
+use control::ControlFeed;
 use head::HeadConfig;
 use model::{NodeId, ShardId};
 use object_store::ObjectStore;
@@ -27,7 +28,6 @@ use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
 use crate::bucket::ClusterBucket;
-use crate::control::feed::ControlFeed;
 use crate::limits::limiter;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::ClusterLevel;
 use consensus::{AppliedCommand, ConsensusError};
+use control::ControlFeed;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -18,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::command::{BATCHES_MAX, ShardCommand, decode_misplaced, decode_outcomes};
 use super::replica::{BatchSubmission, ShardReplica, failure};
-use crate::control::feed::ControlFeed;
 use peers::PeerAddresses;
 
 /// How many bytes of batches one entry gathers at most (a single larger batch is an entry of its own).

@@ -11,9 +11,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterSettings, ControlCommand, ControlState, split};
+use cluster::{ClusterSettings, ControlCommand, ControlState, ShardMap, split};
 use consensus::ConsensusError;
-use model::{BlockRange, ShardId, TimestampMs};
+use head::Head;
+use model::{BlockRange, HashSlot, ShardId, TimestampMs};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -57,10 +58,15 @@ impl ShardSplitter {
 
     async fn split_if_large(&self, state: &ControlState) {
         let shard = self.replica.shard;
-        let series = self.replica.head().stats().series;
-        let split =
-            (self.series_max > 0).then(|| split::due(state, shard, series, self.series_max)).flatten();
-        let Some(command) = split else { return };
+        let head = self.replica.head();
+        let series_max = self.series_max;
+        // The count of all series is cheap, and never lower than that of the shard's own.
+        if series_max == 0 || split::due(state, shard, head.stats().series, series_max).is_none() {
+            return;
+        }
+        let map = state.shard_map.clone();
+        let Ok(series) = service::blocking(move || own_series(&head, &map, shard)).await else { return };
+        let Some(command) = split::due(state, shard, series, series_max) else { return };
         match self.session.propose(&command).await {
             Ok(_) => info!(%shard, series, "the shard is too large: a new one will get half of its slots"),
             // Another shard may have been first.
@@ -94,6 +100,11 @@ impl ShardSplitter {
     }
 }
 
+/// Counts the series of the slots that a shard owns now. Its head keeps those that it gave away for more than a window.
+fn own_series(head: &Head, map: &ShardMap, shard: ShardId) -> u64 {
+    head.count_series(|hash| map.shard_of_slot(HashSlot::of_hash(hash)) == Some(shard))
+}
+
 /// Returns the shard that waits for slots of this one and has a leader.
 fn due(state: &ControlState, shard: ShardId) -> Option<ShardId> {
     let (child, _) = state.shard_map.unfinished().filter(|(_, origin)| origin.parent == shard)?;
@@ -107,6 +118,10 @@ fn border_after(time_ms: TimestampMs, window_ms: i64) -> TimestampMs {
 
 #[cfg(test)]
 mod tests {
+    use batch::{AppendBatch, BatchBuilder};
+    use head::HeadConfig;
+    use model::LabelSet;
+
     use super::*;
 
     #[test]
@@ -115,5 +130,31 @@ mod tests {
             [0, 874, 875, 999, 1000].map(|time_ms| border_after(TimestampMs(time_ms), 1000)),
             [1000, 1000, 2000, 2000, 2000].map(TimestampMs)
         );
+    }
+
+    #[test]
+    fn series_that_were_given_away_cause_no_second_split() {
+        let head = Head::new(HeadConfig {
+            out_of_order_window_ms: 0,
+            future_ms_max: 0,
+            series_max: 2000,
+            exemplars_max: 0,
+        });
+        let mut batch = BatchBuilder::new();
+        for number in 0..1200 {
+            let series = batch.declare(&LabelSet::from_pairs([("__name__", format!("m{number}"))]));
+            batch.push_declared(series, TimestampMs(1), 1.0);
+        }
+        head.apply(TimestampMs(1), &AppendBatch::decode(&batch.finish()).expect("a batch"));
+        let parent = ShardId(1);
+        let child = ShardId(2);
+        let mut state = ControlState::default();
+        state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![Vec::new()]) });
+        assert_eq!(own_series(&head, &state.shard_map, parent), 1200);
+        state.apply(ControlCommand::SplitShard { parent, shard: child, replicas: Vec::new() });
+        state.apply(ControlCommand::BeginShard { shard: child, from_ms: TimestampMs(100) });
+        let kept = own_series(&head, &state.shard_map, parent);
+        assert!((500..700).contains(&kept), "{kept}");
+        assert_eq!(kept + own_series(&head, &state.shard_map, child), 1200);
     }
 }

@@ -1,4 +1,4 @@
-//! Ships the alert book and the notifiers' state, with silences and the notification log, and restores them.
+//! Ships the alert book and the notifiers' state, with silences and the notification log, and reads them back.
 //!
 //! They are small, so each round in which they changed overwrites one object with all of them.
 
@@ -6,19 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster::ControlResponse;
+use control::AlertFeed;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use session::AlertStates;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
 
 use super::transfer::{blocking, download, upload};
 use super::{LOGS, LogShipper, ShippingError, ShippingLoop, clean_up, encoding, own_uuid};
 use crate::bucket::ClusterBucket;
-use crate::control::alert_feed::AlertFeed;
-use crate::control::machine::RESTORED_ALERTS;
-use crate::control::manifest::ManifestScope;
+use crate::bucket::manifest::ManifestScope;
 
 /// The name of this log.
 pub(super) const ALERTS: &str = "alerts";
@@ -79,16 +76,8 @@ impl LogShipper for AlertsShipper {
     }
 }
 
-/// Puts the states that a cluster shipped into the log of a control group that is not founded yet. May be repeated.
-pub(crate) async fn restore(bucket: &ClusterBucket, uuid: &str) -> Result<(), ShippingError> {
+/// Reads the states that a cluster shipped.
+pub(crate) async fn read(bucket: &ClusterBucket, uuid: &str) -> Result<AlertStates, ShippingError> {
     let object = bucket.objects.head(&path_of(uuid)).await?;
-    let states = download(&*bucket.objects, &object, &bucket.spool_dir, encoding::read_alerts).await?;
-    // The empty command clears what an interrupted attempt left.
-    for command in std::iter::once(Vec::new()).chain(states.commands()) {
-        let applied = bucket.control.propose([&[RESTORED_ALERTS], &command[..]].concat().into()).await?;
-        if let Ok(ControlResponse::Refused(fault)) = ControlResponse::decode(&applied.response) {
-            warn!(%fault, "a part of the alert states was not restored");
-        }
-    }
-    Ok(())
+    download(&*bucket.objects, &object, &bucket.spool_dir, encoding::read_alerts).await
 }

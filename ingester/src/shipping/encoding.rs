@@ -10,8 +10,6 @@ use consensus::{ExportedSnapshot, FoundFile, SnapshotFiles, StateMachine};
 use session::AlertStates;
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::control::alert_feed::thaw;
-
 const VERSION: u8 = 1;
 /// Appends and chunks are compressed already; the frame is there for labels and for its checksum.
 const COMPRESSION_LEVEL: i32 = 1;
@@ -124,7 +122,7 @@ pub(super) fn write_alerts(states: AlertStates, directory: &Path) -> io::Result<
 }
 
 pub(super) fn read_alerts(file: File) -> io::Result<AlertStates> {
-    thaw(&mut read_object(file)?)
+    control::read_alerts(&mut read_object(file)?)
 }
 
 #[cfg(test)]

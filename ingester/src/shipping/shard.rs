@@ -20,7 +20,7 @@ use super::chain::{ChainEnd, LogChain, LogPart};
 use super::transfer::{blocking, upload};
 use super::{LogShipper, ShippingError, ShippingLoop, clean_up, encoding, list, own_uuid};
 use crate::bucket::ClusterBucket;
-use crate::control::manifest::ManifestScope;
+use crate::bucket::manifest::ManifestScope;
 use crate::shard::replica::ShardReplica;
 
 /// The most bytes of entries in one object.

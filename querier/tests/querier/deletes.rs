@@ -83,7 +83,7 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
     cluster
         .connector
         .serve_in_process("querier-1", Routes::new(QueryServer::new(OtherQuerier { asked, lets_go })));
-    cluster.control.join(MemberRole::Querier, "querier-1");
+    cluster.control.add_member(MemberRole::Querier, "querier-1", "querier-1");
     cluster.control.apply(block(7, 1, 0, 100_000));
     cluster.settle().await;
     let (answer, ()) = tokio::join!(cluster.post(DELETE), async {
@@ -106,9 +106,10 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
     assert_eq!(state.catalogue.deletes_of(model::BlockId(7)).collect::<Vec<_>>(), [&taken[0].1]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_shard_without_a_leader_is_named() {
     let cluster = found(AdminApi::On).await;
+    tokio::time::pause();
     let nobody = || TestIngester { leader: Some("ingester-1"), ..TestIngester::default() };
     for name in ["ingester-1", "ingester-2"] {
         cluster.connector.serve_in_process(name, Routes::new(IngestServer::new(nobody())));

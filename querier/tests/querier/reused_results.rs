@@ -70,7 +70,7 @@ impl World {
         cluster.serve("ingester-1", &ingester);
         cluster.serve("ingester-2", &ingester);
         cluster.add_gateway("gateway-0", &gateway);
-        let node = cluster.control.join(MemberRole::Compactor, "compactor-0");
+        let node = cluster.control.add_member(MemberRole::Compactor, "compactor-0", "compactor-0");
         cluster.settle().await;
         let epoch = cluster.session.state().members[&node].epoch;
         Self {

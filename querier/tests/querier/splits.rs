@@ -42,7 +42,8 @@ async fn cluster(splits: &[Split], published: &[(u32, i64)]) -> (TestCluster, Ar
             ControlCommand::SplitShard { parent, shard, replicas: vec![NodeId(1), NodeId(2)] },
             ControlCommand::BeginShard { shard, from_ms: TimestampMs(*from_ms) },
         ] {
-            map = cluster.control.shard_map_after(command);
+            cluster.control.apply(command);
+            map = (*cluster.control.state().shard_map).clone();
         }
     }
     let until: BTreeMap<u32, i64> = published.iter().copied().collect();

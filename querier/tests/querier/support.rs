@@ -1,7 +1,6 @@
 //! A cluster around one querier, in this process: a control group, ingesters and gateways that serve what they are given
 //! over the real protocols, and a session that joined.
 
-pub(crate) mod control;
 pub(crate) mod peer;
 
 use std::sync::Arc;
@@ -17,15 +16,15 @@ use proto::store::store_server::StoreServer;
 use querier::{QuerierConfig, QuerierRole};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig};
+use tests::control::{CONTROL_ADDRESS, LONG_LEASE, MemControl};
 use tonic::service::Routes;
 use tower::ServiceExt;
 
-use control::TestControl;
 use peer::TestPeer;
 
 /// The cluster and the querier under test.
 pub(crate) struct TestCluster {
-    pub(crate) control: TestControl,
+    pub(crate) control: MemControl,
     pub(crate) connector: Connector,
     pub(crate) context: ServiceContext,
     pub(crate) session: Arc<ClusterSession>,
@@ -37,8 +36,7 @@ impl TestCluster {
     /// Founds a cluster with two shards, both replicated on `ingester-1` and `ingester-2`.
     pub(crate) async fn found(config: QuerierConfig, external_labels: &[(&str, &str)]) -> Self {
         let connector = Connector::default();
-        let control = TestControl::default();
-        connector.serve_in_process("control", control.routes());
+        let control = MemControl::new(&connector, LONG_LEASE);
         control.apply(ControlCommand::Establish {
             settings: ClusterSettings {
                 name: "test".into(),
@@ -55,13 +53,14 @@ impl TestCluster {
             },
             ingesters: Vec::new(),
         });
-        let replicas = ["ingester-1", "ingester-2"].map(|name| control.join(MemberRole::Ingester, name));
+        let replicas =
+            ["ingester-1", "ingester-2"].map(|name| control.add_member(MemberRole::Ingester, name, name));
         control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![replicas.to_vec(); 2]) });
         let context = ServiceContext::new("test");
         let session = ClusterSession::new(
             SessionConfig {
                 cluster: "test".into(),
-                seeds: vec!["control".into()],
+                seeds: vec![CONTROL_ADDRESS.into()],
                 role: MemberRole::Querier,
                 name: "querier-0".into(),
                 zone: String::new(),
@@ -84,25 +83,27 @@ impl TestCluster {
 
     /// Puts a peer behind the address of that name; it then says that it is that node.
     pub(crate) fn serve(&self, name: &str, peer: &Arc<TestPeer>) {
-        peer.standing.lock().node = self.control.node(name).map_or(0, |node| node.0);
+        let state = self.control.state();
+        let member = state.members.values().find(|member| member.name == name);
+        peer.standing.lock().node = member.map_or(0, |member| member.node.0);
         self.connector.serve_in_process(name, Routes::new(StoreServer::from_arc(Arc::clone(peer))));
     }
 
     /// Adds a gateway.
     pub(crate) fn add_gateway(&self, name: &str, peer: &Arc<TestPeer>) -> NodeId {
         self.serve(name, peer);
-        self.control.join(MemberRole::Gateway, name)
+        self.control.add_member(MemberRole::Gateway, name, name)
     }
 
     /// Adds a scraper that reports the given targets.
     pub(crate) fn add_scraper(&self, name: &str, scraper: impl proto::scrape::scrape_server::Scrape) {
         self.connector.serve_in_process(name, Routes::new(ScrapeServer::new(scraper)));
-        self.control.join(MemberRole::Scraper, name);
+        self.control.add_member(MemberRole::Scraper, name, name);
     }
 
     /// Waits until the querier knows everything that was applied.
     pub(crate) async fn settle(&self) {
-        let version = self.control.version();
+        let version = self.control.state().version;
         self.session.watch().wait_for(|state| state.version >= version).await.expect("the session lives");
     }
 

@@ -90,10 +90,10 @@ async fn a_scraper_that_joins_gives_the_others_time_to_hear_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_lease_nothing_is_scraped() {
-    let cluster = ScraperCluster::start();
+    let cluster = ScraperCluster::with_lease(2, tests::control::SHORT_LEASE);
     let (_all, config) = targets().await;
-    cluster.fail_heartbeats();
     let running = cluster.scraper("scraper-0", &config).await;
+    cluster.fail_heartbeats().await;
     // The membership expires within a second, since heartbeats fail.
     let reason = "scraper membership: not a cluster member; scraping paused".to_owned();
     while running.context.ready() != Err(vec![reason.clone()]) {

@@ -222,7 +222,9 @@ impl BookCommand {
     pub fn decode(bytes: &[u8]) -> Result<Self, BookFormatError> {
         match bytes {
             [VERSION, ..] if bytes.len() > COMMAND_BYTES_MAX => Err(BookFormatError::TooLong(bytes.len())),
-            [VERSION, body @ ..] => Self::read(&mut ByteCursor::new(body)).map_err(BookFormatError::Malformed),
+            [VERSION, body @ ..] => {
+                Self::read(&mut ByteCursor::new(body)).map_err(BookFormatError::Malformed)
+            }
             [version, ..] => Err(BookFormatError::Version(*version)),
             [] => Err(BookFormatError::Empty),
         }

@@ -8,8 +8,8 @@ mod needs;
 use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{FormatError, decode_json};
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
+use crate::error::{FormatError, decode_json};
 use crate::ha_pair::{ElectedReplica, HaReport};
 use crate::history::HistoryChange;
 use crate::import::ImportUnit;
@@ -424,7 +424,7 @@ impl ControlCommand {
     /// # Errors
     /// [`FormatError::Malformed`] if the bytes are malformed, or from a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
- decode_json(bytes, "a control command")
+        decode_json(bytes, "a control command")
     }
 
     /// Decodes a command like a member that reads levels up to `level`.
@@ -450,6 +450,6 @@ impl ControlResponse {
     /// # Errors
     /// [`FormatError::Malformed`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
- decode_json(bytes, "a control response")
+        decode_json(bytes, "a control response")
     }
 }

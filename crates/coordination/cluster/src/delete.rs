@@ -51,8 +51,7 @@ impl TryFrom<String> for DeleteId {
 
     fn try_from(text: String) -> Result<Self, InvalidDelete> {
         let id = u128::from_str_radix(&text, 16).ok().filter(|_| text.len() == 32);
-        id.map(Self)
-            .ok_or(InvalidDelete::Id(text))
+        id.map(Self).ok_or(InvalidDelete::Id(text))
     }
 }
 
@@ -83,8 +82,8 @@ impl MatcherText {
     pub fn compile(&self) -> Result<Matcher, InvalidDelete> {
         let all = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let op = all.into_iter().find(|op| op.as_str() == self.op);
-let op = op.ok_or_else(|| InvalidDelete::Operator(self.op.clone()))?;
-Ok(Matcher::new(op, self.name.as_str(), self.value.as_str())?)
+        let op = op.ok_or_else(|| InvalidDelete::Operator(self.op.clone()))?;
+        Ok(Matcher::new(op, self.name.as_str(), self.value.as_str())?)
     }
 }
 
@@ -124,7 +123,7 @@ impl DeleteOrder {
     /// # Errors
     /// [`FormatError::Malformed`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
- decode_json(bytes, "a delete order")
+        decode_json(bytes, "a delete order")
     }
 
     /// Returns the time range of the deleted samples.

@@ -66,7 +66,9 @@ pub enum RebuildError {
 
 /// A text that names no role.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a role: expected scraper, ingester, gateway, querier, compactor, ruler or alertmanager")]
+#[error(
+    "{0:?} is not a role: expected scraper, ingester, gateway, querier, compactor, ruler or alertmanager"
+)]
 pub struct UnknownRole(pub String);
 
 fn release_to_start(release: &str) -> String {

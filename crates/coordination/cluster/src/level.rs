@@ -90,8 +90,8 @@ impl ClusterLevel {
         if written <= self {
             return Ok(());
         }
-let release = written.first_release().unwrap_or(release).to_owned();
-Err(FormatError::TooNew { what, written, reader: self, release })
+        let release = written.first_release().unwrap_or(release).to_owned();
+        Err(FormatError::TooNew { what, written, reader: self, release })
     }
 
     /// Returns whether this is the first level; for serde.
@@ -136,7 +136,9 @@ mod tests {
     #[test]
     fn what_is_too_new_is_refused_with_the_release_that_reads_it() {
         let check = |reader, written, release| {
-            ClusterLevel(reader).check_reads(ClusterLevel(written), release, "this disk").map_err(|error| error.to_string())
+            ClusterLevel(reader)
+                .check_reads(ClusterLevel(written), release, "this disk")
+                .map_err(|error| error.to_string())
         };
         assert_eq!(check(1, 1, ""), Ok(()));
         assert_eq!(check(1, 0, ""), Ok(()));

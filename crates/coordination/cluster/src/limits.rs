@@ -83,7 +83,7 @@ impl ShardLimits {
     /// # Errors
     /// [`FormatError::Malformed`] if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
- decode_json(bytes, "shard limits")
+        decode_json(bytes, "shard limits")
     }
 }
 

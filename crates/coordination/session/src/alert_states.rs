@@ -35,7 +35,7 @@ impl AlertStates {
             return applied.map(drop).map_err(|fault| fault.to_string());
         }
         let command = BookCommand::decode(command).map_err(|fault| fault.to_string())?;
-self.book.apply(command).map_err(|fault| fault.to_string())
+        self.book.apply(command).map_err(|fault| fault.to_string())
     }
 
     /// Returns commands that build an equal state from an empty one, generated lazily.

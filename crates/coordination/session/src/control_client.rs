@@ -214,7 +214,7 @@ impl ControlClient {
 }
 
 fn malformed(error: impl std::error::Error) -> SessionError {
-SessionError::Malformed(error.to_string())
+    SessionError::Malformed(error.to_string())
 }
 
 /// Decides what follows from the result of one attempt.

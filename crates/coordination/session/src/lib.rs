@@ -33,6 +33,7 @@ mod parts;
 mod pins;
 mod push;
 mod refusals;
+mod state_stream;
 mod successor;
 mod writer;
 
@@ -50,4 +51,5 @@ pub use membership::{ClusterSession, LiveMembership, SessionConfig};
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
 pub use pins::VersionPin;
+pub use state_stream::{StateStream, StateStreamError, StateUpdate};
 pub use writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::Head;
 use crate::index::HeadIndex;
 use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::series::MemSeries;
 use crate::state::HeadState;
 
 /// How many series are looked at before waiting writers are let in.
@@ -20,7 +21,7 @@ const LABELS_MAX: usize = 10_000;
 impl Head {
     /// Counts series, at most `entries_max` metrics and pairs. Linear in series and label pairs; CPU-bound.
     pub fn cardinality(&self, entries_max: usize) -> SeriesCardinality {
-        let chunks = self.chunks();
+        let chunks = self.sum_over_series(MemSeries::chunks);
         let mut cardinality = self.look(|look| count(look, entries_max));
         cardinality.chunks = chunks;
         cardinality.labels.sort_unstable_by_key(|label| (label.values.count(), label.name.clone()));
@@ -36,18 +37,22 @@ impl Head {
         cardinality
     }
 
-    fn chunks(&self) -> u64 {
-        let mut chunks = 0;
+    /// Counts the series that a test of the stable hash of their labels accepts. Linear in series; CPU-bound.
+    pub fn count_series(&self, accepts: impl Fn(u64) -> bool) -> u64 {
+        self.sum_over_series(|series| u64::from(accepts(series.hash)))
+    }
+
+    fn sum_over_series(&self, value: impl Fn(&MemSeries) -> u64) -> u64 {
+        let mut sum = 0;
         let mut next = 0;
         loop {
             let state = self.state.read();
             if next >= state.slots.len() {
-                return chunks;
+                return sum;
             }
             let slots = next..state.slots.len().min(next + SLICE_SERIES);
             next = slots.end;
-            chunks +=
-                slots.filter_map(|slot| state.slots.get(slot)).map(|series| series.chunks()).sum::<u64>();
+            sum += slots.filter_map(|slot| state.slots.get(slot)).map(&value).sum::<u64>();
         }
     }
 }

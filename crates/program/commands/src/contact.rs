@@ -6,18 +6,15 @@ use std::time::Duration;
 
 use cluster::{ControlCommand, ControlResponse, ControlState};
 use config::NornConfig;
-use proto::connect::{CallCredentials, Connector, MESSAGE_BYTES_MAX};
-use proto::control::WatchRequest;
-use proto::control::control_client::ControlClient as GeneratedControlClient;
-use proto::control::watch_event::Event;
-use session::ControlClient;
+use proto::connect::{CallCredentials, Connector};
+use session::{ControlClient, StateStream, StateStreamError, StateUpdate};
 use tonic::{Code, Status};
 
 use crate::cli::ClusterPlace;
 use crate::fault::FatalError;
 use crate::{access, settings};
 
-/// How long an ingester may take to hand over the control state.
+/// How long an ingester may be silent while it sends the control state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where commands look when nothing names a cluster: at an ingester's default address, then at those of `norn cluster`.
@@ -75,15 +72,14 @@ impl ClusterContact {
         let mut reasons = Vec::new();
         let mut refusal = None;
         for address in &self.addresses {
-            match tokio::time::timeout(ANSWER_TIMEOUT, self.ask(address)).await {
-                Ok(Ok(state)) => return Ok(state),
-                Ok(Err(status)) => {
+            match self.ask(address).await {
+                Ok(state) => return Ok(state),
+                Err(status) => {
                     if status.code() == Code::Unauthenticated {
                         refusal = Some(format!("{address} refused the command ({})", status.message()));
                     }
                     reasons.push(format!("{address}: {}", status.message()));
                 }
-                Err(_) => reasons.push(format!("{address}: no answer within {ANSWER_TIMEOUT:?}")),
             }
         }
         if let Some(refusal) = refusal {
@@ -98,14 +94,15 @@ impl ClusterContact {
     }
 
     async fn ask(&self, address: &str) -> Result<ControlState, Status> {
-        let client =
-            GeneratedControlClient::new(self.connector.channel(address).map_err(Status::invalid_argument)?);
-        let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let stream = client.watch(WatchRequest { from_version: 0 }).await?;
-        let first = stream.into_inner().message().await?;
-        let state = match first.and_then(|event| event.event) {
-            Some(Event::Snapshot(bytes)) => ControlState::decode(&bytes).map_err(Status::data_loss)?,
-            _ => ControlState::default(),
+        let channel = self.connector.channel(address).map_err(Status::invalid_argument)?;
+        let first = async { StateStream::open(channel, 0, ANSWER_TIMEOUT).await?.receive().await };
+        let state = match first.await {
+            Ok(StateUpdate::Snapshot(state)) => *state,
+            Ok(_) => ControlState::default(),
+            Err(StateStreamError::Broken(status) | StateStreamError::Incomplete(status)) => {
+                return Err(status);
+            }
+            Err(StateStreamError::Unreadable(error)) => return Err(Status::data_loss(error.to_string())),
         };
         if state.settings.is_none() || state.shard_map.shards.is_empty() {
             return Err(Status::unavailable("the cluster is not founded, or its shards are not placed yet"));

@@ -5,9 +5,9 @@ use model::{BlockMeta, BlockRange, TimestampMs};
 use object_store::memory::InMemory;
 
 use super::*;
+use crate::bucket::founding::manifest_path;
+use crate::bucket::founding::tests::{founded, owner};
 use crate::bucket::owner::BucketOwner;
-use crate::control::founding::manifest_path;
-use crate::control::founding::tests::{founded, owner};
 
 const KEY: &str = "b/1/series.parquet";
 

@@ -1,6 +1,7 @@
 //! The cluster as a querier reports it: from the control state, and from the ingesters that answer.
 
 use cluster::MemberRole;
+use proto::control::GroupStatus;
 use querier::QuerierConfig;
 use serde_json::json;
 
@@ -10,8 +11,9 @@ use crate::support::{TestCluster, block};
 async fn members_and_shards_are_told_with_what_their_replicas_say() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
     // `ingester-1` answers for the control group and shard 2; nothing listens at `ingester-2`.
-    cluster.connector.serve_in_process("ingester-1", cluster.control.routes());
-    cluster.control.join(MemberRole::Gateway, "gateway-1");
+    let shard = GroupStatus { group: 2, applied_index: 9, state: "leader".into(), ..GroupStatus::default() };
+    cluster.connector.serve_in_process("ingester-1", cluster.control.routes(vec![shard]));
+    cluster.control.add_member(MemberRole::Gateway, "gateway-1", "gateway-1");
     cluster.control.apply(block(7, 2, 0, 100_000));
     cluster.settle().await;
     let (status, body) = cluster.fetch("status/cluster").await;
@@ -21,7 +23,7 @@ async fn members_and_shards_are_told_with_what_their_replicas_say() {
     let data = &body["data"];
     let names: Vec<_> = data["members"].as_array().unwrap().iter().map(|member| &member["name"]).collect();
     assert_eq!(names, ["ingester-1", "ingester-2", "querier-0", "gateway-1"]);
-    assert_eq!(data["control"][0]["term"], json!(3));
+    assert_eq!(data["control"][0]["term"], json!(cluster.control.plane.group.status().term));
     let [first, second] = [&data["shards"][0], &data["shards"][1]];
     assert_eq!((&first["slots"], first.get("publishedUntil")), (&json!(2048), None));
     assert_eq!((&second["publishedUntil"], &second["blocks"]), (&json!(100_000), &json!(1)));

@@ -1,28 +1,27 @@
 //! A cluster of one fake ingester and any number of real scrapers, in one process; and targets with configurable
 //! responses.
 //!
-//! The control state is the real one; only Raft and heads are missing. [`ScraperCluster::next`] returns appended samples.
+//! The control group is the real one; only shards are missing. [`ScraperCluster::next`] returns appended samples.
 
-pub(crate) mod control;
 pub(crate) mod ingest;
 pub(crate) mod target;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use cluster::command::FirstIngester;
-use cluster::{ClusterSettings, ControlCommand, ControlState, MemberRole, ShardMap};
+use cluster::{ControlCommand, ControlState, MemberRole, ShardMap};
 use model::NodeId;
 use proto::connect::Connector;
-use proto::control::control_server::ControlServer;
 use proto::ingest::ingest_server::IngestServer;
 use proto::scrape::scrape_client::ScrapeClient;
 use proto::scrape::{RelabelStep, RelabelStepsRequest, TargetsRequest, TargetsResponse};
 use scraper::{Scraper, ScraperConfig};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig, ShardWriter, WriterConfig, WriterMetrics};
-use tokio::sync::{Mutex, mpsc, watch};
+use tests::control::{LONG_LEASE, MemControl};
+use tokio::sync::{Mutex, mpsc};
 use tonic::Code;
 
 /// Address of the fake ingester.
@@ -49,11 +48,10 @@ impl AppendedSample {
 
 pub(crate) struct ScraperCluster {
     connector: Connector,
-    state: Arc<watch::Sender<ControlState>>,
+    control: MemControl,
     records: Mutex<mpsc::UnboundedReceiver<AppendedSample>>,
     metadata: Mutex<mpsc::UnboundedReceiver<model::MetricMetadata>>,
     faults: Arc<ingest::AppendFaults>,
-    heartbeats_fail: Arc<AtomicBool>,
 }
 
 /// A running scraper.
@@ -64,38 +62,6 @@ pub(crate) struct RunningScraper {
     address: String,
 }
 
-fn founded(shards: u32) -> ControlState {
-    let settings = ClusterSettings {
-        name: "test".to_owned(),
-        uuid: String::new(),
-        external_labels: Default::default(),
-        block_duration_ms: 7_200_000,
-        out_of_order_window_ms: 0,
-        shards,
-        replicas: 1,
-        exemplars_max: 0,
-        founder_level: cluster::ClusterLevel::NEWEST,
-        out_of_order_is_set: false,
-        earlier_labels: None,
-    };
-    let node = NodeId(1);
-    let name = "ingester-0".to_owned();
-    let first = FirstIngester { node, name: name.clone(), grpc_address: INGESTER.to_owned() };
-    let mut state = ControlState::default();
-    state.apply(ControlCommand::Establish { settings, ingesters: vec![first] });
-    state.apply(ControlCommand::Join {
-        name,
-        role: MemberRole::Ingester,
-        zone: String::new(),
-        grpc_address: INGESTER.to_owned(),
-        http_address: String::new(),
-        disk_id: String::new(),
-        claimed: None,
-    });
-    state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
-    state
-}
-
 impl ScraperCluster {
     pub(crate) fn start() -> Self {
         Self::with_shards(2)
@@ -103,25 +69,21 @@ impl ScraperCluster {
 
     /// Starts a cluster with this many shards. Only within one shard do scrapes arrive in order.
     pub(crate) fn with_shards(shards: u32) -> Self {
+        Self::with_lease(shards, LONG_LEASE)
+    }
+
+    pub(crate) fn with_lease(shards: u32, lease: Duration) -> Self {
         let connector = Connector::default();
-        let state = Arc::new(watch::Sender::new(founded(shards)));
+        let control = MemControl::new(&connector, lease).founded();
+        let node = control.add_member(MemberRole::Ingester, "ingester-0", INGESTER);
+        control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
         let (records, recorded) = mpsc::unbounded_channel();
         let (metadata, noted) = mpsc::unbounded_channel();
         let faults = Arc::<ingest::AppendFaults>::default();
-        let heartbeats_fail = Arc::<AtomicBool>::default();
-        let control = control::FakeControl { state: state.clone(), heartbeats_fail: heartbeats_fail.clone() };
         let ingest = ingest::FakeIngest::new(records, metadata, faults.clone());
-        let routes =
-            tonic::service::Routes::new(ControlServer::new(control)).add_service(IngestServer::new(ingest));
-        connector.serve_in_process(INGESTER, routes);
-        Self {
-            connector,
-            state,
-            records: Mutex::new(recorded),
-            metadata: Mutex::new(noted),
-            faults,
-            heartbeats_fail,
-        }
+        connector
+            .serve_in_process(INGESTER, control.routes(Vec::new()).add_service(IngestServer::new(ingest)));
+        Self { connector, control, records: Mutex::new(recorded), metadata: Mutex::new(noted), faults }
     }
 
     /// Starts a scraper and waits until it is a member.
@@ -216,16 +178,13 @@ impl ScraperCluster {
     }
 
     /// Lets heartbeats fail, so that memberships lapse.
-    pub(crate) fn fail_heartbeats(&self) {
-        self.heartbeats_fail.store(true, Ordering::SeqCst);
+    pub(crate) async fn fail_heartbeats(&self) {
+        self.control.plane.group.stop().await;
     }
 
     /// Ends a membership as the control group does when its lease lapsed.
     pub(crate) fn expire(&self, node: u64) {
-        self.state.send_modify(|state| {
-            let epoch = state.members[&NodeId(node)].epoch;
-            state.apply(ControlCommand::Expire { node: NodeId(node), epoch });
-        });
+        self.control.expire(NodeId(node));
     }
 
     /// Asks a scraper for its targets.

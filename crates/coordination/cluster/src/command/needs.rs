@@ -18,12 +18,38 @@ impl ControlCommand {
             Self::HearSamples { .. } => ClusterLevel::HA_PAIR_SPANS,
             Self::PublishLateBlock { .. } => ClusterLevel::LATE_SAMPLES,
             Self::ForgetImports { .. } => ClusterLevel::IMPORTED_SLOTS,
-            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => ClusterLevel::IMPORTED_SLOTS,
+            Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
+                ClusterLevel::IMPORTED_SLOTS
+            }
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
             Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => ClusterLevel::SERIES_LIMITS,
             Self::RetireBlocks { .. } | Self::ReviveBlocks { .. } => ClusterLevel::RETIRED_BLOCKS,
-            Self::Establish { .. } | Self::Expire { .. } | Self::Drain { .. } | Self::Forget { .. } | Self::Place { .. } | Self::PreferLeader { .. } | Self::ReportVoters { .. } | Self::PlaceShards { .. } | Self::SplitShard { .. } | Self::BeginShard { .. } | Self::PublishBlock { .. } | Self::TombstoneBlocks { .. } | Self::PurgeBlocks { .. } | Self::ClaimJob { .. } | Self::CommitJob { .. } | Self::AbortJob { .. } | Self::ClaimImport { .. } | Self::CommitImport { .. } | Self::AcquireLease { .. } | Self::ReleaseLease { .. } | Self::RequestDelete { .. } | Self::AssessDeletes { .. } | Self::CleanDeletes { .. } | Self::HearReplica { .. } | Self::TakeBackBlocks { .. } => ClusterLevel::FIRST,
+            Self::Establish { .. }
+            | Self::Expire { .. }
+            | Self::Drain { .. }
+            | Self::Forget { .. }
+            | Self::Place { .. }
+            | Self::PreferLeader { .. }
+            | Self::ReportVoters { .. }
+            | Self::PlaceShards { .. }
+            | Self::SplitShard { .. }
+            | Self::BeginShard { .. }
+            | Self::PublishBlock { .. }
+            | Self::TombstoneBlocks { .. }
+            | Self::PurgeBlocks { .. }
+            | Self::ClaimJob { .. }
+            | Self::CommitJob { .. }
+            | Self::AbortJob { .. }
+            | Self::ClaimImport { .. }
+            | Self::CommitImport { .. }
+            | Self::AcquireLease { .. }
+            | Self::ReleaseLease { .. }
+            | Self::RequestDelete { .. }
+            | Self::AssessDeletes { .. }
+            | Self::CleanDeletes { .. }
+            | Self::HearReplica { .. }
+            | Self::TakeBackBlocks { .. } => ClusterLevel::FIRST,
         };
         (level, "")
     }
@@ -32,14 +58,33 @@ impl ControlCommand {
 fn of_role(role: MemberRole) -> ClusterLevel {
     match role {
         MemberRole::Alertmanager => ClusterLevel::ALERT_BOOK,
-        MemberRole::Scraper | MemberRole::Ingester | MemberRole::Gateway | MemberRole::Querier | MemberRole::Compactor | MemberRole::Ruler => ClusterLevel::FIRST,
+        MemberRole::Scraper
+        | MemberRole::Ingester
+        | MemberRole::Gateway
+        | MemberRole::Querier
+        | MemberRole::Compactor
+        | MemberRole::Ruler => ClusterLevel::FIRST,
     }
 }
 
 fn of_history(change: &HistoryChange) -> ClusterLevel {
-    match change { HistoryChange::SetRetention { .. } | HistoryChange::OpenDelete { .. } | HistoryChange::ReserveCopy { .. } | HistoryChange::KeepCopy { .. } | HistoryChange::CancelDelete { .. } | HistoryChange::FinalizeDeletes { .. } | HistoryChange::ForgetBlocks { .. } | HistoryChange::UnforgetBlocks { .. } | HistoryChange::SetAside { .. } => ClusterLevel::UNDO, }
+    match change {
+        HistoryChange::SetRetention { .. }
+        | HistoryChange::OpenDelete { .. }
+        | HistoryChange::ReserveCopy { .. }
+        | HistoryChange::KeepCopy { .. }
+        | HistoryChange::CancelDelete { .. }
+        | HistoryChange::FinalizeDeletes { .. }
+        | HistoryChange::ForgetBlocks { .. }
+        | HistoryChange::UnforgetBlocks { .. }
+        | HistoryChange::SetAside { .. } => ClusterLevel::UNDO,
+    }
 }
 
 fn of_pushed(change: &PushedChange) -> ClusterLevel {
-    match change { PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. } => ClusterLevel::FIRST, }
+    match change {
+        PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. } => {
+            ClusterLevel::FIRST
+        }
+    }
 }

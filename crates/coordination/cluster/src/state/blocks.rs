@@ -13,17 +13,33 @@ impl ControlState {
         published.map(|_| ControlResponse::Done).map_err(StateError::Conflict)
     }
 
-    pub(super) fn publish_late(&mut self, meta: BlockMeta, cut_at_ms: TimestampMs) -> Result<ControlResponse, StateError> {
-self.edit(|blocks, version| blocks.publish_late(meta, cut_at_ms, version))
-}
+    pub(super) fn publish_late(
+        &mut self,
+        meta: BlockMeta,
+        cut_at_ms: TimestampMs,
+    ) -> Result<ControlResponse, StateError> {
+        self.edit(|blocks, version| blocks.publish_late(meta, cut_at_ms, version))
+    }
 
-    pub(super) fn tombstone(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, fence: &LeaseFence) -> Result<ControlResponse, StateError> {
-self.edit_under(fence, |blocks, version| blocks.discard(ids, at_ms, reason, version))
-}
+    pub(super) fn tombstone(
+        &mut self,
+        ids: &[BlockId],
+        at_ms: TimestampMs,
+        reason: &str,
+        fence: &LeaseFence,
+    ) -> Result<ControlResponse, StateError> {
+        self.edit_under(fence, |blocks, version| blocks.discard(ids, at_ms, reason, version))
+    }
 
-    pub(super) fn retire(&mut self, ids: &[BlockId], at_ms: TimestampMs, reason: &str, fence: &LeaseFence) -> Result<ControlResponse, StateError> {
-self.edit_under(fence, |blocks, version| blocks.retire(ids, at_ms, reason, version))
-}
+    pub(super) fn retire(
+        &mut self,
+        ids: &[BlockId],
+        at_ms: TimestampMs,
+        reason: &str,
+        fence: &LeaseFence,
+    ) -> Result<ControlResponse, StateError> {
+        self.edit_under(fence, |blocks, version| blocks.retire(ids, at_ms, reason, version))
+    }
 
     pub(super) fn request_delete(
         &mut self,
@@ -37,5 +53,4 @@ self.edit_under(fence, |blocks, version| blocks.retire(ids, at_ms, reason, versi
         Arc::make_mut(&mut self.catalogue).request_delete(order, shards, at_ms)?;
         Ok(ControlResponse::Done)
     }
-
 }

@@ -29,7 +29,9 @@ impl ControlState {
             Place { group, epoch, replicas } => self.place(group, epoch, replicas),
             PreferLeader { shard, node } => self.prefer_leader(shard, node),
             ReportVoters { group, epoch, voters } => self.report_voters(group, epoch, voters),
-            SplitShard { parent, shard, replicas } => self.edit_shards(|map| map.split(parent, shard, replicas)),
+            SplitShard { parent, shard, replicas } => {
+                self.edit_shards(|map| map.split(parent, shard, replicas))
+            }
             BeginShard { shard, from_ms } => self.edit_shards(|map| map.begin(shard, from_ms)),
 
             PublishBlock { meta } => self.publish(*meta),
@@ -47,7 +49,9 @@ impl ControlState {
             ClaimJob { order, node, member_epoch } => self.claim_job(order, node, member_epoch),
             CommitJob { job, epoch, outputs, at_ms } => self.commit_job(job, epoch, outputs, at_ms),
             AbortJob { job, epoch, bad } => self.abort_job(job, epoch, bad),
-            ClaimImport { unit, outputs, node, member_epoch } => self.claim_import(&unit, outputs, node, member_epoch),
+            ClaimImport { unit, outputs, node, member_epoch } => {
+                self.claim_import(&unit, outputs, node, member_epoch)
+            }
             CommitImport { unit, epoch, blocks, at_ms } => self.commit_import(&unit, epoch, blocks, at_ms),
             ForgetImports { units } => self.edit(|blocks, _| blocks.forget_imports(&units)),
 

@@ -69,5 +69,4 @@ impl ControlState {
             self.members.insert(node, member);
         }
     }
-
 }

@@ -30,14 +30,25 @@ impl ControlState {
         })
     }
 
-    pub(super) fn commit_job(&mut self, job: JobId, epoch: Epoch, outputs: Vec<BlockMeta>, at_ms: TimestampMs) -> Result<ControlResponse, StateError> {
-let level = self.level;
-self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version, level))
-}
+    pub(super) fn commit_job(
+        &mut self,
+        job: JobId,
+        epoch: Epoch,
+        outputs: Vec<BlockMeta>,
+        at_ms: TimestampMs,
+    ) -> Result<ControlResponse, StateError> {
+        let level = self.level;
+        self.try_edit(|blocks, version| blocks.commit_job(job, epoch, outputs, at_ms, version, level))
+    }
 
-    pub(super) fn abort_job(&mut self, job: JobId, epoch: Epoch, bad: Vec<BadBlock>) -> Result<ControlResponse, StateError> {
-self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
-}
+    pub(super) fn abort_job(
+        &mut self,
+        job: JobId,
+        epoch: Epoch,
+        bad: Vec<BadBlock>,
+    ) -> Result<ControlResponse, StateError> {
+        self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
+    }
 
     pub(super) fn claim_import(
         &mut self,
@@ -90,5 +101,4 @@ self.try_edit(|blocks, _| blocks.abort_job(job, epoch, bad))
             ))),
         }
     }
-
 }

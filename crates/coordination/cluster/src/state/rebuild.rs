@@ -27,7 +27,11 @@ impl ControlState {
     ///
     /// # Errors
     /// If there are no blocks, or no shard map fits them.
-    pub fn of_blocks(blocks: &[SurveyedBlock], version: u64, at_ms: TimestampMs) -> Result<Self, RebuildError> {
+    pub fn of_blocks(
+        blocks: &[SurveyedBlock],
+        version: u64,
+        at_ms: TimestampMs,
+    ) -> Result<Self, RebuildError> {
         let metas: Vec<BlockMeta> = blocks.iter().map(|block| block.meta.clone()).collect();
         let newest = metas.iter().max_by_key(|meta| meta.range.end).ok_or(RebuildError::NoBlocks)?;
         let last = metas.iter().map(|meta| meta.shard.0).fold(1, u32::max).min(u32::from(SLOT_COUNT));

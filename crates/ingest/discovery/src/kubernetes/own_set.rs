@@ -5,6 +5,8 @@
 //! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
 //! kubelet of a live node corrects it within ten seconds.
 
+use std::net::IpAddr;
+
 use config::discovery::KubernetesServer;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PatchParams};
@@ -85,6 +87,16 @@ impl OwnSet {
         let pod: Pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), &self.pod).await?;
         let mut node: Node = self.get("/api/v1/nodes", &pod.spec.node_name).await?;
         Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default())
+    }
+
+    /// Returns whether a pod is known to have another address than this one, which DNS may still give for it.
+    ///
+    /// # Errors
+    /// When the request to the API server fails.
+    pub async fn has_moved(&self, pod: &str, from: IpAddr) -> Result<bool, String> {
+        let pod: Pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await?;
+        // A pod may have one address of each family.
+        Ok(pod.status.pod_ip.parse().is_ok_and(|now: IpAddr| now.is_ipv4() == from.is_ipv4() && now != from))
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, String> {

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use cluster::ControlState;
 use consensus::RaftGroup;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use control::ControlFeed;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::feed::ControlFeed;
 use super::founding::{self, manifest_path};
 use super::ha_spans;
 use crate::bucket::FenceError;
@@ -81,7 +81,7 @@ impl ManifestStore {
             founding::mark(&*self.objects, name).await?;
         }
         let path = manifest_path(view.state.version);
-        let bytes = PutPayload::from(view.state.encode());
+        let bytes = founding::encode_manifest(ControlState::clone(&view.state)).await;
         match self.objects.put_opts(&path, bytes, PutMode::Create.into()).await {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -183,7 +183,7 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::control::founding::tests::founded;
+    use crate::bucket::founding::tests::founded;
 
     #[test]
     fn steady_changes_get_one_manifest_in_ten_seconds() {

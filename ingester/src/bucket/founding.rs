@@ -5,7 +5,8 @@
 //! `norn recover bucket`, which writes a note next to the manifests. The note names one version and the owner's last heartbeat, so
 //! it is void once that cluster shows any sign of life.
 
-use cluster::ControlState;
+use bytes::Bytes;
+use cluster::{ControlState, FormatError};
 use futures::TryStreamExt;
 use model::TimestampMs;
 use object_store::path::Path;
@@ -48,6 +49,27 @@ pub(crate) async fn list_manifests(objects: &dyn ObjectStore) -> object_store::R
     Ok(listed)
 }
 
+/// Encodes on another thread: a large state takes longer than Raft waits for a heartbeat.
+pub(crate) async fn encode_manifest(state: ControlState) -> PutPayload {
+    service::blocking(move || state.encode()).await.expect("encoding does not panic").into()
+}
+
+/// Decodes on another thread, for the same reason.
+pub(crate) async fn decode_manifest(bytes: Bytes) -> Result<ControlState, FormatError> {
+    service::blocking(move || ControlState::decode(&bytes)).await.expect("decoding does not panic")
+}
+
+pub(crate) async fn read_manifest(
+    objects: &dyn ObjectStore,
+    path: &Path,
+) -> object_store::Result<ControlState> {
+    let decoded = decode_manifest(objects.get(path).await?.bytes().await?).await;
+    decoded.map_err(|reason| object_store::Error::Generic {
+        store: "manifest",
+        source: format!("{path}: {reason}").into(),
+    })
+}
+
 /// Writes the mark. Idempotent.
 ///
 /// # Errors
@@ -68,11 +90,7 @@ pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState
     let Some(newest) = list_manifests(objects).await?.pop().map(|object| object.location) else {
         return Ok(BucketState::Nothing);
     };
-    let bytes = objects.get(&newest).await?.bytes().await?;
-    let state = ControlState::decode(&bytes).map_err(|reason| object_store::Error::Generic {
-        store: "manifest",
-        source: format!("{newest}: {reason}").into(),
-    })?;
+    let state = read_manifest(objects, &newest).await?;
     let approved = is_approved(objects, state.version, BucketOwner::read(objects).await?.as_ref()).await?;
     Ok(BucketState::Lost { state: Box::new(state), approved })
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use cluster::{ClusterMember, ControlState, MemberRole};
 use consensus::RaftGroup;
+use control::ControlFeed;
 use discovery::kubernetes::OwnSet;
 use futures::future::join_all;
 use model::{Epoch, NodeId};
@@ -19,14 +20,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::feed::ControlFeed;
-
 /// The pause between two probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// How long a machine may take to answer: one lost packet is sent again after a second.
 const PATIENCE: Duration = Duration::from_millis(1250);
 /// How long the name of a pod may take to be resolved.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an address that answers is used. DNS may have given a pod's earlier one, which another pod has by now.
+const RESOLVED_FOR: Duration = Duration::from_secs(30);
 /// The pause before a pod is reported to Kubernetes again. If only this node cannot reach it, its kubelet marks it ready again.
 const TOLD_FOR: Duration = Duration::from_secs(30);
 
@@ -39,7 +40,13 @@ pub(crate) struct PodWatch {
 }
 
 /// The resolved address of each membership.
-type Places = BTreeMap<(NodeId, Epoch), SocketAddr>;
+type Places = BTreeMap<(NodeId, Epoch), Place>;
+
+struct Place {
+    address: SocketAddr,
+    /// When the name is resolved again.
+    expires_at: Instant,
+}
 
 impl PodWatch {
     /// Runs until shutdown.
@@ -56,7 +63,8 @@ impl PodWatch {
             }
             let state = self.feed.state();
             find_places(&state, self.node, &mut places).await;
-            let looks = places.iter().map(|((node, _), place)| async move { (*node, answers(*place).await) });
+            let looks =
+                places.iter_mut().map(|((node, _), place)| async move { (*node, place.probe().await) });
             let silent = silent_pods(&state, &join_all(looks).await);
             told.retain(|_, at| at.elapsed() < TOLD_FOR);
             let news: Vec<&String> = silent.iter().filter(|pod| !told.contains_key(*pod)).collect();
@@ -65,19 +73,42 @@ impl PodWatch {
                 continue;
             }
             for pod in news {
-                match self.set.mark_unreachable(pod).await {
-                    Ok(()) => {
-                        warn!(pod, "pod unreachable; marked not ready")
-                    }
-                    Err(error) => warn!(pod, error, "pod unreachable; cannot mark it not ready"),
+                let probed = places.iter().find(|((node, _), _)| state.members[node].name == *pod);
+                if let Some((_, place)) = probed
+                    && report(&self.set, pod, place.address).await
+                {
+                    told.insert(pod.clone(), Instant::now());
                 }
-                told.insert(pod.clone(), Instant::now());
             }
         }
     }
 }
 
-/// Resolves the addresses of new members, and forgets those that left.
+impl Place {
+    async fn probe(&mut self) -> bool {
+        let is_there = answers(self.address).await;
+        if !is_there {
+            self.expires_at = Instant::now();
+        }
+        is_there
+    }
+}
+
+/// Marks a pod as not ready. Returns `false` instead if the silent address is no longer the pod's.
+async fn report(set: &OwnSet, pod: &str, silent: SocketAddr) -> bool {
+    let marked = match set.has_moved(pod, silent.ip()).await {
+        Ok(true) => return false,
+        Ok(false) => set.mark_unreachable(pod).await,
+        Err(error) => Err(error),
+    };
+    match marked {
+        Ok(()) => warn!(pod, "pod unreachable; marked not ready"),
+        Err(error) => warn!(pod, %error, "pod unreachable; cannot mark it not ready"),
+    }
+    true
+}
+
+/// Resolves the addresses that are missing or expired, and forgets members that left.
 async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
     let behind_services =
         [MemberRole::Querier, MemberRole::Ingester].into_iter().flat_map(|role| state.live(role));
@@ -86,18 +117,18 @@ async fn find_places(state: &ControlState, own: NodeId, places: &mut Places) {
         .map(|member| ((member.node, member.epoch), member))
         .collect();
     places.retain(|key, _| members.contains_key(key));
-    for (key, member) in members {
-        if places.contains_key(&key) {
-            continue;
-        }
-        // A failed lookup is retried in the next round: it does not mean that the pod is down.
-        let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(&member.http_address)).await;
-        if let Ok(Ok(mut addresses)) = found
-            && let Some(address) = addresses.next()
-        {
-            places.insert(key, address);
-        }
-    }
+    let now = Instant::now();
+    let due =
+        members.into_iter().filter(|(key, _)| places.get(key).is_none_or(|place| place.expires_at <= now));
+    let lookups =
+        join_all(due.map(|(key, member)| async move { Some((key, resolve(&member.http_address).await?)) }));
+    // After a failed lookup the old address stays: DNS may have gone down with the pod's node.
+    places.extend(lookups.await.into_iter().flatten());
+}
+
+async fn resolve(name: &str) -> Option<Place> {
+    let address = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(name)).await.ok()?.ok()?.next()?;
+    Some(Place { address, expires_at: Instant::now() + RESOLVED_FOR })
 }
 
 /// Returns whether a machine answers, even with a refusal.
@@ -126,7 +157,11 @@ fn silent_pods(state: &ControlState, answers: &[(NodeId, bool)]) -> BTreeSet<Str
 
 #[cfg(test)]
 mod tests {
+    use ::tests::kube_api::KubeApi;
     use cluster::{ClusterSettings, ControlCommand};
+    use config::discovery::KubernetesServer;
+    use config::{HttpClient, HttpUrl};
+    use serde_json::json;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -134,19 +169,7 @@ mod tests {
     /// Pods `a`, `b` and `c`, each with an ingester and a querier.
     fn state() -> ControlState {
         let mut state = ControlState::default();
-        let settings = ClusterSettings {
-            name: "test".to_owned(),
-            uuid: String::new(),
-            external_labels: Default::default(),
-            block_duration_ms: 1,
-            out_of_order_window_ms: 0,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-            out_of_order_is_set: false,
-            earlier_labels: None,
-        };
+        let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         for name in ["a", "b", "c"] {
             for role in [MemberRole::Ingester, MemberRole::Querier] {
@@ -200,5 +223,31 @@ mod tests {
         state.apply(ControlCommand::Expire { node, epoch });
         find_places(&state, own, &mut places).await;
         assert_eq!(places.len(), 4);
+    }
+
+    #[tokio::test]
+    async fn an_expired_address_is_resolved_again() {
+        let state = state();
+        let member = state.members.values().next().expect("members");
+        let key = (member.node, member.epoch);
+        let stale = Place { address: ([127, 0, 0, 2], 1).into(), expires_at: Instant::now() };
+        let mut places = Places::from([(key, stale)]);
+        find_places(&state, NodeId(0), &mut places).await;
+        assert_eq!(places[&key].address.to_string(), member.http_address);
+    }
+
+    #[tokio::test]
+    async fn a_pod_stays_ready_when_only_its_earlier_address_is_silent() {
+        let api = KubeApi::start().await.expect("a port");
+        let status = json!({"podIP": "127.0.0.3", "conditions": [{"type": "Ready", "status": "True"}]});
+        api.put("pods", json!({"metadata": {"name": "db-1", "namespace": "default"}, "status": status}));
+        let url = HttpUrl::parse(&api.url()).expect("a URL");
+        let server = KubernetesServer::Url { url, http: HttpClient::default() };
+        let set = OwnSet::connect(&server, "db", "db-0").await.expect("a client");
+        for (silent, ready) in [(2, "True"), (3, "False")] {
+            report(&set, "db-1", ([127, 0, 0, silent], 1).into()).await;
+            let pod = api.object("pods", "default", "db-1").expect("it is there");
+            assert_eq!(pod["status"]["conditions"][0]["status"], ready);
+        }
     }
 }

@@ -190,19 +190,7 @@ mod tests {
 
     fn founded() -> ControlState {
         let mut state = ControlState::default();
-        let settings = ClusterSettings {
-            name: "test".to_owned(),
-            uuid: String::new(),
-            external_labels: Default::default(),
-            block_duration_ms: 1,
-            out_of_order_window_ms: 0,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-            out_of_order_is_set: false,
-            earlier_labels: None,
-        };
+        let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state
     }

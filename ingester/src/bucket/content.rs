@@ -4,7 +4,7 @@
 use cluster::ControlState;
 use futures::TryStreamExt;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 
 use super::founding::{self, MANIFESTS, manifest_path};
 
@@ -39,13 +39,7 @@ pub async fn manifests(objects: &dyn ObjectStore) -> object_store::Result<Vec<(u
 /// # Errors
 /// Any error from the object store; [`object_store::Error::Generic`] when the manifest is damaged.
 pub async fn read_manifest(objects: &dyn ObjectStore, version: u64) -> object_store::Result<ControlState> {
-    let path = manifest_path(version);
-    let bytes = objects.get(&path).await?.bytes().await?;
-    let damaged = |reason| object_store::Error::Generic {
-        store: "manifest",
-        source: format!("{path}: {reason}").into(),
-    };
-    ControlState::decode(&bytes).map_err(damaged)
+    founding::read_manifest(objects, &manifest_path(version)).await
 }
 
 /// Reads the newest manifest; `None` if there is none.
@@ -65,5 +59,5 @@ pub async fn newest_manifest(objects: &dyn ObjectStore) -> object_store::Result<
 /// Any error from the object store.
 pub async fn write_manifest(objects: &dyn ObjectStore, state: &ControlState) -> object_store::Result<()> {
     founding::mark(objects, state.settings.as_ref().map_or("", |settings| settings.name.as_str())).await?;
-    objects.put(&manifest_path(state.version), PutPayload::from(state.encode())).await.map(drop)
+    objects.put(&manifest_path(state.version), founding::encode_manifest(state.clone()).await).await.map(drop)
 }

@@ -16,7 +16,7 @@ pub(super) fn begin_alike(one: &HaPairs, other: &HaPairs) -> bool {
 }
 
 /// Lets the last span of each pair reach at least until a time.
-pub(super) fn extend(pairs: &mut HaPairs, until_ms: TimestampMs) {
+pub(crate) fn extend(pairs: &mut HaPairs, until_ms: TimestampMs) {
     for last in pairs.values_mut().filter_map(|pair| pair.spans.last_mut()) {
         last.until_ms = last.until_ms.max(until_ms);
     }

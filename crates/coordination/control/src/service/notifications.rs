@@ -11,14 +11,17 @@ use proto::error::status;
 use proto::guard::GrpcCaller;
 use proto::notifications::notifications_server::Notifications;
 use proto::notifications::{ChangeRequest, ChangeResponse, FollowEvent, FollowRequest};
+use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use super::alert_feed::{AlertFeed, FeedUpdate};
 use super::alerts::AlertProposer;
+use super::invalid;
 use super::rights::check_notifications;
+use crate::alert_feed::{AlertFeed, FeedUpdate};
+use crate::entry::ControlEntry;
 
 /// How many events may wait for a slow follower.
 const QUEUE_MAX: usize = 4;
@@ -42,12 +45,10 @@ impl Notifications for NotificationsService {
             let message = format!("a command has {} bytes, the most are {COMMAND_BYTES_MAX}", command.len());
             return Err(status(ErrorKind::Invalid, message));
         }
-        let decoded = AlertmanagerCommand::decode(&command);
-        check_notifications(
-            caller,
-            &decoded.map_err(|fault| status(ErrorKind::Invalid, fault.to_string()))?,
-        )?;
-        let applied = self.proposer.propose(command).await?;
+        let decoded = AlertmanagerCommand::decode(&command).map_err(invalid)?;
+        check_notifications(caller, &decoded)?;
+        let entry = ControlEntry::Alertmanager(decoded);
+        let applied = self.proposer.propose(command, entry.needs().0).await?;
         Ok(Response::new(ChangeResponse { index: applied.index, response: applied.response }))
     }
 
@@ -96,12 +97,11 @@ fn applied(news: &mut broadcast::Receiver<FeedUpdate>, mut index: u64, first: By
                 index = at;
                 Some(command)
             }
-            Ok(FeedUpdate::Replaced) => {
+            Ok(FeedUpdate::Replaced) | Err(TryRecvError::Lagged(_)) => {
                 is_whole = false;
                 None
             }
-            // A lagging follower is detected at the next receive.
-            Err(_) => None,
+            Err(TryRecvError::Empty | TryRecvError::Closed) => None,
         })
     });
     is_whole.then_some(FollowEvent { index, commands })
@@ -116,4 +116,18 @@ fn part(mut next: impl FnMut() -> Option<Bytes>) -> Vec<Bytes> {
         Some(command)
     })
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_that_missed_a_command_starts_over() {
+        let (sender, mut news) = broadcast::channel(1);
+        for index in [2, 3] {
+            sender.send(FeedUpdate::Applied(index, Bytes::new())).expect("it listens");
+        }
+        assert_eq!(applied(&mut news, 1, Bytes::new()), None);
+    }
 }

@@ -1,33 +1,28 @@
-//! The control group's state machine: commands in, state and answers out.
+//! The control group's state machine: entries in, state and answers out.
 //!
-//! It holds three states: the control state, whose commands and snapshot are JSON, the alert book, and the notifiers' state.
-//! The first byte of a command identifies its state. A command of the book is checked against the leases of the control state
-//! at its own log index.
+//! It holds three states: the control state, the alert book, and the notifiers' state. A command of the book is checked against
+//! the leases of the control state at its own log index.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use alertmanager::answer;
-use alerts::{BookCommand, GroupRight};
+use alerts::{BookCommand, BookError, GroupRight};
 use bytes::Bytes;
-use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence};
-use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine, WrittenState};
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, StateError};
+use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
 use session::AlertStates;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::alert_feed::{AlertFeed, FrozenAlerts, thaw};
-use super::alerts::refusal;
-use super::feed::ControlFeed;
-
-/// The largest control state that a snapshot may hold; a longer one is damaged.
-const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
-/// The first byte of a snapshot with alerts or silences; without any it is JSON alone.
-const WITH_ALERTS: u8 = 2;
-/// The first byte of a command that restores shipped alert states: one of their commands follows, or nothing to clear them.
-pub(crate) const RESTORED_ALERTS: u8 = 0x1f;
+use crate::entry::{ControlEntry, RestorePart, unreadable};
+use crate::snapshot::ControlSnapshot;
+use crate::{AlertFeed, ControlFeed};
 
 /// Applies the control group's log.
 pub(crate) struct ControlMachine {
-    state: ControlState,
+    state: Arc<ControlState>,
+    /// The parts of an unfinished restore; empty once the cluster is founded.
+    restoring: Vec<u8>,
     feed: Arc<ControlFeed>,
     alerts: Arc<AlertFeed>,
     /// The highest level that this member reads.
@@ -36,104 +31,117 @@ pub(crate) struct ControlMachine {
 
 impl ControlMachine {
     pub(crate) fn new(feed: Arc<ControlFeed>, alerts: Arc<AlertFeed>, level: ClusterLevel) -> Self {
-        Self { state: ControlState::default(), feed, alerts, level }
+        Self { state: Arc::default(), restoring: Vec::new(), feed, alerts, level }
     }
 
-    fn apply_to_book(&self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
-        let command = BookCommand::decode(bytes).map_err(NewerFormat)?;
+    fn apply_to_state(&mut self, index: u64, command: ControlCommand, bytes: &[u8]) -> ControlResponse {
+        let is_restore = matches!(command, ControlCommand::Restore { .. });
+        let response = Arc::make_mut(&mut self.state).apply(command);
+        if self.state.settings.is_some() {
+            self.restoring = Vec::new();
+        }
+        if is_restore {
+            // It may not fit into one message.
+            self.feed.reset(self.state.clone());
+        } else {
+            self.feed.advance(self.state.clone(), Bytes::copy_from_slice(bytes));
+        }
+        self.alerts.pass(index);
+        response
+    }
+
+    fn apply_to_book(&self, index: u64, command: BookCommand, bytes: &[u8]) -> ControlResponse {
         let GroupRight { group, epoch } = command.right();
         let held = self.state.check(&LeaseFence { lease: group.clone(), epoch: *epoch });
         let done = self.alerts.change(index, bytes, |states| {
             held.and_then(|()| states.book.apply(command).map_err(|error| refusal(&error)))
         });
-        Ok(done.map_or_else(ControlResponse::Refused, |()| ControlResponse::Done).encode().into())
+        done.map_or_else(ControlResponse::Refused, |()| ControlResponse::Done)
     }
 
     /// Applies a command without a lease, which is safe only before the cluster is founded.
-    fn restore_alerts(&self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
-        self.level
-            .check_reads(ClusterLevel::OWNED_BUCKET, "", "a restored alert state")
-            .map_err(NewerFormat)?;
-        let done = if self.state.settings.is_some() {
-            Err("the cluster is founded already".to_owned())
-        } else if command.is_empty() {
+    fn restore_alerts(&self, index: u64, command: &[u8]) -> ControlResponse {
+        if command.is_empty() {
             self.alerts.replace(AlertStates::default());
             self.alerts.pass(index);
-            Ok(())
-        } else {
-            self.alerts.change(index, command, |states| states.apply(command))
-        };
-        let refused = |reason| ControlResponse::Refused(cluster::StateError::Conflict(reason));
-        Ok(done.map_or_else(refused, |()| ControlResponse::Done).encode().into())
+            return ControlResponse::Done;
+        }
+        let done = self.alerts.change(index, command, |states| states.apply(command));
+        done.map_or_else(conflict, |()| ControlResponse::Done)
     }
 
-    fn apply_to_alertmanager(&self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
-        let command = alertmanager::AlertmanagerCommand::decode(bytes)
-            .map_err(|fault| NewerFormat(fault.to_string()))?;
-        let applied =
-            self.alerts.change(index, bytes, |states| Arc::make_mut(&mut states.alertmanager).apply(command));
-        Ok(answer::encode(&applied).into())
+    fn restore_part(&mut self, index: u64, part: RestorePart<'_>) -> Result<ControlResponse, NewerFormat> {
+        const INTERRUPTED: &str = "another restore began meanwhile";
+        if part.offset == 0 {
+            self.restoring.clear();
+        }
+        let known = self.restoring.len();
+        if part.offset != known as u64 {
+            return Ok(conflict(INTERRUPTED));
+        }
+        self.restoring.extend_from_slice(part.bytes);
+        if (self.restoring.len() as u64) < part.length {
+            return Ok(ControlResponse::Done);
+        }
+        if xxh3_64(&self.restoring) != part.hash {
+            return Ok(conflict(INTERRUPTED));
+        }
+        // A newer release will apply this part again, perhaps to a snapshot that is taken now.
+        let command = ControlCommand::decode_at(&self.restoring, self.level)
+            .inspect_err(|_| self.restoring.truncate(known))
+            .map_err(unreadable)?;
+        let bytes = std::mem::take(&mut self.restoring);
+        Ok(self.apply_to_state(index, command, &bytes))
     }
 }
 
 impl StateMachine for ControlMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, NewerFormat> {
-        if let [RESTORED_ALERTS, restored @ ..] = command {
-            return self.restore_alerts(index, restored);
-        }
-        // JSON begins with a printable character, the others with their version.
-        if let Some(first) = command.first().filter(|first| !(b' '..0x80).contains(*first)) {
-            let what = "a command about alerts";
-            self.level.check_reads(ClusterLevel::ALERT_BOOK, "", what).map_err(NewerFormat)?;
-            let is_of_book = *first < b' ';
-            return if is_of_book {
-                self.apply_to_book(index, command)
-            } else {
-                self.apply_to_alertmanager(index, command)
-            };
-        }
-        // Skipping the command would make this replica's state diverge permanently.
-        let decoded = ControlCommand::decode_at(command, self.level).map_err(NewerFormat)?;
-        let response = self.state.apply(decoded);
-        self.feed.advance(Arc::new(self.state.clone()), Bytes::copy_from_slice(command));
-        self.alerts.pass(index);
+    fn apply(&mut self, index: u64, bytes: &[u8]) -> Result<Bytes, NewerFormat> {
+        let response = match ControlEntry::decode(bytes, self.level)? {
+            ControlEntry::State(command) => self.apply_to_state(index, *command, bytes),
+            ControlEntry::Book(command) => self.apply_to_book(index, command, bytes),
+            ControlEntry::Alertmanager(command) => {
+                let applied = self
+                    .alerts
+                    .change(index, bytes, |states| Arc::make_mut(&mut states.alertmanager).apply(command));
+                return Ok(answer::encode(&applied).into());
+            }
+            ControlEntry::RestoredAlerts(_) | ControlEntry::RestorePart(_)
+                if self.state.settings.is_some() =>
+            {
+                conflict("the cluster is founded already")
+            }
+            ControlEntry::RestoredAlerts(command) => self.restore_alerts(index, command),
+            ControlEntry::RestorePart(part) => self.restore_part(index, part)?,
+        };
         Ok(response.encode().into())
     }
 
-    fn freeze(&mut self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
-        let state = self.state.encode();
+    fn freeze(&mut self, out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
         let alerts = self.alerts.known().states;
-        if alerts.is_empty() {
-            out.write_all(&state)?;
-            return Ok(Box::new(WrittenState));
-        }
-        out.write_all(&[WITH_ALERTS])?;
-        out.write_all(&(state.len() as u64).to_le_bytes())?;
-        out.write_all(&state)?;
-        Ok(Box::new(FrozenAlerts::new(alerts, out)))
+        Ok(ControlSnapshot { state: self.state.clone(), alerts, restoring: self.restoring.clone() }
+            .writer(out))
     }
 
     fn restore(&mut self, input: &mut dyn Read, _: &dyn SnapshotFiles) -> io::Result<()> {
-        let unreadable = |reason| io::Error::other(NewerFormat(reason));
-        let mut bytes = vec![0];
-        input.read_exact(&mut bytes)?;
-        let has_alerts = bytes[0] == WITH_ALERTS;
-        let length = if has_alerts {
-            bytes.clear();
-            let mut length = [0; 8];
-            input.read_exact(&mut length)?;
-            u64::from_le_bytes(length).min(SNAPSHOT_BYTES_MAX)
-        } else {
-            SNAPSHOT_BYTES_MAX
-        };
-        input.take(length).read_to_end(&mut bytes)?;
-        let state = ControlState::decode(&bytes).map_err(unreadable)?;
-        self.level.check_reads(state.level, "", "the control state").map_err(unreadable)?;
-        let alerts = if has_alerts { thaw(input)? } else { AlertStates::default() };
-        self.state = state;
-        self.alerts.replace(alerts);
-        self.feed.reset(Arc::new(self.state.clone()));
+        let snapshot = ControlSnapshot::read(input, self.level)?;
+        self.state = snapshot.state;
+        self.restoring = snapshot.restoring;
+        self.alerts.replace(snapshot.alerts);
+        self.feed.reset(self.state.clone());
         Ok(())
+    }
+}
+
+fn conflict(reason: impl ToString) -> ControlResponse {
+    ControlResponse::Refused(StateError::Conflict(reason.to_string()))
+}
+
+/// Converts an alert book error into a control state error.
+fn refusal(error: &BookError) -> StateError {
+    match error {
+        BookError::Fenced { .. } => StateError::Fenced(error.to_string()),
+        BookError::Full => StateError::Limit(error.to_string()),
     }
 }
 
@@ -145,8 +153,8 @@ mod tests {
     use cluster::{ClusterSettings, ControlCommand, MemberRole};
     use model::{Epoch, TimestampMs};
 
-    use super::super::alert_feed::FeedUpdate;
     use super::*;
+    use crate::alert_feed::FeedUpdate;
 
     const LEASE: &str = "ruler/f/g";
 
@@ -161,19 +169,7 @@ mod tests {
 
     /// Founds a cluster with one ruler that holds a group; returns the lease's epoch.
     fn with_holder(machine: &mut ControlMachine) -> Epoch {
-        let settings = ClusterSettings {
-            name: "test".to_owned(),
-            uuid: String::new(),
-            external_labels: Default::default(),
-            block_duration_ms: 1,
-            out_of_order_window_ms: 0,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-            out_of_order_is_set: false,
-            earlier_labels: None,
-        };
+        let settings = ClusterSettings::default();
         apply(machine, &ControlCommand::Establish { settings, ingesters: Vec::new() }.encode());
         let join = ControlCommand::Join {
             name: "r".to_owned(),
@@ -251,14 +247,15 @@ mod tests {
     fn alert_states_are_restored_only_before_the_founding() {
         let mut machine = machine(ClusterLevel::NEWEST);
         let right = GroupRight { group: LEASE.to_owned(), epoch: Epoch(7) };
-        let take =
-            [vec![RESTORED_ALERTS], BookCommand::Take { right, at_ms: TimestampMs(1) }.encode()].concat();
-        for (command, is_there) in [(&take[..], true), (&[RESTORED_ALERTS], false), (&take, true)] {
+        let take = BookCommand::Take { right, at_ms: TimestampMs(1) }.encode();
+        let take = ControlEntry::RestoredAlerts(&take).encode();
+        let clear = ControlEntry::RestoredAlerts(&[]).encode();
+        for (command, is_there) in [(&take[..], true), (&clear, false), (&take, true)] {
             assert_eq!(apply(&mut machine, command), ControlResponse::Done);
             assert_eq!(machine.alerts.group(LEASE).is_some(), is_there);
         }
         with_holder(&mut machine);
-        assert!(matches!(apply(&mut machine, &[RESTORED_ALERTS]), ControlResponse::Refused(_)));
+        assert!(matches!(apply(&mut machine, &clear), ControlResponse::Refused(_)));
         assert!(machine.alerts.group(LEASE).is_some());
     }
 
@@ -304,5 +301,54 @@ mod tests {
             let refused = machine.apply(0, &command).expect_err("it cannot read it");
             assert!(refused.0.contains("start norn 0.2.0 or newer"), "{refused}");
         }
+    }
+
+    /// Returns the entries of a restore under a uuid.
+    fn restore_parts(uuid: &str) -> Vec<Vec<u8>> {
+        let mut lost = machine(ClusterLevel::NEWEST);
+        with_holder(&mut lost);
+        let state = Box::new(ControlState::clone(&lost.state));
+        let command =
+            ControlCommand::Restore { state, uuid: uuid.to_owned(), ingesters: Vec::new() }.encode();
+        RestorePart::split(&command, 8)
+            .into_iter()
+            .map(|part| ControlEntry::RestorePart(part).encode())
+            .collect()
+    }
+
+    #[test]
+    fn a_restore_continues_from_a_snapshot_after_any_part() {
+        let mut replica = machine(ClusterLevel::NEWEST);
+        let parts = restore_parts("a");
+        apply(&mut replica, &parts[0]);
+        assert!(freeze(&mut replica).starts_with(b"\x03\x08\0\0\0\0\0\0\0{\"restor{\"version\":0,"));
+        for part in &parts {
+            assert_eq!(replica.feed.state().version, 0, "watchers see all of it or nothing");
+            assert_eq!(apply(&mut replica, part), ControlResponse::Done);
+            let frozen = freeze(&mut replica);
+            replica = machine(ClusterLevel::NEWEST);
+            replica.restore(&mut &frozen[..], &NoFiles).expect("it is whole");
+        }
+        assert_eq!(replica.feed.state().recoveries(), 1);
+        assert!(matches!(apply(&mut replica, &parts[0]), ControlResponse::Refused(_)));
+        assert_eq!(freeze(&mut replica), replica.state.encode());
+    }
+
+    #[test]
+    fn parts_of_two_leaders_are_not_mixed() {
+        let mut machine = machine(ClusterLevel::NEWEST);
+        let first = restore_parts("a");
+        let second = restore_parts("b");
+        let last = first.len() - 1;
+        for part in first[..last].iter().chain(&second[..last]) {
+            assert_eq!(apply(&mut machine, part), ControlResponse::Done);
+        }
+        for stray in [&first[1], &first[last]] {
+            assert!(matches!(apply(&mut machine, stray), ControlResponse::Refused(_)));
+        }
+        for part in &first {
+            assert_eq!(apply(&mut machine, part), ControlResponse::Done);
+        }
+        assert_eq!(machine.state.settings.as_ref().expect("founded").uuid, "a");
     }
 }

@@ -4,12 +4,10 @@
 //! first both states, then each command as it is applied. A follower that lags too far starts over, so the queue of commands is
 //! bounded.
 
-use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use alerts::{COMMAND_BYTES_MAX, GroupBook};
+use alerts::GroupBook;
 use bytes::Bytes;
-use consensus::{FrozenState, SharedFile};
 use parking_lot::Mutex;
 use session::{AlertStates, KnownAlerts};
 use tokio::sync::broadcast;
@@ -27,7 +25,7 @@ pub(crate) enum FeedUpdate {
 }
 
 /// This replica's alert state, and its followers.
-pub(crate) struct AlertFeed {
+pub struct AlertFeed {
     known: Mutex<KnownAlerts>,
     news: broadcast::Sender<FeedUpdate>,
 }
@@ -39,7 +37,7 @@ impl AlertFeed {
     }
 
     /// Returns both states with their log index; 0 when that is not known since they came from a snapshot.
-    pub(crate) fn known(&self) -> KnownAlerts {
+    pub fn known(&self) -> KnownAlerts {
         self.known.lock().clone()
     }
 
@@ -55,7 +53,7 @@ impl AlertFeed {
     }
 
     /// Applies a command, and sends it to followers unless it is refused.
-    pub(super) fn change<T, E>(
+    pub(crate) fn change<T, E>(
         &self,
         index: u64,
         command: &[u8],
@@ -73,57 +71,15 @@ impl AlertFeed {
     }
 
     /// Advances the log index past a command for another state.
-    pub(super) fn pass(&self, index: u64) {
+    pub(crate) fn pass(&self, index: u64) {
         self.known.lock().index = index;
     }
 
     /// Replaces both states with those of a snapshot.
-    pub(super) fn replace(&self, states: AlertStates) {
+    pub(crate) fn replace(&self, states: AlertStates) {
         let mut known = self.known.lock();
         *known = KnownAlerts { index: 0, states };
         // There may be no followers.
         let _ = self.news.send(FeedUpdate::Replaced);
     }
-}
-
-/// Both states, frozen for a snapshot. They are written as length-prefixed commands.
-pub(crate) struct FrozenAlerts {
-    commands: Box<dyn Iterator<Item = Vec<u8>> + Send>,
-    out: Box<dyn Write + Send>,
-}
-
-impl FrozenAlerts {
-    pub(crate) fn new(states: AlertStates, out: Box<dyn Write + Send>) -> Self {
-        Self { commands: Box::new(states.commands()), out }
-    }
-}
-
-impl FrozenState for FrozenAlerts {
-    fn step(&mut self) -> io::Result<bool> {
-        let Some(command) = self.commands.next() else { return Ok(false) };
-        self.out.write_all(&(command.len() as u32).to_le_bytes())?;
-        self.out.write_all(&command)?;
-        Ok(true)
-    }
-
-    fn files(&self) -> Vec<SharedFile> {
-        Vec::new()
-    }
-}
-
-/// Reads both states from a snapshot.
-pub(crate) fn thaw(input: &mut dyn Read) -> io::Result<AlertStates> {
-    let mut states = AlertStates::default();
-    let mut length = [0; 4];
-    while input.read(&mut length[..1])? == 1 {
-        input.read_exact(&mut length[1..])?;
-        let length = u32::from_le_bytes(length) as usize;
-        if length > COMMAND_BYTES_MAX {
-            return Err(io::Error::other(format!("a command about alerts has {length} bytes")));
-        }
-        let mut bytes = vec![0; length];
-        input.read_exact(&mut bytes)?;
-        states.apply(&bytes).map_err(io::Error::other)?;
-    }
-    Ok(states)
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use alerts::{BookCommand, BookError, COMMAND_BYTES_MAX, GroupBook};
+use alerts::{BookCommand, COMMAND_BYTES_MAX, GroupBook};
 use bytes::Bytes;
-use cluster::{ClusterLevel, StateError};
+use cluster::ClusterLevel;
 use consensus::{AppliedCommand, RaftGroup};
 use futures::Stream;
 use futures::stream::{BoxStream, StreamExt};
@@ -16,23 +16,15 @@ use proto::error::status;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
-use super::alert_feed::AlertFeed;
-use super::feed::ControlFeed;
-use super::service::consensus_status;
+use super::{consensus_status, invalid};
+use crate::entry::ControlEntry;
+use crate::{AlertFeed, ControlFeed};
 
 /// The maximum bytes of commands in flight. A lease command waits until all of them are on the disks of a majority, so an alert
 /// storm may not queue more than the size of one command.
 const IN_FLIGHT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =
     assert!(alertmanager::COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_MAX, "a longer one would wait for ever");
-
-/// Converts an alert book error into a control state error.
-pub(crate) fn refusal(error: &BookError) -> StateError {
-    match error {
-        BookError::Fenced { .. } => StateError::Fenced(error.to_string()),
-        BookError::Full => StateError::Limit(error.to_string()),
-    }
-}
 
 /// Proposes commands about alerts, for all services that do.
 pub(crate) struct AlertProposer {
@@ -49,9 +41,12 @@ impl AlertProposer {
     }
 
     /// Proposes a command that has been validated. All members must be able to read it.
-    pub(super) async fn propose(&self, command: Bytes) -> Result<AppliedCommand, Status> {
+    pub(super) async fn propose(
+        &self,
+        command: Bytes,
+        needed: ClusterLevel,
+    ) -> Result<AppliedCommand, Status> {
         let level = self.feed.state().level;
-        let needed = ClusterLevel::ALERT_BOOK;
         if level < needed {
             let message = format!(
                 "remembering alerts needs cluster level {needed}, and the cluster has {level}: see norn admin level"
@@ -74,8 +69,8 @@ pub(crate) struct AlertBookService {
 impl AlertBook for AlertBookService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let command = request.into_inner().command;
-        BookCommand::decode(&command).map_err(|fault| status(ErrorKind::Invalid, fault))?;
-        let applied = self.proposer.propose(command).await?;
+        let entry = ControlEntry::Book(BookCommand::decode(&command).map_err(invalid)?);
+        let applied = self.proposer.propose(command, entry.needs().0).await?;
         Ok(Response::new(ChangeResponse { response: applied.response }))
     }
 

@@ -6,17 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::ControlState;
 use parking_lot::Mutex;
-use proto::control::WatchEvent;
-use proto::control::watch_event::Event;
 use tokio::sync::watch;
 
 /// How many commands are kept for watchers that lag; a watcher that lags further gets a snapshot.
 const RECENT_MAX: usize = 1024;
-/// How many events one read returns at most.
-const EVENTS_MAX: usize = 256;
 
 /// Written by the control group's apply, read by services and workers.
-pub(crate) struct ControlFeed {
+pub struct ControlFeed {
     recent: Mutex<VecDeque<(u64, Bytes)>>,
     state: watch::Sender<Arc<ControlState>>,
 }
@@ -30,16 +26,17 @@ impl ControlFeed {
     }
 
     /// Returns the state as applied by this replica.
-    pub(crate) fn state(&self) -> Arc<ControlState> {
+    pub fn state(&self) -> Arc<ControlState> {
         self.state.borrow().clone()
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<ControlState>> {
+    /// Returns a receiver that wakes at each new state.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<ControlState>> {
         self.state.subscribe()
     }
 
     /// Publishes the state after one command.
-    pub(super) fn advance(&self, state: Arc<ControlState>, command: Bytes) {
+    pub(crate) fn advance(&self, state: Arc<ControlState>, command: Bytes) {
         let mut recent = self.recent.lock();
         if recent.len() == RECENT_MAX {
             recent.pop_front();
@@ -49,26 +46,18 @@ impl ControlFeed {
     }
 
     /// Publishes a state that does not follow from the last one by a command.
-    pub(super) fn reset(&self, state: Arc<ControlState>) {
+    pub(crate) fn reset(&self, state: Arc<ControlState>) {
         self.recent.lock().clear();
         self.state.send_replace(state);
     }
 
-    /// Returns what a watcher at `version` must see next, in order; empty when it is up to date.
-    pub(crate) fn events_after(&self, version: u64) -> Vec<WatchEvent> {
+    /// Returns the next commands for a watcher at `version`: none if it is up to date, `None` if it needs a snapshot.
+    pub(crate) fn commands_after(&self, version: u64) -> Option<Vec<(u64, Bytes)>> {
         let recent = self.recent.lock();
-        let state = self.state();
-        if version >= state.version {
-            return Vec::new();
+        if version >= self.state.borrow().version {
+            return Some(Vec::new());
         }
-        let known = recent.front().is_some_and(|(first, _)| *first <= version + 1);
-        if version == 0 || !known {
-            let snapshot = Event::Snapshot(state.encode().into());
-            return vec![WatchEvent { version: state.version, event: Some(snapshot) }];
-        }
-        let missed = recent.iter().filter(|(at, _)| *at > version).take(EVENTS_MAX);
-        missed
-            .map(|(at, command)| WatchEvent { version: *at, event: Some(Event::Command(command.clone())) })
-            .collect()
+        recent.front().filter(|(first, _)| version > 0 && *first <= version + 1)?;
+        Some(recent.iter().filter(|(at, _)| *at > version).cloned().collect())
     }
 }

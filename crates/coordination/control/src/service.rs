@@ -1,6 +1,10 @@
 //! The gRPC service that members talk to.
 
-use std::pin::Pin;
+mod alerts;
+mod notifications;
+mod rights;
+mod watch;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,80 +12,90 @@ use cluster::{
     ControlCommand, ControlResponse as Answer, ControlState, MemberRelease, MemberRole, StateError,
 };
 use consensus::{ConsensusError, GroupState, RaftGroup};
-use futures::Stream;
 use model::{Epoch, ErrorKind, NodeId};
-use proto::control::control_server::Control;
+use proto::alerts::alert_book_server::AlertBookServer;
+use proto::connect::MESSAGE_BYTES_MAX;
+use proto::control::control_server::{Control, ControlServer};
 use proto::control::{
     GroupStatus, HeartbeatRequest, HeartbeatResponse, HoldLevelRequest, HoldLevelResponse, JoinRequest,
-    JoinResponse, MemberSoftware, ProposeRequest, ProposeResponse, StatusRequest, StatusResponse, WatchEvent,
+    JoinResponse, MemberSoftware, ProposeRequest, ProposeResponse, StatusRequest, StatusResponse,
     WatchRequest,
 };
 use proto::error::{not_leader, status};
 use proto::guard::GrpcCaller;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use proto::notifications::notifications_server::NotificationsServer;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use super::feed::ControlFeed;
-use super::leases::{LeaseTable, OldestRead};
-use super::level::LevelKeeper;
-use super::rights::{check_command, check_role};
-use crate::data_dir::hex;
-use crate::shard::HostedShards;
-use peers::PeerAddresses;
+use self::alerts::{AlertBookService, AlertProposer};
+use self::notifications::NotificationsService;
+use self::rights::{check_command, check_role};
+use self::watch::{WatchStream, Watchers};
+use crate::ControlPlane;
+use crate::leases::OldestRead;
 
-/// How many events may wait for a slow watcher before its stream waits.
-const WATCH_QUEUE_MAX: usize = 64;
-/// How often an idle watch stream sends a keepalive.
-const WATCH_KEEPALIVE: Duration = Duration::from_secs(5);
 /// How long an early join waits for the cluster to be founded, before the member must retry.
 const FOUNDING_WAIT: Duration = Duration::from_secs(1);
 
-/// Answers members. The leader alone changes anything.
-pub(crate) struct ControlService {
-    pub(crate) cluster: String,
-    pub(crate) node: NodeId,
-    pub(crate) lease: Duration,
-    pub(crate) group: RaftGroup,
-    pub(crate) feed: Arc<ControlFeed>,
-    pub(crate) leases: Arc<LeaseTable>,
-    pub(crate) level: Arc<LevelKeeper>,
-    pub(crate) addresses: Arc<PeerAddresses>,
-    pub(crate) shards: Arc<HostedShards>,
+/// What the service tells about the node that hosts it.
+pub struct LocalNode {
     /// Whether the disk remembers the cluster, also before the log says so.
-    pub(crate) has_seen_cluster: bool,
-    pub(crate) disk_id: [u8; 16],
+    pub has_seen_cluster: bool,
+    /// Random id of the data directory.
+    pub disk_id: [u8; 16],
     /// Which founding of the cluster this is.
-    pub(crate) founding: u64,
-    pub(crate) shutdown: CancellationToken,
+    pub founding: u64,
+    /// Returns the status of the node's replicas of shards.
+    pub shards: Box<dyn Fn() -> Vec<GroupStatus> + Send + Sync>,
+}
+
+/// Answers members. The leader alone changes anything.
+struct ControlService {
+    plane: ControlPlane,
+    local: LocalNode,
+    watchers: Arc<Watchers>,
+}
+
+impl ControlPlane {
+    /// Returns the gRPC services for members, rulers and notifiers. Their streams end at `shutdown`.
+    pub fn routes(&self, local: LocalNode, shutdown: CancellationToken) -> Routes {
+        let watchers = Watchers::new(self.feed.clone(), shutdown.clone());
+        let control = ControlService { plane: self.clone(), local, watchers };
+        let proposer = AlertProposer::new(self.group.clone(), self.feed.clone(), self.addresses.clone());
+        let book = AlertBookService { proposer: proposer.clone(), alerts: self.alerts.clone() };
+        let notifications = NotificationsService { proposer, alerts: self.alerts.clone(), shutdown };
+        Routes::new(ControlServer::new(control).max_encoding_message_size(MESSAGE_BYTES_MAX))
+            .add_service(AlertBookServer::new(book))
+            .add_service(NotificationsServer::new(notifications).max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
 }
 
 impl ControlService {
     fn refuse(&self, error: &ConsensusError) -> Status {
-        consensus_status(error, |node| self.addresses.get(node))
+        consensus_status(error, |node| self.plane.addresses.get(node))
     }
 
     /// Waits for a moment until the cluster is founded, unless another node leads and knows better.
     async fn is_founded(&self) -> bool {
-        if self.group.leader().is_some_and(|leader| leader != self.node) {
+        if self.plane.group.leader().is_some_and(|leader| leader != self.plane.config.node) {
             return true;
         }
-        let mut states = self.feed.subscribe();
+        let mut states = self.plane.feed.subscribe();
         let founded = states.wait_for(|state| state.settings.is_some());
         tokio::time::timeout(FOUNDING_WAIT, founded).await.is_ok_and(|state| state.is_ok())
     }
 
     /// Refuses a release that does not read the cluster's level.
     fn check_level(&self, software: &MemberRelease) -> Result<(), Status> {
-        let level = self.feed.state().level;
+        let level = self.plane.feed.state().level;
         if software.level >= level {
             return Ok(());
         }
         let release = level.first_release().unwrap_or_default();
         let message = format!(
             "cluster {:?} has level {level}, which norn {} does not read: start norn {release} or newer",
-            self.cluster, software.release
+            self.plane.config.cluster, software.release
         );
         Err(status(ErrorKind::Invalid, message))
     }
@@ -89,21 +103,22 @@ impl ControlService {
     /// Returns the releases that members have reported to this leader.
     fn software(&self, state: &ControlState) -> Vec<MemberSoftware> {
         let told = |member: &cluster::ClusterMember| {
-            let MemberRelease { release, level } = self.leases.software(member)?;
+            let MemberRelease { release, level } = self.plane.leases.software(member)?;
             Some(MemberSoftware { node: member.node.0, release, level: level.0 })
         };
         state.members.values().filter_map(told).collect()
     }
 
     async fn propose_command(&self, command: &ControlCommand) -> Result<(u64, Answer), Status> {
-        let applied = self.group.propose(command.encode().into()).await.map_err(|e| self.refuse(&e))?;
-        let answer = Answer::decode(&applied.response).map_err(|e| status(ErrorKind::Internal, e))?;
+        let applied = self.plane.group.propose(command.encode().into()).await.map_err(|e| self.refuse(&e))?;
+        let answer =
+            Answer::decode(&applied.response).map_err(|e| status(ErrorKind::Internal, e.to_string()))?;
         Ok((applied.index, answer))
     }
 }
 
 /// Turns a consensus error into a status that names the leader when it is known.
-pub(crate) fn consensus_status(error: &ConsensusError, address: impl Fn(NodeId) -> Option<String>) -> Status {
+pub fn consensus_status(error: &ConsensusError, address: impl Fn(NodeId) -> Option<String>) -> Status {
     match error {
         ConsensusError::NotLeader { leader, .. } => not_leader(leader.and_then(address).as_deref()),
         other => status(other.kind(), other.to_string()),
@@ -114,18 +129,19 @@ impl Control for ControlService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let caller = GrpcCaller::of(&request);
         let request = request.into_inner();
-        if request.cluster != self.cluster {
-            let message = format!("this is cluster {:?}, not {:?}", self.cluster, request.cluster);
+        if request.cluster != self.plane.config.cluster {
+            let message =
+                format!("this is cluster {:?}, not {:?}", self.plane.config.cluster, request.cluster);
             return Err(status(ErrorKind::Invalid, message));
         }
-        let role: MemberRole = request.role.parse().map_err(|e: String| status(ErrorKind::Invalid, e))?;
+        let role: MemberRole = request.role.parse().map_err(invalid)?;
         check_role(caller, role)?;
         if !self.is_founded().await {
             // A join that comes too early need not go into the log.
             return Err(status(ErrorKind::Unavailable, StateError::NotFounded.to_string()));
         }
         let software = MemberRelease::from_wire(&request.release, request.level);
-        let _joining = self.level.begin_join().await;
+        let _joining = self.plane.level.begin_join().await;
         self.check_level(&software)?;
         let command = ControlCommand::Join {
             name: request.name,
@@ -133,11 +149,11 @@ impl Control for ControlService {
             zone: request.zone,
             grpc_address: request.grpc_address,
             http_address: request.http_address,
-            disk_id: hex(&request.disk_id),
+            disk_id: request.disk_id.iter().map(|byte| format!("{byte:02x}")).collect(),
             claimed: (request.claimed_node != 0).then_some(NodeId(request.claimed_node)),
         };
         let (needed, _) = command.needs();
-        let level = self.feed.state().level;
+        let level = self.plane.feed.state().level;
         if needed > level {
             let message = format!(
                 "the role {role} needs cluster level {needed}, and the cluster has {level}: see norn admin level"
@@ -151,13 +167,13 @@ impl Control for ControlService {
                     self.propose_command(&ControlCommand::Expire { node, epoch }).await?;
                     return Err(refusal);
                 }
-                self.leases.renew(node, epoch, software, OldestRead::Unknown, Instant::now());
-                let lease_ms = self.lease.as_millis() as u64;
+                self.plane.leases.renew(node, epoch, software, OldestRead::Unknown, Instant::now());
+                let lease_ms = self.plane.config.lease.as_millis() as u64;
                 Ok(Response::new(JoinResponse {
                     node: node.0,
                     epoch: epoch.0,
                     lease_ms,
-                    founding: self.founding,
+                    founding: self.local.founding,
                 }))
             }
             Answer::Refused(fault @ (StateError::NotFounded | StateError::NotYet(_))) => {
@@ -182,49 +198,44 @@ impl Control for ControlService {
         let node = NodeId(node);
         let epoch = Epoch(epoch);
         // A leader that was deposed must not keep a membership alive that its successor ends.
-        self.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
+        self.plane.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
         // Followers pass the barrier as well. A heartbeat that only they know of does not keep a membership alive.
-        if !self.group.is_leader() {
-            let group = self.group.id();
-            let leader = self.group.leader();
+        if !self.plane.group.is_leader() {
+            let group = self.plane.group.id();
+            let leader = self.plane.group.leader();
             return Err(self.refuse(&ConsensusError::NotLeader { group, leader }));
         }
-        let state = self.feed.state();
+        let state = self.plane.feed.state();
         let reads = oldest_version.map_or(OldestRead::Unsaid, OldestRead::From);
         let software = MemberRelease::from_wire(&release, level);
         let is_member = state.is_current(node, epoch) && software.level >= state.level;
-        if !is_member || !self.leases.renew(node, epoch, software, reads, Instant::now()) {
+        if !is_member || !self.plane.leases.renew(node, epoch, software, reads, Instant::now()) {
             let ended = format!("membership of node {node} with epoch {epoch} has ended");
             return Err(status(ErrorKind::NotFound, ended));
         }
         if caller.has_key {
-            self.leases.note_key(node, epoch);
+            self.plane.leases.note_key(node, epoch);
         }
-        let oldest_version = self.leases.oldest_version(&state).unwrap_or_default();
-        self.leases.note_causes(node, causes);
-        let causes = if wants_causes { self.leases.causes(&state) } else { Vec::new() };
+        let oldest_version = self.plane.leases.oldest_version(&state).unwrap_or_default();
+        self.plane.leases.note_causes(node, causes);
+        let causes = if wants_causes { self.plane.leases.causes(&state) } else { Vec::new() };
         Ok(Response::new(HeartbeatResponse { oldest_version, causes }))
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+    type WatchStream = WatchStream;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let (events, stream) = mpsc::channel(WATCH_QUEUE_MAX);
-        let follow =
-            follow(self.feed.clone(), request.into_inner().from_version, events, self.shutdown.clone());
-        // The task ends with its stream, or with the process.
-        tokio::spawn(follow);
-        Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
+        Ok(Response::new(self.watchers.add(request.into_inner())))
     }
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let caller = GrpcCaller::of(&request);
-        let command = ControlCommand::decode(&request.into_inner().command)
-            .map_err(|e| status(ErrorKind::Invalid, e))?;
-        check_command(caller, &command, &self.feed.state())?;
+        let command = ControlCommand::decode(&request.into_inner().command).map_err(invalid)?;
+        check_command(caller, &command, &self.plane.feed.state())?;
         let is_leaders = matches!(
             command,
             ControlCommand::Establish { .. }
+                | ControlCommand::Restore { .. }
                 | ControlCommand::PlaceShards { .. }
                 | ControlCommand::Place { .. }
                 | ControlCommand::Join { .. }
@@ -236,7 +247,7 @@ impl Control for ControlService {
             return Err(status(ErrorKind::Invalid, "only the control leader proposes this command"));
         }
         let (needed, _) = command.needs();
-        let level = self.feed.state().level;
+        let level = self.plane.feed.state().level;
         if needed > level {
             let message = format!(
                 "this needs cluster level {needed}, and the cluster has {level}: see norn admin level"
@@ -248,24 +259,21 @@ impl Control for ControlService {
     }
 
     async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let state = self.feed.state();
-        let leads = self.group.is_leader();
-        let leader = self.group.leader();
-        let mut groups = vec![group_status(0, &self.group, 0, 0)];
-        groups.extend(self.shards.list().iter().map(|replica| {
-            let head = replica.head().stats();
-            group_status(replica.shard.0, &replica.group, head.series, head.samples)
-        }));
+        let state = self.plane.feed.state();
+        let leads = self.plane.group.is_leader();
+        let leader = self.plane.group.leader();
+        let mut groups = vec![group_status(&self.plane.group)];
+        groups.extend((self.local.shards)());
         Ok(Response::new(StatusResponse {
-            established: self.has_seen_cluster || state.settings.is_some(),
-            node: self.node.0,
+            established: self.local.has_seen_cluster || state.settings.is_some(),
+            node: self.plane.config.node.0,
             leader: leader.map_or(0, |node| node.0),
-            leader_address: leader.and_then(|node| self.addresses.get(node)).unwrap_or_default(),
+            leader_address: leader.and_then(|node| self.plane.addresses.get(node)).unwrap_or_default(),
             groups,
-            disk_id: self.disk_id.to_vec().into(),
+            disk_id: self.local.disk_id.to_vec().into(),
             level: state.level.0,
             next_level: if leads {
-                self.level.status(&state, &self.leases, Instant::now())
+                self.plane.level.status(&state, &self.plane.leases, Instant::now())
             } else {
                 String::new()
             },
@@ -277,13 +285,13 @@ impl Control for ControlService {
         &self,
         request: Request<HoldLevelRequest>,
     ) -> Result<Response<HoldLevelResponse>, Status> {
-        self.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
-        if !self.group.is_leader() {
-            let group = self.group.id();
-            let leader = self.group.leader();
+        self.plane.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
+        if !self.plane.group.is_leader() {
+            let group = self.plane.group.id();
+            let leader = self.plane.group.leader();
             return Err(self.refuse(&ConsensusError::NotLeader { group, leader }));
         }
-        let held = self.level.hold(request.into_inner().hold).await;
+        let held = self.plane.level.hold(request.into_inner().hold).await;
         held.map_err(|error| {
             status(ErrorKind::Unavailable, format!("the object store does not take the note: {error}"))
         })?;
@@ -291,10 +299,15 @@ impl Control for ControlService {
     }
 }
 
-fn group_status(group: u32, raft: &RaftGroup, series: u64, samples: u64) -> GroupStatus {
+fn invalid(error: impl std::error::Error) -> Status {
+    status(ErrorKind::Invalid, error.to_string())
+}
+
+/// Returns the status of a replica, with no series or samples.
+pub fn group_status(raft: &RaftGroup) -> GroupStatus {
     let status = raft.status();
     GroupStatus {
-        group,
+        group: raft.id().0,
         term: status.term,
         leader: status.leader.map_or(0, |node| node.0),
         last_log_index: status.last_log_index.unwrap_or_default(),
@@ -304,8 +317,8 @@ fn group_status(group: u32, raft: &RaftGroup, series: u64, samples: u64) -> Grou
             _ => String::new(),
         },
         state: state_name(&status.state).to_owned(),
-        series,
-        samples,
+        series: 0,
+        samples: 0,
     }
 }
 
@@ -317,34 +330,5 @@ fn state_name(state: &GroupState) -> &'static str {
         GroupState::Learner => "learner",
         GroupState::Stopped(_) => "failed",
         GroupState::Unreadable(_) => "unreadable",
-    }
-}
-
-/// Sends a watcher everything after `version`, for as long as it listens.
-async fn follow(
-    feed: Arc<ControlFeed>,
-    mut version: u64,
-    events: mpsc::Sender<Result<WatchEvent, Status>>,
-    shutdown: CancellationToken,
-) {
-    let mut states = feed.subscribe();
-    loop {
-        states.borrow_and_update();
-        for event in feed.events_after(version) {
-            version = event.version;
-            if events.send(Ok(event)).await.is_err() {
-                return;
-            }
-        }
-        tokio::select! {
-            changed = states.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(WATCH_KEEPALIVE) => {
-                if events.send(Ok(WatchEvent { version, event: None })).await.is_err() {
-                    return;
-                }
-            }
-            () = events.closed() => return,
-            () = shutdown.cancelled() => return,
-        }
     }
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tracing::{info, warn};
 
-use super::leases::LeaseTable;
+use crate::leases::LeaseTable;
 
 /// The name of the note that holds the level.
 const HOLD: &str = "cluster/level-held";
@@ -226,8 +226,8 @@ mod tests {
     use futures::{FutureExt, poll};
     use object_store::memory::InMemory;
 
-    use super::super::leases::OldestRead;
     use super::*;
+    use crate::leases::OldestRead;
 
     const WAIT: Duration = Duration::from_secs(3600);
 
@@ -242,19 +242,7 @@ mod tests {
     impl TestMembers {
         fn new() -> Self {
             let mut state = ControlState::default();
-            let settings = ClusterSettings {
-                name: "test".to_owned(),
-                uuid: String::new(),
-                external_labels: Default::default(),
-                block_duration_ms: 1,
-                out_of_order_window_ms: 0,
-                shards: 1,
-                replicas: 1,
-                exemplars_max: 0,
-                founder_level: cluster::ClusterLevel::NEWEST,
-                out_of_order_is_set: false,
-                earlier_labels: None,
-            };
+            let settings = ClusterSettings::default();
             state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
             let keeper = Arc::new(LevelKeeper::new(Arc::new(InMemory::new()), WAIT));
             Self { state, leases: Arc::default(), keeper, now: Instant::now() }

@@ -11,7 +11,7 @@ use model::Epoch;
 use parking_lot::Mutex;
 use tracing::info;
 
-use super::leases::LeaseTable;
+use crate::leases::LeaseTable;
 
 /// Requires the cluster key once all members send it.
 pub(crate) struct KeyRule {
@@ -78,8 +78,8 @@ mod tests {
     use cluster::{ClusterSettings, ControlResponse, MemberRelease};
     use model::NodeId;
 
-    use super::super::leases::OldestRead;
     use super::*;
+    use crate::leases::OldestRead;
 
     const WAIT: Duration = Duration::from_secs(3600);
 
@@ -100,19 +100,7 @@ mod tests {
     #[test]
     fn keys_are_required_once_all_members_have_sent_them_for_long_enough() {
         let mut state = ControlState::default();
-        let settings = ClusterSettings {
-            name: "test".to_owned(),
-            uuid: String::new(),
-            external_labels: Default::default(),
-            block_duration_ms: 1,
-            out_of_order_window_ms: 0,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-            out_of_order_is_set: false,
-            earlier_labels: None,
-        };
+        let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         let leases = LeaseTable::default();
         let now = Instant::now();

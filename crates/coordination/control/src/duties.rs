@@ -1,0 +1,204 @@
+//! The background duties of the control group's leader: it places shards, expires and forgets members, and
+//! follows the placement planner. A reconciler: each round looks at the state and proposes what is missing; a proposal of a
+//! deposed leader fails, and a repeated one changes nothing.
+
+mod key_rule;
+mod level;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use cluster::command::FirstIngester;
+use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
+use consensus::ConsensusError;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use self::key_rule::KeyRule;
+pub(crate) use self::level::LevelKeeper;
+use crate::{ControlPlane, ProposalError};
+
+/// The interval between rounds.
+const ROUND: Duration = Duration::from_millis(250);
+/// The interval while there are no shards yet, since all members wait for them.
+const ROUND_OF_FOUNDING: Duration = Duration::from_millis(50);
+/// How long a member that is gone and holds nothing is remembered.
+const FORGET_AFTER: Duration = Duration::from_secs(3600);
+
+/// What a replica needs to lead.
+pub struct DutyConfig {
+    /// Whether this process has the cluster key.
+    pub has_key: bool,
+    /// How long an ingester may be unreachable before others replace it.
+    pub replace_after: Duration,
+    /// The series limits from this node's configuration.
+    pub limits: Arc<ArcSwap<SeriesLimits>>,
+    /// The ingesters that must join before the shards are placed.
+    pub first_ingesters: Vec<FirstIngester>,
+}
+
+struct ControlLeader {
+    plane: ControlPlane,
+    config: DutyConfig,
+    key_rule: KeyRule,
+}
+
+impl ControlPlane {
+    /// Does the leader's work whenever this replica leads, until shutdown.
+    pub async fn run_duties(self, config: DutyConfig, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let key_rule = KeyRule::new(config.has_key, self.config.raise_level_after);
+        ControlLeader { plane: self, config, key_rule }.run(shutdown).await
+    }
+}
+
+impl ControlLeader {
+    async fn run(self, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let mut leadership = self.plane.group.leadership();
+        let mut states = self.plane.feed.subscribe();
+        let mut term_led = None;
+        loop {
+            let has_shards = !self.plane.feed.state().shard_map.shards.is_empty();
+            let round = if has_shards { ROUND } else { ROUND_OF_FOUNDING };
+            tokio::select! {
+                () = shutdown.cancelled() => return Ok(()),
+                () = tokio::time::sleep(round) => {}
+                // Each step of founding a cluster follows from the one before.
+                Ok(()) = states.changed(), if !has_shards => {}
+                changed = leadership.changed() => if changed.is_err() { return Ok(()) },
+            }
+            if !self.plane.group.is_leader() {
+                term_led = None;
+                continue;
+            }
+            let term = self.plane.group.status().term;
+            if term_led != Some(term) {
+                term_led = Some(term);
+                self.plane.leases.clear();
+                self.plane.level.begin_term();
+                self.key_rule.begin_term();
+                info!(term, "leading the control group");
+            }
+            // The barrier waits until this leader has applied all that was committed before it.
+            if self.plane.group.read_barrier().await.is_ok() && self.plane.feed.state().settings.is_some() {
+                self.reconcile(&self.plane.feed.state()).await;
+            }
+        }
+    }
+
+    /// Proposes what `state` lacks.
+    async fn reconcile(&self, state: &ControlState) {
+        // A cluster restored from its blocks already has shards.
+        let is_new = state.shard_map.shards.is_empty();
+        // Read before the level is decided: a member that reports its release in between must not let the shards go first.
+        let is_level_known = self.plane.leases.knows_all_releases(state);
+        // A new cluster is ready once it has shards, and by then it must have its level. If this leader fails
+        // before, the next one still sees that the cluster is new.
+        if self.raise_rules(state, is_new).await && is_new {
+            return;
+        }
+        let has_replicas = state.shard_map.shards.values().any(|shard| !shard.replicas.is_empty());
+        let placement = if !has_replicas && is_level_known { self.first_placement(state) } else { None };
+        for command in placement.into_iter().chain(self.plan(state, Instant::now())) {
+            self.propose(command).await;
+        }
+    }
+
+    /// Raises the cluster's level and requires its key when due; returns whether anything was due.
+    async fn raise_rules(&self, state: &ControlState, is_new: bool) -> bool {
+        if is_new {
+            self.plane.level.note_new_cluster();
+            self.key_rule.note_new_cluster();
+        }
+        let is_raise_due = self.raise_level(state).await;
+        let Some(require_key) = self.key_rule.next(state, &self.plane.leases, Instant::now()) else {
+            return is_raise_due;
+        };
+        self.propose(require_key).await;
+        true
+    }
+
+    /// Raises the cluster's level when due; returns whether it was due.
+    async fn raise_level(&self, state: &ControlState) -> bool {
+        let Some(raise) = self.plane.level.due(state, &self.plane.leases, Instant::now()).await else {
+            return false;
+        };
+        if let Some(command) = raise.command(&self.plane.feed.state(), &self.plane.leases) {
+            self.propose(command).await;
+        }
+        true
+    }
+
+    /// Returns the commands to propose. Pure except for the lease table.
+    fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
+        let mut commands = Vec::new();
+        for (node, epoch) in self.plane.leases.lapsed(state, self.plane.config.lease, now) {
+            if let Some(member) = state.members.get(&node) {
+                warn!(role = %member.role, name = member.name, %node, %epoch, "membership lapsed");
+            }
+            commands.push(ControlCommand::Expire { node, epoch });
+        }
+        let away = self.plane.leases.away(state, now);
+        for member in
+            state.members.values().filter(|member| !member.live && !state.holds_replicas(member.node))
+        {
+            if member.draining || away.get(&member.node).is_some_and(|away| *away >= FORGET_AFTER) {
+                info!(role = %member.role, name = member.name, node = %member.node, "member removed");
+                commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
+            }
+        }
+        let limits = self.config.limits.load_full();
+        if state.level >= ClusterLevel::SERIES_LIMITS && limits != state.series_limits {
+            info!(
+                label = limits.label,
+                series = limits.series,
+                total = limits.total,
+                "setting limits of series"
+            );
+            commands.push(ControlCommand::SetSeriesLimits { limits: (*limits).clone() });
+        }
+        let is_lost = |node| away.get(&node).is_some_and(|away| *away >= self.config.replace_after);
+        let changes = planner::plan(state, &is_lost);
+        for change in &changes {
+            info!(?change, "placing replicas");
+        }
+        commands.extend(changes);
+        commands
+    }
+
+    /// Places the shards once all first ingesters have joined.
+    fn first_placement(&self, state: &ControlState) -> Option<ControlCommand> {
+        let settings = state.settings.as_ref()?;
+        let live: Vec<_> = state.live(MemberRole::Ingester).collect();
+        if !self
+            .config
+            .first_ingesters
+            .iter()
+            .all(|first| live.iter().any(|member| member.node == first.node))
+        {
+            debug!(
+                joined = live.len(),
+                expected = self.config.first_ingesters.len(),
+                "waiting for ingesters to place the shards"
+            );
+            return None;
+        }
+        // A restored cluster already has shards, but no node holds them.
+        let known = state.shard_map.shards.len();
+        let count = if known == 0 { settings.shards as usize } else { known };
+        let replicas = planner::place(count, settings.replicas as usize, &live);
+        let map = if known == 0 { ShardMap::even(replicas) } else { state.shard_map.placed(replicas) };
+        Some(ControlCommand::PlaceShards { map })
+    }
+
+    async fn propose(&self, command: ControlCommand) {
+        match self.plane.propose(&command).await {
+            Ok(_) => {}
+            Err(ProposalError::Log(ConsensusError::NotLeader { .. })) => {
+                debug!("no longer leading the control group")
+            }
+            Err(error) => warn!(%error, ?command, "control command failed; it is planned again"),
+        }
+    }
+}

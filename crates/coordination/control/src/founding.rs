@@ -1,0 +1,96 @@
+//! Proposals of the leader itself, above all those that restore a lost cluster. Each may be repeated, also by the next leader.
+
+use cluster::command::FirstIngester;
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, FormatError, StateError};
+use consensus::ConsensusError;
+use session::AlertStates;
+use tracing::{error, warn};
+
+use crate::ControlPlane;
+use crate::entry::{ControlEntry, PART_BYTES, RestorePart};
+
+/// Why a proposal of this replica failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// It was not committed, or its outcome is unknown.
+    #[error(transparent)]
+    Log(#[from] ConsensusError),
+    /// It was committed and changed nothing.
+    #[error(transparent)]
+    Refused(StateError),
+    /// The answer cannot be read.
+    #[error(transparent)]
+    Answer(#[from] FormatError),
+    /// The state has this many bytes, which no member would accept.
+    #[error("the control state has {0} bytes, more than {max}", max = ControlState::BYTES_MAX)]
+    TooLarge(usize),
+}
+
+impl ControlPlane {
+    /// Commits a command, without the checks of rights and level that apply to members.
+    ///
+    /// # Errors
+    /// If this replica does not lead, or the state refuses the command.
+    pub async fn propose(&self, command: &ControlCommand) -> Result<ControlResponse, ProposalError> {
+        self.commit(command.encode()).await
+    }
+
+    /// Restores the alert states of a lost cluster, before [`ControlPlane::restore`].
+    ///
+    /// # Errors
+    /// If an entry is not committed.
+    pub async fn restore_alerts(&self, states: AlertStates) -> Result<(), ProposalError> {
+        // The empty command clears what an interrupted attempt left.
+        for command in std::iter::once(Vec::new()).chain(states.commands()) {
+            match self.commit(ControlEntry::RestoredAlerts(&command).encode()).await {
+                Err(ProposalError::Refused(fault)) => {
+                    error!(%fault, "a part of the alert states was not restored")
+                }
+                committed => drop(committed?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Founds the cluster on the last state of a lost one. A state that is too large for one log entry gets at least
+    /// [`ClusterLevel::RESTORE_IN_PARTS`].
+    ///
+    /// # Errors
+    /// If an entry is not committed, or the cluster is founded already.
+    pub async fn restore(
+        &self,
+        mut state: Box<ControlState>,
+        uuid: &str,
+        ingesters: &[FirstIngester],
+    ) -> Result<(), ProposalError> {
+        if state.level < ClusterLevel::RESTORE_IN_PARTS {
+            match self.commit(encode_restore(state.clone(), uuid, ingesters).await).await {
+                Err(ProposalError::Log(ConsensusError::TooLarge { bytes, .. })) => {
+                    state.level = ClusterLevel::RESTORE_IN_PARTS;
+                    warn!(bytes, level = %state.level, "raising the cluster level to restore a large state; earlier releases cannot join");
+                }
+                committed => return committed.map(drop),
+            }
+        }
+        let command = encode_restore(state, uuid, ingesters).await;
+        if command.len() as u64 > ControlState::BYTES_MAX {
+            return Err(ProposalError::TooLarge(command.len()));
+        }
+        for part in RestorePart::split(&command, PART_BYTES) {
+            self.commit(ControlEntry::RestorePart(part).encode()).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, entry: Vec<u8>) -> Result<ControlResponse, ProposalError> {
+        match ControlResponse::decode(&self.group.propose(entry.into()).await?.response)? {
+            ControlResponse::Refused(fault) => Err(ProposalError::Refused(fault)),
+            response => Ok(response),
+        }
+    }
+}
+
+async fn encode_restore(state: Box<ControlState>, uuid: &str, ingesters: &[FirstIngester]) -> Vec<u8> {
+    let command = ControlCommand::Restore { state, uuid: uuid.to_owned(), ingesters: ingesters.to_vec() };
+    service::blocking(move || command.encode()).await.expect("encoding does not panic")
+}

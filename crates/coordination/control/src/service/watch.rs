@@ -1,0 +1,135 @@
+//! Streams the control state to a watcher: a snapshot, in parts if it is large, and then each command.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::connect::MESSAGE_BYTES_MAX;
+use proto::control::watch_event::Event;
+use proto::control::{WatchEvent, WatchRequest};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tracing::{error, warn};
+
+use crate::ControlFeed;
+use crate::entry::PART_BYTES;
+
+/// How many events may wait for a slow watcher before its stream waits.
+const QUEUE_MAX: usize = 8;
+/// How many encoded snapshots are in memory at once. After a recovery, all members ask for one.
+const SNAPSHOTS_MAX: usize = 2;
+/// How long a watcher may leave a part unread, while others may wait for their snapshot.
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an idle stream sends a keepalive.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+/// The longest snapshot that fits into one event, beside its version.
+const WHOLE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 32;
+
+pub(super) type WatchStream = ReceiverStream<Result<WatchEvent, Status>>;
+
+/// What the streams of one replica share.
+pub(super) struct Watchers {
+    feed: Arc<ControlFeed>,
+    snapshots: Semaphore,
+    shutdown: CancellationToken,
+}
+
+/// One stream. Its methods return `None` when it has ended.
+struct Watcher {
+    shared: Arc<Watchers>,
+    accepts_parts: bool,
+    events: mpsc::Sender<Result<WatchEvent, Status>>,
+}
+
+impl Watchers {
+    pub(super) fn new(feed: Arc<ControlFeed>, shutdown: CancellationToken) -> Arc<Self> {
+        Arc::new(Self { feed, snapshots: Semaphore::new(SNAPSHOTS_MAX), shutdown })
+    }
+
+    /// Starts a task that ends with the stream, or with the process.
+    pub(super) fn add(self: &Arc<Self>, request: WatchRequest) -> WatchStream {
+        let (events, stream) = mpsc::channel(QUEUE_MAX);
+        let watcher = Watcher { shared: self.clone(), accepts_parts: request.accepts_parts, events };
+        tokio::spawn(async move {
+            watcher.shared.shutdown.run_until_cancelled(watcher.follow(request.from_version)).await
+        });
+        ReceiverStream::new(stream)
+    }
+}
+
+impl Watcher {
+    async fn follow(&self, mut version: u64) -> Option<()> {
+        let mut states = self.shared.feed.subscribe();
+        loop {
+            states.mark_unchanged();
+            let Some(commands) = self.shared.feed.commands_after(version) else {
+                version = self.send_snapshot().await?;
+                continue;
+            };
+            for (next, command) in commands {
+                version = next;
+                self.send(version, Some(Event::Command(command))).await?;
+            }
+            tokio::select! {
+                changed = states.changed() => changed.ok()?,
+                () = sleep(KEEPALIVE) => self.send(version, None).await?,
+                () = self.events.closed() => return None,
+            }
+        }
+    }
+
+    /// Returns the version of the snapshot.
+    async fn send_snapshot(&self) -> Option<u64> {
+        let turn = self.keep_alive(self.shared.snapshots.acquire()).await?;
+        let state = self.shared.feed.state();
+        let version = state.version;
+        let bytes = self.keep_alive(service::blocking(move || state.encode())).await?.ok()?;
+        if !self.accepts_parts && bytes.len() > WHOLE_BYTES_MAX {
+            let size = bytes.len();
+            drop((turn, bytes));
+            self.refuse(size).await;
+            return None;
+        }
+        let mut parts = bytes.chunks(if self.accepts_parts { PART_BYTES } else { WHOLE_BYTES_MAX });
+        while let Some(part) = parts.next() {
+            // A queued slice would keep the whole snapshot in memory after this turn.
+            let part = Bytes::copy_from_slice(part);
+            let event = if parts.len() == 0 { Event::Snapshot(part) } else { Event::SnapshotPart(part) };
+            let sent = timeout(PART_TIMEOUT, self.send(version, Some(event))).await;
+            sent.inspect_err(|_| warn!("a member stopped reading the control state; closing its stream"))
+                .ok()??;
+        }
+        Some(version)
+    }
+
+    async fn refuse(&self, size: usize) {
+        let reason = format!(
+            "the control state has {size} bytes, more than releases before 0.3.0 receive: upgrade all members and tools"
+        );
+        error!(reason, "cannot send the control state");
+        // Those releases ask again at once.
+        sleep(KEEPALIVE).await;
+        drop(self.events.send(Err(Status::out_of_range(reason))).await);
+    }
+
+    /// Tells the watcher that a snapshot is coming, until `work` is done.
+    async fn keep_alive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            if let Ok(done) = timeout(KEEPALIVE, &mut work).await {
+                return (!self.events.is_closed()).then_some(done);
+            }
+            let event = self.accepts_parts.then(|| Event::SnapshotPart(Bytes::new()));
+            // A watcher with a full queue has something to read.
+            drop(self.events.try_send(Ok(WatchEvent { version: 0, event })));
+        }
+    }
+
+    async fn send(&self, version: u64, event: Option<Event>) -> Option<()> {
+        self.events.send(Ok(WatchEvent { version, event })).await.ok()
+    }
+}
