@@ -1,7 +1,4 @@
 //! Alerts reach a real Alertmanager, and outlive the ruler that raised them.
-//!
-//! `NORN_TEST_ALERTMANAGER` names a directory into which Debian's packages prometheus-alertmanager (0.33 or newer) was unpacked. Without
-//! it the test says so loudly and looks at Norn's own side alone.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::harness::{ApiClient, LocalCluster, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{ALERTMANAGER, RunningProgram, required_path};
 
 const RULES: &str = r#"
 groups:
@@ -22,17 +19,11 @@ groups:
     annotations: {summary: "{{ $labels.severity }}too many wait: {{ $value }}"}
 "#;
 
-/// Starts an Alertmanager in a directory that has its `alertmanager.yml`; `None`, said loudly, when there is none.
-pub(crate) fn alertmanager(dir: &Path, address: &str, more: &[&str]) -> Option<RunningProgram> {
-    let Some(unpacked) = std::env::var_os("NORN_TEST_ALERTMANAGER") else {
-        eprintln!(
-            "\n==== SKIPPED: NORN_TEST_ALERTMANAGER names no Alertmanager; only Norn's own side is checked ====\n"
-        );
-        return None;
-    };
+/// Starts an Alertmanager in a directory that has its `alertmanager.yml`.
+pub(crate) fn alertmanager(dir: &Path, address: &str, more: &[&str]) -> RunningProgram {
+    let unpacked = required_path(ALERTMANAGER);
     // Debian's build reads its templates from /usr/share.
     let start = r#"mount --bind "$0/usr/share" /usr/share && exec "$0/usr/bin/prometheus-alertmanager" "$@""#;
-    let unpacked = unpacked.to_string_lossy();
     let listen = format!("--web.listen-address={address}");
     let mut arguments = vec![
         "--map-root-user",
@@ -52,8 +43,7 @@ pub(crate) fn alertmanager(dir: &Path, address: &str, more: &[&str]) -> Option<R
 
 /// Returns what the Alertmanager holds, as `amtool` shows it.
 fn seen_by_amtool(address: &str) -> Result<Value, String> {
-    let amtool =
-        Path::new(&std::env::var_os("NORN_TEST_ALERTMANAGER").ok_or("no amtool")?).join("usr/bin/amtool");
+    let amtool = Path::new(&required_path(ALERTMANAGER)).join("usr/bin/amtool");
     let url = format!("--alertmanager.url=http://{address}");
     let output = Command::new(amtool).args([&url, "alert", "query", "--output=json"]).output();
     let output = output.map_err(|error| error.to_string())?;
@@ -88,12 +78,13 @@ fn configure(dir: &Path, address: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Alertmanager"]
 async fn an_alert_fires_survives_its_ruler_and_resolves() {
     let dir = tempfile::tempdir().expect("a directory");
     let address = format!("127.0.0.1:{}", free_ports(1));
     let config = "route: {receiver: nobody, group_wait: 1s}\nreceivers: [{name: nobody}]\n";
     fs::write(dir.path().join("alertmanager.yml"), config).expect("a file");
-    let real = alertmanager(dir.path(), &address, &[]);
+    let _alertmanager = alertmanager(dir.path(), &address, &[]);
     configure(dir.path(), &address);
     let more = ["--config.file=prometheus.yml", "--rules.alert.resend-delay=1s"].map(str::to_owned);
     let mut cluster = LocalCluster::start(dir.path(), &more).await;
@@ -126,13 +117,11 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
         })
         .await
     };
-    let first = if real.is_some() { Some(told("the Alertmanager's alert").await) } else { None };
-    if let Some(first) = &first {
-        assert_eq!(
-            (&first["labels"]["alertname"], &first["labels"]["cluster"]),
-            (&"QueueFull".into(), &"eu".into())
-        );
-    }
+    let first = told("the Alertmanager's alert").await;
+    assert_eq!(
+        (&first["labels"]["alertname"], &first["labels"]["cluster"]),
+        (&"QueueFull".into(), &"eu".into())
+    );
     until("the alert's series", async || {
         let found = api.instant("ALERTS{alertname=\"QueueFull\",alertstate=\"firing\"}", None).await?;
         if found.len() == 1 { Ok(()) } else { Err(format!("{found:?}")) }
@@ -142,9 +131,7 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     cluster.start_again("ruler").await;
     let after = until("the alert after a kill", async || one_alert(&api).await).await;
     assert_eq!(after["activeAt"], fired["activeAt"], "the next ruler goes on with it");
-    if let Some(first) = &first {
-        assert_eq!(told("the same alert").await["startsAt"], first["startsAt"]);
-    }
+    assert_eq!(told("the same alert").await["startsAt"], first["startsAt"]);
     write(0.0).await;
     until("the end of the alert", async || match one_alert(&api).await {
         Ok(alert) => Err(alert.to_string()),
@@ -152,7 +139,5 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
         Err(other) => Err(other),
     })
     .await;
-    if real.is_some() {
-        told_that_it_is_over(&address).await;
-    }
+    told_that_it_is_over(&address).await;
 }

@@ -3,9 +3,6 @@
 //!
 //! Both servers must answer with the same status, ours with a text that begins with theirs, and hold the same samples in the
 //! end. Where Norn differs on purpose (decision 0012), the case says what it does instead, and that is checked.
-//!
-//! `NORN_TEST_PROMETHEUS` names the binary of a Prometheus 3.5 or newer. Without it only Norn's own part is checked, and the
-//! test says so loudly.
 
 use std::fs;
 
@@ -13,7 +10,7 @@ use proto::prometheus::histogram::{Count, ZeroCount};
 use proto::prometheus::{BucketSpan, Histogram, Label, Sample, TimeSeries, WriteRequest};
 use serde_json::{Value, json};
 
-use crate::differential::{BINARY, prometheus_with};
+use crate::differential::prometheus_with;
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms};
 
 const MINUTE_MS: i64 = 60_000;
@@ -191,14 +188,8 @@ async fn check_all(window: &str, cases: &[AppendCase]) {
     // So long before a window ends that no case reaches into the next one, which would have this one cut.
     let time_ms = (now_ms() + 2 * MINUTE_MS) / WINDOW_MS * WINDOW_MS - 2 * MINUTE_MS;
     anchor(&norn.address, time_ms).await;
-    let theirs = match std::env::var(BINARY) {
-        Ok(binary) => prometheus_with(&binary, &config, ",native-histograms", dir.path()).await,
-        Err(_) => None,
-    };
-    match &theirs {
-        Some((_, address)) => anchor(address, time_ms).await,
-        None => eprintln!("\n==== SKIPPED: {BINARY} names no Prometheus: only Norn is checked ====\n"),
-    }
+    let (_guard, address) = prometheus_with(&config, ",native-histograms", dir.path()).await;
+    anchor(&address, time_ms).await;
     for case in ALWAYS.iter().chain(cases) {
         let (answers, held) = run(&norn.address, case, time_ms).await;
         let statuses: Vec<u16> = answers.iter().map(|(status, _)| *status).collect();
@@ -208,8 +199,7 @@ async fn check_all(window: &str, cases: &[AppendCase]) {
             let floats: Vec<Value> = floats.iter().map(|(m, v)| json!([seconds(*m), v])).collect();
             assert_eq!(held[0]["values"], json!(floats), "{window} {}", case.name);
         }
-        let Some((_, address)) = &theirs else { continue };
-        let (their_answers, their_held) = run(address, case, time_ms).await;
+        let (their_answers, their_held) = run(&address, case, time_ms).await;
         if case.differs.is_some() {
             let is_other = their_answers.iter().map(|(status, _)| *status).ne(statuses) || their_held != held;
             assert!(is_other, "{window} {} is a difference no more", case.name);
@@ -224,11 +214,13 @@ async fn check_all(window: &str, cases: &[AppendCase]) {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn with_a_window() {
     check_all("30m", WINDOW).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn without_a_window() {
     check_all("0s", IN_ORDER).await;
 }

@@ -1,7 +1,4 @@
 //! Norn and Alertmanager 0.33 with the same `alertmanager.yml` and the same alerts: receivers get the same, and amtool sees the same.
-//!
-//! `NORN_TEST_ALERTMANAGER` names a directory into which Debian's package prometheus-alertmanager was unpacked. Mails go to a real server,
-//! Debian's python3-aiosmtpd. What is missing is said loudly.
 
 use std::fs;
 use std::path::Path;
@@ -108,17 +105,14 @@ fn now() -> String {
     format!("{:.3}", jiff::Timestamp::from(model::TimestampMs::now()))
 }
 
-/// Starts the mail server; `None`, said loudly, when there is none.
-fn mail_server(dir: &Path, port: u16) -> Option<RunningProgram> {
+fn mail_server(dir: &Path, port: u16) -> RunningProgram {
     let has_server = |python: &&str| {
         let found = Command::new(python).args(["-c", "import aiosmtpd"]).output();
         found.is_ok_and(|output| output.status.success())
     };
     // Debian's package is only for Debian's own Python, which need not be the first in PATH.
-    let Some(python) = ["python3", "/usr/bin/python3"].into_iter().find(has_server) else {
-        eprintln!("\n==== SKIPPED: no mail is sent: install Debian's python3-aiosmtpd ====\n");
-        return None;
-    };
+    let python =
+        ["python3", "/usr/bin/python3"].into_iter().find(has_server).expect("a Python with aiosmtpd");
     let listen = format!("127.0.0.1:{port}");
     let mailbox = ["-m", "aiosmtpd", "-n", "-c", "aiosmtpd.handlers.Mailbox", "mails", "-l", &listen];
     RunningProgram::start(python, &mailbox, dir)
@@ -144,6 +138,7 @@ async fn mail(dir: &Path, side: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager and aiosmtpd"]
 async fn receivers_and_amtool_see_what_alertmanager_shows_them() {
     let dir = tempfile::tempdir().expect("a directory");
     let smtp = free_ports(1);
@@ -158,8 +153,8 @@ async fn receivers_and_amtool_see_what_alertmanager_shows_them() {
     config("norn", &ours);
     config("stock", &theirs);
     let stock_address = format!("127.0.0.1:{}", free_ports(1));
-    let Some(_stock) = alertmanager(&dir.path().join("stock"), &stock_address, &URL) else { return };
-    let mails = mail_server(dir.path(), smtp);
+    let _stock = alertmanager(&dir.path().join("stock"), &stock_address, &URL);
+    let _mail_server = mail_server(dir.path(), smtp);
     let flags = [URL[0], URL[1], "--alertmanager.config-file=alertmanager.yml"];
     let norn = NornProcess::standalone(&dir.path().join("norn"), free_ports(1), &flags).await;
     let sides = [
@@ -177,12 +172,10 @@ async fn receivers_and_amtool_see_what_alertmanager_shows_them() {
     })
     .await;
     same_messages(&sides).await;
-    if mails.is_some() {
-        let ours = mail(dir.path(), "norn").await;
-        let theirs = mail(dir.path(), "stock").await;
-        assert_eq!((ours.len(), &ours), (3, &theirs));
-    }
-    let Some(amtool) = AmtoolClient::find() else { return };
+    let ours = mail(dir.path(), "norn").await;
+    let theirs = mail(dir.path(), "stock").await;
+    assert_eq!((ours.len(), &ours), (3, &theirs));
+    let amtool = AmtoolClient::find();
     same_for_amtool(&amtool, &sides, dir.path());
 }
 

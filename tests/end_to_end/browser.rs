@@ -1,6 +1,4 @@
 //! The page of a running cluster in a real browser: `ui/tests` opens each page, and uses them as a person does.
-//!
-//! Takes node, a Chromium, and the packages of `ui/`. Without them the test says loudly that it checks nothing.
 
 use std::fs;
 use std::path::Path;
@@ -10,9 +8,6 @@ use std::time::Duration;
 use crate::clusters::ThreeClusters;
 use crate::harness::relay::LinkQuality;
 use crate::harness::{LocalCluster, NornProcess, free_ports, now_ms, until};
-
-/// Where `ui/tests/browser.mjs` looks, unless `CHROMIUM` names a program.
-const BROWSERS: [&str; 2] = ["/usr/bin/chromium-headless-shell", "/usr/bin/chromium"];
 
 /// Runs one of the scripts; a failure has all that it said, apart from the output of other tests.
 fn run(script: &str, variables: &[(&str, String)]) {
@@ -25,24 +20,9 @@ fn run(script: &str, variables: &[(&str, String)]) {
     print!("{said}");
 }
 
-/// Returns whether there is a browser to try the page in; says it loudly when there is none.
-fn has_browser() -> bool {
-    let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/node_modules/playwright-core");
-    let has_node = Command::new("node").arg("--version").output().is_ok();
-    let exists = |path: &str| Path::new(path).exists();
-    let has_chromium = std::env::var("CHROMIUM").map_or(BROWSERS.into_iter().any(exists), |own| exists(&own));
-    let is_there = has_node && packages.exists() && has_chromium;
-    if !is_there {
-        eprintln!("SKIPPED: the page is not tried: that takes node, Chromium, and npm ci in ui/");
-    }
-    is_there
-}
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_silences_an_alert() {
-    if !has_browser() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
     write("norn.yml", "global: {evaluation_interval: 1s}\nrule_files: [rules.yml]\n");
@@ -61,20 +41,16 @@ async fn a_browser_silences_an_alert() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_shows_the_elected_replica_of_an_ha_pair() {
-    if !has_browser() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
     run("tests/pairs.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
-    if !has_browser() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(2);
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/tests/storm");
@@ -89,10 +65,8 @@ async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_draws_an_incident_and_finds_its_cause() {
-    if !has_browser() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("norn.yml"), "scrape_configs: []\n").expect("a file");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
@@ -100,10 +74,8 @@ async fn a_browser_draws_an_incident_and_finds_its_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_shows_which_cluster_is_missing() {
-    if !has_browser() {
-        return;
-    }
     let world = ThreeClusters::start().await;
     world.write(now_ms()).await;
     let url = ("NORN_URL", format!("http://{}", world.global.address));
@@ -124,10 +96,8 @@ async fn a_browser_shows_which_cluster_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_can_use_every_page() {
-    if !has_browser() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(23);
     let silent = port + 22;

@@ -8,8 +8,8 @@ use tests::pki::TestAuthority;
 
 use crate::clusters::{error_of, start_cluster, start_global};
 use crate::harness::relay::{LinkQuality, NetworkRelay};
-use crate::harness::{ApiClient, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::RunningProgram;
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::real_programs::{RunningProgram, THANOS, required_path};
 
 /// How a caller with a certificate calls.
 const TLS: &str = "{ca_file: ca.pem, cert_file: me.pem, key_file: me.key, server_name: querier.eu}";
@@ -27,14 +27,19 @@ async fn counts_one(api: &ApiClient) -> Result<(), String> {
     if found.first().is_some_and(|(_, count)| *count == 1.0) { Ok(()) } else { Err(format!("{found:?}")) }
 }
 
+async fn start_with_one_series(dir: &Path) -> (NornProcess, String) {
+    write_certificates(dir);
+    let tls = "    tls: {cert_file: ../eu.pem, key_file: ../eu.key, client_ca_file: ../ca.pem}\n";
+    let (eu, address) = start_cluster(dir, "eu", tls).await;
+    let sent = [series("one", &[], vec![(now_ms(), 1.0)])];
+    RemoteWriter::new(&eu.address).write(&sent).await.expect("acknowledged");
+    (eu, address)
+}
+
 #[tokio::test]
 async fn clusters_are_read_by_tls() {
     let dir = tempfile::tempdir().expect("a directory");
-    write_certificates(dir.path());
-    let tls = "    tls: {cert_file: ../eu.pem, key_file: ../eu.key, client_ca_file: ../ca.pem}\n";
-    let (eu, address) = start_cluster(dir.path(), "eu", tls).await;
-    let sent = [series("one", &[], vec![(now_ms(), 1.0)])];
-    RemoteWriter::new(&eu.address).write(&sent).await.expect("acknowledged");
+    let (_eu, address) = start_with_one_series(dir.path()).await;
     let relay = NetworkRelay::start(&address).await;
     let write_entry = |tls: &str| {
         let entry = format!("- {{name: eu, addresses: ['{}'], tls: {tls}}}\n", relay.address);
@@ -65,8 +70,13 @@ async fn clusters_are_read_by_tls() {
     .await;
     relay.set(LinkQuality::Open(Duration::ZERO));
     until("the cluster, by new certificates", async || counts_one(&global.api()).await).await;
+}
 
-    let Some(thanos) = std::env::var_os("NORN_TEST_THANOS") else { return };
+#[tokio::test]
+#[ignore = "needs Thanos"]
+async fn thanos_reads_a_cluster_by_tls() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_eu, address) = start_with_one_series(dir.path()).await;
     let port = free_ports(2);
     let http = format!("127.0.0.1:{port}");
     let arguments = [
@@ -81,8 +91,6 @@ async fn clusters_are_read_by_tls() {
         "--grpc-client-server-name=querier.eu".to_owned(),
     ];
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let Some(_querier) = RunningProgram::start(&thanos.to_string_lossy(), &arguments, dir.path()) else {
-        return;
-    };
+    let _querier = RunningProgram::start(&required_path(THANOS), &arguments, dir.path());
     until("a Querier that reads the cluster", async || counts_one(&ApiClient::new(&http)).await).await;
 }

@@ -40,33 +40,32 @@ fn accepted(output: &Output) -> BTreeSet<usize> {
     valid.map(|(name, _)| name.parse().expect("a number")).collect()
 }
 
-#[test]
-fn configurations_are_judged_as_promtool_does() {
+fn check_verdicts(program: &str, expected: fn(&ConfigurationCase) -> bool) {
     let dir = tempfile::tempdir().expect("a directory");
     let cases = cases();
     let names: Vec<String> = (0..cases.len()).map(|index| format!("{index}.yml")).collect();
     for (name, case) in names.iter().zip(&cases) {
         fs::write(dir.path().join(name), case.text).expect("a file");
     }
-    let check = |program: &str| {
-        let check = ["check", "config", "--syntax-only"];
-        Command::new(program).args(check).args(&names).current_dir(dir.path()).output()
-    };
-    let compare = |program: &str, output: &Output, expected: fn(&ConfigurationCase) -> bool| {
-        let accepted = accepted(output);
-        let wrong =
-            cases.iter().enumerate().filter(|(index, case)| accepted.contains(index) != expected(case));
-        let wrong: Vec<String> = wrong.map(|(index, case)| format!("{index}: {}", case.about)).collect();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(wrong.is_empty(), "{program} judges otherwise:\n{}\nand says\n{said}", wrong.join("\n"));
-    };
-    compare("norn", &check(NORN).expect("the binary runs"), |case| case.by_norn);
-    match check("promtool") {
-        Ok(output) => compare("promtool", &output, |case| case.by_promtool),
-        Err(error) => {
-            eprintln!("\n==== SKIPPED: promtool cannot be run ({error}): only Norn is checked ====\n")
-        }
-    }
+    let check = ["check", "config", "--syntax-only"];
+    let output = Command::new(program).args(check).args(&names).current_dir(dir.path()).output();
+    let output = output.unwrap_or_else(|error| panic!("cannot start {program}: {error}"));
+    let accepted = accepted(&output);
+    let wrong = cases.iter().enumerate().filter(|(index, case)| accepted.contains(index) != expected(case));
+    let wrong: Vec<String> = wrong.map(|(index, case)| format!("{index}: {}", case.about)).collect();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(wrong.is_empty(), "{program} judges otherwise:\n{}\nand says\n{said}", wrong.join("\n"));
+}
+
+#[test]
+fn configurations_are_judged_as_recorded() {
+    check_verdicts(NORN, |case| case.by_norn);
+}
+
+#[test]
+#[ignore = "needs promtool in PATH"]
+fn promtool_judges_configurations_as_recorded() {
+    check_verdicts("promtool", |case| case.by_promtool);
 }
 
 fn norn(dir: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {

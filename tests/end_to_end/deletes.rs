@@ -1,8 +1,7 @@
 //! Deletes of series: what is deleted is gone at once, from heads and blocks, and never comes back: not by `kill -9`, not with a
 //! block of a window of before, and not by a merge. What is written later is kept.
 //!
-//! Every answer is held against the samples that should be there; and, where `NORN_TEST_PROMETHEUS` names a Prometheus 3,
-//! against its answers after the same writes and deletes.
+//! Every answer is held against the samples that should be there, and against Prometheus's answers after the same writes and deletes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +9,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::blocks::blocks_below;
-use crate::differential::{BINARY, prometheus};
+use crate::differential::prometheus;
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, ResultSample, free_ports, now_ms, series, until};
 
 /// A window of the test's cluster; four of them, aligned, are merged into one block.
@@ -168,26 +167,18 @@ async fn is_clean(api: &ApiClient) -> Result<(), String> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn deleted_samples_are_gone_for_good() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let mut norn = NornProcess::standalone(dir.path(), port, &FLAGS).await;
-    let binary = std::env::var(BINARY).ok();
-    let peer = match &binary {
-        Some(binary) => prometheus(binary, "", dir.path()).await,
-        None => None,
-    };
-    if peer.is_none() {
-        println!("{BINARY} is not set: deletes are not held against those of a Prometheus");
-    }
+    let (_guard, address) = prometheus("", dir.path()).await;
     let ours = ComparedServer::new(&norn.address);
-    let theirs = peer.as_ref().map(|(_, address)| ComparedServer::new(address));
-    let all: Vec<&ComparedServer> = [&ours].into_iter().chain(&theirs).collect();
+    let theirs = ComparedServer::new(&address);
+    let all = [&ours, &theirs];
     let compare = async |model: &ExpectedSamples, what: &str| {
         model.check(&ours.api, what).await.expect("it answers");
-        if let Some(theirs) = &theirs {
-            assert_eq!(model.answers(&ours.api).await, model.answers(&theirs.api).await, "{what}");
-        }
+        assert_eq!(model.answers(&ours.api).await, model.answers(&theirs.api).await, "{what}");
     };
     let mut model = ExpectedSamples::new((now_ms() - 10 * WINDOW_MS) / (4 * WINDOW_MS) * 4 * WINDOW_MS);
     for window in 0..3 {

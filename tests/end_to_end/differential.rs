@@ -9,7 +9,7 @@
 //!
 //! Two releases are compared with. `NORN_TEST_PROMETHEUS` names the binary of a Prometheus 3.5, which is easily had; native
 //! histograms are compared with it by the test `histograms`. `NORN_TEST_PROMETHEUS_NEWEST` names that of the release whose
-//! language Norn speaks, 3.16: it is asked for everything. Without a binary a test says loudly that it checks nothing.
+//! language Norn speaks, 3.16: it is asked for everything.
 //! `NORN_TEST_SEED` tries another seed. How the next release is taken up: `docs/prometheus.md`.
 
 mod allowed;
@@ -28,9 +28,8 @@ use self::allowed::AllowedDifference;
 use self::answer::{AnswerVerdict, EvaluationTimes, QueryAnswer, QueryCase};
 use self::grammar::{QueryGrammar, QueryLanguage};
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 
-pub(crate) const BINARY: &str = "NORN_TEST_PROMETHEUS";
 const SEED: u64 = 3;
 /// Of 100 queries, this many at least must yield something: errors and empty answers show little.
 const TELLING_PERCENT_MIN: usize = 50;
@@ -52,7 +51,7 @@ struct ComparedRelease {
 }
 
 const OLDER: ComparedRelease = ComparedRelease {
-    variable: BINARY,
+    variable: PROMETHEUS,
     language: QueryLanguage::Older,
     features: "",
     queries: 4000,
@@ -94,21 +93,25 @@ fn when(grammar: &mut QueryGrammar) -> EvaluationTimes {
 }
 
 /// Starts a Prometheus with [`FEATURES`] and more, each behind a comma, and waits until it is ready.
-pub(crate) async fn prometheus(
-    binary: &str,
-    more_features: &str,
-    dir: &Path,
-) -> Option<(RunningProgram, String)> {
-    prometheus_with(binary, "global: {}\n", more_features, dir).await
+pub(crate) async fn prometheus(more_features: &str, dir: &Path) -> (RunningProgram, String) {
+    prometheus_with("global: {}\n", more_features, dir).await
 }
 
 /// The same, with a configuration of one's own, in which `OWN_ADDRESS` stands for where it listens.
 pub(crate) async fn prometheus_with(
+    config: &str,
+    more_features: &str,
+    dir: &Path,
+) -> (RunningProgram, String) {
+    start_prometheus(&required_path(PROMETHEUS), config, more_features, dir).await
+}
+
+async fn start_prometheus(
     binary: &str,
     config: &str,
     more_features: &str,
     dir: &Path,
-) -> Option<(RunningProgram, String)> {
+) -> (RunningProgram, String) {
     let address = format!("127.0.0.1:{}", free_ports(1));
     fs::write(dir.join("prometheus.yml"), config.replace("OWN_ADDRESS", &address)).expect("a file");
     let listen = format!("--web.listen-address={address}");
@@ -122,10 +125,10 @@ pub(crate) async fn prometheus_with(
         features,
         &listen,
     ];
-    let guard = RunningProgram::start(binary, &arguments, dir)?;
+    let guard = RunningProgram::start(binary, &arguments, dir);
     let api = ApiClient::new(&address);
     until("Prometheus to be ready", async || api.ready().await).await;
-    Some((guard, address))
+    (guard, address)
 }
 
 /// What came of all queries.
@@ -188,25 +191,22 @@ fn show(case: &QueryCase, ours: &QueryAnswer, theirs: &QueryAnswer) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn generated_queries_have_one_answer() {
     compare_with(&OLDER).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3.16"]
 async fn generated_queries_have_the_answer_of_the_newest() {
     compare_with(&NEWEST).await;
 }
 
 async fn compare_with(peer: &ComparedRelease) {
     let variable = peer.variable;
-    let Ok(binary) = std::env::var(variable) else {
-        eprintln!("\n==== SKIPPED: {variable} does not name a Prometheus ====\n");
-        return;
-    };
+    let binary = required_path(variable);
     let dir = tempfile::tempdir().expect("a directory");
-    let Some((_guard, theirs)) = prometheus(&binary, peer.features, dir.path()).await else {
-        panic!("{variable}={binary} cannot be started");
-    };
+    let (_guard, theirs) = start_prometheus(&binary, "global: {}\n", peer.features, dir.path()).await;
     fs::write(dir.path().join("norn.yml"), "global: {}\n").expect("a file");
     let features = format!("{FEATURES}{}", peer.features);
     let flags = ["--config.file=norn.yml", "--storage.tsdb.retention.time=50y", &features];

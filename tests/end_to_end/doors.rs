@@ -15,13 +15,13 @@ use reqwest::{Certificate, Client, Method};
 use serde_json::{Value, json};
 use tests::pki::TestAuthority;
 
-use crate::differential::{BINARY, data};
+use crate::differential::data;
 use crate::grafana;
 use crate::harness::{
     ApiClient, BinaryRelease, LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
 };
 use crate::notifications::AmtoolClient;
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
 use routes::{ROUTES, RouteRule};
 
 /// The file of the flag, in a test's directory.
@@ -91,16 +91,7 @@ fn path_of(route: &str) -> String {
     route.split('/').map(part).collect::<Vec<_>>().join("/")
 }
 
-/// Makes a silence as people do: by amtool, or without it as amtool would.
-async fn make_silence(api: &ApiClient, dir: &Path) {
-    if let Some(amtool) = AmtoolClient::find() {
-        let file = dir.join("http-client.yml");
-        fs::write(&file, format!("{{{CLIENT}}}\n")).expect("a file");
-        let file = format!("--http.config.file={}", file.display());
-        let output = amtool.output(api, &[&file, "silence", "add", "a=b", "--comment=why"]);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        return;
-    }
+async fn make_silence(api: &ApiClient) {
     let silence = json!({
         "matchers": [{ "name": "a", "value": "b", "isRegex": false }], "comment": "why", "createdBy": "me",
         "startsAt": "2026-01-01T00:00:00Z", "endsAt": "2100-01-01T00:00:00Z",
@@ -159,7 +150,7 @@ async fn every_route_of_every_role_asks_who_calls() {
     let url_of = |name: &str| format!("https://{}", cluster.node(name).http);
     let url = url_of("querier");
     let api = ApiClient::over(&url, client.clone());
-    make_silence(&api, dir.path()).await;
+    make_silence(&api).await;
     let notifying = ApiClient::over(&url_of("alertmanager"), client.clone());
     let silences = notifying.json("/api/v2/silences").await.expect("an answer");
     assert_eq!(silences[0]["comment"], "why", "{silences}");
@@ -314,11 +305,8 @@ async fn certificates_and_users_change_without_a_failed_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn a_real_prometheus_scrapes_writes_and_reads_through_closed_doors() {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED: {BINARY} does not name a Prometheus 3 ====\n");
-        return;
-    };
     let dir = tempfile::tempdir().expect("a directory");
     let authority = issue(dir.path());
     let (norn, url) = start_and_close(dir.path()).await;
@@ -340,7 +328,7 @@ async fn a_real_prometheus_scrapes_writes_and_reads_through_closed_doors() {
         "--web.config.file=web.yml",
         &listen,
     ];
-    let Some(_prometheus) = RunningProgram::start(&binary, &arguments, dir.path()) else { return };
+    let _prometheus = RunningProgram::start(&required_path(PROMETHEUS), &arguments, dir.path());
     let ours = ApiClient::over(&url, client.clone());
     let theirs = ApiClient::over(&format!("https://{own}"), client.clone());
     until("a scrape by Prometheus, sent to Norn", async || {
@@ -381,4 +369,23 @@ async fn grafana_gets_the_same_answers_through_closed_doors() {
         let (status, answer) = grafana::ask(&known, &url, call).await;
         assert_eq!((status, grafana::sorted(answer)), expected, "{call:?}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs amtool"]
+async fn amtool_makes_a_silence_with_tls_and_a_password() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let authority = issue(dir.path());
+    replace(dir.path(), FILE, "");
+    replace(dir.path(), "alertmanager.yml", "{route: {receiver: a}, receivers: [{name: a}]}\n");
+    replace(dir.path(), "http-client.yml", &format!("{{{CLIENT}}}\n"));
+    let flags = ["--web.config.file=web.yml", "--alertmanager.config-file=alertmanager.yml"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    close(dir.path(), &norn).await;
+    let api = ApiClient::over(&format!("https://{}", norn.address), client(&[&authority], Some(CREDENTIALS)));
+    let file = format!("--http.config.file={}", dir.path().join("http-client.yml").display());
+    let output = AmtoolClient::find().output(&api, &[&file, "silence", "add", "a=b", "--comment=why"]);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let silences = api.json("/api/v2/silences").await.expect("an answer");
+    assert_eq!(silences[0]["comment"], "why", "{silences}");
 }

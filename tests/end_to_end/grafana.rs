@@ -2,15 +2,12 @@
 //!
 //! Methods, parameters and where they stand are Grafana's, oddities included. Status and JSON must be equal; where they are not,
 //! the call says why they may differ.
-//!
-//! `NORN_TEST_PROMETHEUS` names the binary of a Prometheus 3.5 or newer. Without it the test says loudly that it checks
-//! nothing.
 
 use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::differential::{BINARY, data, prometheus};
+use crate::differential::{data, prometheus};
 use crate::harness::{NornProcess, free_ports, until};
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -217,13 +214,10 @@ async fn compare(client: &reqwest::Client, ours: &str, theirs: &str, call: &Graf
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn every_call_of_its_data_source_is_answered_as_prometheus_does() {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED: {BINARY} does not name a Prometheus 3 ====\n");
-        return;
-    };
     let dir = tempfile::tempdir().expect("a directory");
-    let (_guard, theirs) = prometheus(&binary, ",exemplar-storage", dir.path()).await.expect("it starts");
+    let (_guard, theirs) = prometheus(",exemplar-storage", dir.path()).await;
     fs::write(dir.path().join("norn.yml"), "global: {}\n").expect("a file");
     let flags = ["--config.file=norn.yml", "--storage.tsdb.retention.time=50y"];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;

@@ -1,7 +1,7 @@
 //! Native histograms from remote write to an answer: from the head, after `kill -9`, and from published blocks.
 //!
-//! Every answer is held against the one from the head, which a few sums worked out by hand hold up; and, where
-//! `NORN_TEST_PROMETHEUS` names a Prometheus 3, against its answers about the same samples.
+//! Every answer is held against the one from the head, which a few sums worked out by hand hold up,
+//! and against Prometheus's answers about the same samples.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use proto::prometheus::{BucketSpan, Histogram, Label, Sample, TimeSeries, WriteR
 use serde_json::Value;
 
 use crate::blocks::blocks_below;
-use crate::differential::{BINARY, prometheus};
+use crate::differential::prometheus;
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, until};
 
 const WINDOW_MS: i64 = 20_000;
@@ -200,20 +200,17 @@ async fn check_by_hand(api: &ApiClient, start: i64) {
     assert_eq!(ended, [], "the staleness marker ends the series");
 }
 
-async fn beside_prometheus(dir: &Path, start: i64) -> Option<Vec<(String, Value)>> {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED in part: {BINARY} does not name a Prometheus 3 ====\n");
-        return None;
-    };
-    let (_guard, address) = prometheus(&binary, ",native-histograms", dir).await.expect("it starts");
+async fn beside_prometheus(dir: &Path, start: i64) -> Vec<(String, Value)> {
+    let (_guard, address) = prometheus(",native-histograms", dir).await;
     let remote = RemoteWriter::new(&address);
     for number in 0..WINDOWS {
         remote.write_request(&window(start, number)).await.expect("acknowledged");
     }
-    Some(answers(&ApiClient::new(&address), start).await)
+    answers(&ApiClient::new(&address), start).await
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn histograms_answer_alike_from_head_log_and_blocks() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
@@ -240,9 +237,7 @@ async fn histograms_answer_alike_from_head_log_and_blocks() {
     norn.kill();
     norn = NornProcess::standalone(dir.path(), port, &flags).await;
     check(&answers(&norn.api(), start).await, &expected, "from blocks after kill -9");
-    if let Some(theirs) = beside_prometheus(dir.path(), start).await {
-        check(&expected, &theirs, "beside Prometheus");
-    }
+    check(&expected, &beside_prometheus(dir.path(), start).await, "beside Prometheus");
 }
 
 #[tokio::test]

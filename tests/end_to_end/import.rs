@@ -6,8 +6,6 @@
 //!    that the head holds what the imported block holds; and when the head's block was merged with the imported one.
 //! 4. `norn export tsdb` makes blocks that another Prometheus opens and answers alike from; `norn export openmetrics` writes a
 //!    line for every float.
-//!
-//! `NORN_TEST_PROMETHEUS` names a Prometheus 3. Without it the test says loudly that it checks nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +14,7 @@ use std::process::{Command, Output};
 use serde_json::Value;
 
 use crate::differential::data::{LENGTH_MS, START_MS};
-use crate::differential::{BINARY, data, prometheus};
+use crate::differential::{data, prometheus};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, until};
 use crate::histograms;
 
@@ -100,14 +98,10 @@ pub(crate) async fn snapshot(address: &str, dir: &Path) -> PathBuf {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn blocks_of_prometheus_come_in_and_go_out() {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED: {BINARY} does not name a Prometheus 3 ====\n");
-        return;
-    };
     let theirs_dir = tempfile::tempdir().expect("a directory");
-    let started = prometheus(&binary, ",native-histograms", theirs_dir.path()).await;
-    let (_guard, address) = started.expect("it starts");
+    let (_guard, address) = prometheus(",native-histograms", theirs_dir.path()).await;
     send(&address).await;
     let theirs = answers(&ApiClient::new(&address)).await;
     let histograms = histograms::answers(&ApiClient::new(&address), HISTOGRAMS_MS).await;
@@ -151,8 +145,7 @@ async fn blocks_of_prometheus_come_in_and_go_out() {
         succeeds(&all, out_dir.path())
     };
     export(&["tsdb", "--output=prometheus-data"]);
-    let (_guard, exported) =
-        prometheus(&binary, ",native-histograms", out_dir.path()).await.expect("it opens the blocks");
+    let (_guard, exported) = prometheus(",native-histograms", out_dir.path()).await;
     check(&ApiClient::new(&exported), &theirs, &histograms, "exported").await;
 
     let told = export(&["openmetrics", "--match={__name__=~\".+\",__name__!~\"h_.*\"}", "--output=text"]);

@@ -1,8 +1,5 @@
 //! Clusters that move from Thanos to Norn one at a time, step by step as `docs/operations/from-thanos.md` says: what Grafana asks has the
 //! same answers after each step.
-//!
-//! `NORN_TEST_THANOS` names the binary of Thanos 0.42, `NORN_TEST_PROMETHEUS` that of a Prometheus 3; without both the test says loudly that
-//! it checks nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,12 +7,12 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::differential::{BINARY, data, prometheus_with};
+use crate::differential::{data, prometheus_with};
 use crate::grafana::{self, GrafanaCall};
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 use crate::import::snapshot;
 use crate::pushdown::alike;
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{RunningProgram, THANOS, required_path};
 
 /// From what time Norn has samples of the first cluster: its first full hour is the next one.
 const BEGINS_MS: i64 = data::START_MS + 3_000_000;
@@ -35,14 +32,14 @@ struct PrometheusWithSidecar {
 
 /// Starts a component of Thanos; returns it with its HTTP and gRPC addresses.
 async fn thanos(dir: &Path, component: &str, more: &[String]) -> (RunningProgram, [String; 2]) {
-    let binary = std::env::var("NORN_TEST_THANOS").expect("looked at before");
+    let binary = required_path(THANOS);
     let port = free_ports(2);
     let [http, grpc] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
     let listen = [format!("--http-address={http}"), format!("--grpc-address={grpc}")];
     let arguments = [component].into_iter().chain(listen.iter().chain(more).map(String::as_str));
     let home = dir.join(format!("{component}-{port}"));
     fs::create_dir(&home).expect("a directory");
-    let guard = RunningProgram::start(&binary, &arguments.collect::<Vec<_>>(), &home).expect("it starts");
+    let guard = RunningProgram::start(&binary, &arguments.collect::<Vec<_>>(), &home);
     let api = ApiClient::new(&http);
     until("a component of Thanos", async || api.ready().await).await;
     (guard, [http, grpc])
@@ -54,8 +51,7 @@ impl PrometheusWithSidecar {
         fs::create_dir(&dir).expect("a directory");
         let labels = format!("{{cluster: {cluster}, prometheus: monitoring/k8s, {REPLICA}: {replica}}}");
         let config = format!("global: {{external_labels: {labels}}}\n");
-        let binary = std::env::var(BINARY).expect("looked at before");
-        let (prometheus, address) = prometheus_with(&binary, &config, "", &dir).await.expect("it starts");
+        let (prometheus, address) = prometheus_with(&config, "", &dir).await;
         data::send(&address).await;
         let flags = [
             format!("--prometheus.url=http://{address}"),
@@ -183,7 +179,7 @@ fn upload(dir: &Path, blocks: &Path, cluster: &str, replica: &str) -> PathBuf {
     let text = format!("type: FILESYSTEM\nconfig: {{directory: {}}}\n", dir.join("bucket").display());
     fs::write(&file, text).expect("a file");
     let labels = [("cluster", cluster), ("prometheus", "monitoring/k8s"), (REPLICA, replica)];
-    let mut upload = Command::new(std::env::var("NORN_TEST_THANOS").expect("looked at before"));
+    let mut upload = Command::new(required_path(THANOS));
     upload.args(["tools", "bucket", "upload-blocks", "--objstore.config-file"]).arg(&file);
     upload.arg(format!("--path={}", blocks.display()));
     upload.args(labels.iter().map(|(name, value)| format!("--label={name}={value:?}")));
@@ -204,11 +200,8 @@ fn import(bucket: &Path, cluster: &str, grpc: &str, dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs Thanos and Prometheus 3"]
 async fn each_step_from_thanos_leaves_the_answers_as_they_were() {
-    if std::env::var_os("NORN_TEST_THANOS").is_none() || std::env::var_os(BINARY).is_none() {
-        eprintln!("\n==== SKIPPED: NORN_TEST_THANOS and {BINARY} do not name both programs ====\n");
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let pair = [

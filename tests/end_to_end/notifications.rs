@@ -1,7 +1,4 @@
 //! The built-in Alertmanager tells people: once when something is wrong, and once when it is over, whatever is killed in between.
-//!
-//! `NORN_TEST_ALERTMANAGER` names a directory into which Debian's package prometheus-alertmanager was unpacked. Without its amtool the test
-//! says so loudly and makes no silence.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +9,7 @@ use serde_json::Value;
 use crate::harness::{
     ApiClient, NornProcess, ReceivedRequest, ScrapeTarget, WebhookInbox, free_ports, until,
 };
+use crate::real_programs::{ALERTMANAGER, required_path};
 
 const RULES: &str = r#"
 groups:
@@ -27,12 +25,8 @@ groups:
 pub(crate) struct AmtoolClient(PathBuf);
 
 impl AmtoolClient {
-    pub(crate) fn find() -> Option<Self> {
-        let unpacked = std::env::var_os("NORN_TEST_ALERTMANAGER");
-        if unpacked.is_none() {
-            eprintln!("\n==== SKIPPED: NORN_TEST_ALERTMANAGER names no amtool: no silence is made ====\n");
-        }
-        unpacked.map(|unpacked| Self(Path::new(&unpacked).join("usr/bin/amtool")))
+    pub(crate) fn find() -> Self {
+        Self(Path::new(&required_path(ALERTMANAGER)).join("usr/bin/amtool"))
     }
 
     /// Runs a command, whatever comes of it.
@@ -71,6 +65,7 @@ async fn found_told_after(api: &ApiClient, time: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs amtool"]
 async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     let dir = tempfile::tempdir().expect("a directory");
     let targets = |address: &str| {
@@ -116,11 +111,9 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     assert!(url.starts_with(&format!("http://{}/graph?g0.expr=up", api.address())), "{url}");
 
     let amtool = AmtoolClient::find();
-    let silence = amtool.as_ref().map(|amtool| {
-        let alerts = amtool.json(&api, &["alert", "query"]);
-        assert_eq!(alerts[0]["labels"]["alertname"], "AppDown", "{alerts}");
-        amtool.run(&api, &["silence", "add", "alertname=Other", "--comment=why", "--author=me"])
-    });
+    let alerts = amtool.json(&api, &["alert", "query"]);
+    assert_eq!(alerts[0]["labels"]["alertname"], "AppDown", "{alerts}");
+    let id = amtool.run(&api, &["silence", "add", "alertname=Other", "--comment=why", "--author=me"]);
     // Had it died before it noted the answer, telling again would be right.
     found_told_after(&api, "").await;
     norn.kill();
@@ -128,12 +121,10 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     let _norn = NornProcess::standalone(dir.path(), port, &more).await;
     found_told_after(&api, &killed_at).await;
     assert_eq!(webhook.got().len(), 1, "nobody is told twice: {:?}", webhook.got());
-    if let (Some(amtool), Some(id)) = (&amtool, &silence) {
-        let silences = amtool.json(&api, &["silence", "query"]);
-        assert_eq!(silences[0]["id"], id.trim(), "it outlives the process: {silences}");
-        amtool.run(&api, &["silence", "expire", id.trim()]);
-        assert_eq!(amtool.json(&api, &["silence", "query"]), Value::Array(Vec::new()));
-    }
+    let silences = amtool.json(&api, &["silence", "query"]);
+    assert_eq!(silences[0]["id"], id.trim(), "it outlives the process: {silences}");
+    amtool.run(&api, &["silence", "expire", id.trim()]);
+    assert_eq!(amtool.json(&api, &["silence", "query"]), Value::Array(Vec::new()));
 
     let again = ScrapeTarget::start("").await;
     targets(&again.address);

@@ -16,7 +16,7 @@ use proto::connect::Connector;
 use reqwest::{Client, Method};
 use tokio::net::TcpListener;
 
-use crate::differential::{BINARY, prometheus_with};
+use crate::differential::prometheus_with;
 use crate::harness::{
     ApiClient, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until,
 };
@@ -25,19 +25,9 @@ use crate::real_programs::{RunningProgram, same_samples};
 /// What the Python SDK of OpenTelemetry 1.46 exported, with an instrument of each kind; made by `data/opentelemetry_sdk.py`.
 const SDK: &[u8] = include_bytes!("data/opentelemetry_sdk.pb");
 
-/// Starts a Prometheus 3; `None`, said loudly, when there is none.
-async fn prometheus_3(
-    config: &str,
-    features: &str,
-    dir: &std::path::Path,
-) -> Option<(RunningProgram, ApiClient)> {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED: {BINARY} does not name a Prometheus 3 ====\n");
-        return None;
-    };
-    let started = prometheus_with(&binary, config, features, dir).await;
-    let (guard, address) = started.expect("the binary that the variable names starts");
-    Some((guard, ApiClient::new(&address)))
+async fn prometheus_3(config: &str, features: &str, dir: &std::path::Path) -> (RunningProgram, ApiClient) {
+    let (guard, address) = prometheus_with(config, features, dir).await;
+    (guard, ApiClient::new(&address))
 }
 
 async fn none_counted(api: &ApiClient, metric: &str) {
@@ -46,6 +36,7 @@ async fn none_counted(api: &ApiClient, metric: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn a_real_prometheus_3_writes_by_remote_write_2_0() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
@@ -57,7 +48,7 @@ async fn a_real_prometheus_3_writes_by_remote_write_2_0() {
         norn.address
     );
     let features = ",native-histograms,metadata-wal-records,exemplar-storage";
-    let Some((_guard, theirs)) = prometheus_3(&config, features, dir.path()).await else { return };
+    let (_guard, theirs) = prometheus_3(&config, features, dir.path()).await;
     let api = norn.api();
     same_samples(&api, &theirs, "prometheus_remote_storage_samples_total").await;
     until("a native histogram", async || {
@@ -240,6 +231,7 @@ async fn one_of_an_ha_pair_is_stored_until_it_is_silent() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn a_real_prometheus_3_is_written_to_and_federates_and_reads() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = ScrapeTarget::start("# TYPE level gauge\nlevel{depth=\"1\"} 4\n").await;
@@ -251,7 +243,7 @@ async fn a_real_prometheus_3_is_written_to_and_federates_and_reads() {
          - {{target_label: way, replacement: federated}}\n\
          remote_read: [{{url: 'http://127.0.0.1:{port}/api/v1/read', read_recent: true}}]\n"
     );
-    let Some((_guard, theirs)) = prometheus_3(&config, "", dir.path()).await else { return };
+    let (_guard, theirs) = prometheus_3(&config, "", dir.path()).await;
     let sent_by = |message: &str, way: &str| {
         format!(
             "  - url: http://{}/api/v1/write\n    protobuf_message: {message}\n    queue_config: {{batch_send_deadline: 1s}}\n    \

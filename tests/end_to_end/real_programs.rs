@@ -1,6 +1,4 @@
 //! Norn beside the programs that its users run: a real Prometheus that writes to it, a real exporter that it scrapes.
-//!
-//! They come from Debian's packages; a test whose program is not installed says so loudly and checks nothing.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -8,26 +6,29 @@ use std::process::{Child, Command, Stdio};
 
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 
+pub(crate) const PROMETHEUS: &str = "NORN_TEST_PROMETHEUS";
+pub(crate) const THANOS: &str = "NORN_TEST_THANOS";
+pub(crate) const ALERTMANAGER: &str = "NORN_TEST_ALERTMANAGER";
+
+/// Returns the path in an environment variable, and fails the test if nothing is there.
+pub(crate) fn required_path(variable: &str) -> String {
+    let path =
+        std::env::var(variable).unwrap_or_else(|_| panic!("{variable} is not set; see CONTRIBUTING.md"));
+    assert!(Path::new(&path).exists(), "{variable}: {path} does not exist");
+    path
+}
+
 /// A program that runs as long as this lives.
 pub(crate) struct RunningProgram(Child);
 
 impl RunningProgram {
-    /// Starts a program with its log in `<dir>/<program>.log`; `None`, said loudly, when it is not installed.
-    pub(crate) fn start(program: &str, arguments: &[&str], dir: &Path) -> Option<Self> {
+    /// Starts a program with its log in `<dir>/<program>.log`.
+    pub(crate) fn start(program: &str, arguments: &[&str], dir: &Path) -> Self {
         let name = Path::new(program).file_name().expect("a program has a name").display();
         let log = File::create(dir.join(format!("{name}.log"))).expect("a log file");
         let started =
             Command::new(program).args(arguments).current_dir(dir).stdout(Stdio::null()).stderr(log).spawn();
-        match started {
-            Ok(child) => Some(Self(child)),
-            Err(error) => {
-                eprintln!("\n==== SKIPPED: {program} cannot be started: {error} ====");
-                eprintln!(
-                    "==== install it (Debian: apt-get install {program}) and run the tests again ====\n"
-                );
-                None
-            }
-        }
+        Self(started.unwrap_or_else(|error| panic!("cannot start {program}: {error}; see CONTRIBUTING.md")))
     }
 }
 
@@ -40,6 +41,7 @@ impl Drop for RunningProgram {
 }
 
 #[tokio::test]
+#[ignore = "needs prometheus in PATH"]
 async fn a_real_prometheus_writes_its_own_metrics() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
@@ -53,7 +55,7 @@ async fn a_real_prometheus_writes_its_own_metrics() {
     fs::write(dir.path().join("sender.yml"), config).expect("a file");
     let listen = format!("--web.listen-address={own}");
     let arguments = ["--config.file=sender.yml", "--storage.tsdb.path=prometheus-data", &listen];
-    let Some(_prometheus) = RunningProgram::start("prometheus", &arguments, dir.path()) else { return };
+    let _prometheus = RunningProgram::start("prometheus", &arguments, dir.path());
     let log_text = || fs::read_to_string(dir.path().join("prometheus.log")).unwrap_or_default();
     let api = norn.api();
     let found = until("the sender's series", async || {
@@ -92,13 +94,12 @@ pub(crate) async fn same_samples(ours: &ApiClient, theirs: &ApiClient, selector:
 }
 
 #[tokio::test]
+#[ignore = "needs prometheus-node-exporter in PATH"]
 async fn a_real_node_exporter_is_scraped() {
     let dir = tempfile::tempdir().expect("a directory");
     let address = format!("127.0.0.1:{}", free_ports(1));
     let listen = format!("--web.listen-address={address}");
-    let Some(_exporter) = RunningProgram::start("prometheus-node-exporter", &[&listen], dir.path()) else {
-        return;
-    };
+    let _exporter = RunningProgram::start("prometheus-node-exporter", &[&listen], dir.path());
     let config = format!(
         "scrape_configs:\n  - job_name: node\n    scrape_interval: 1s\n    static_configs: [{{targets: [\"{address}\"]}}]\n"
     );

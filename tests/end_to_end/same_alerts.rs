@@ -1,12 +1,10 @@
 //! The same rules in Norn and in a live Prometheus 3.5 raise the same alerts, annotations to the byte.
-//!
-//! `NORN_TEST_PROMETHEUS` names the binary of the latter; without it the test says loudly that it checks nothing.
 
 use std::fs;
 
 use serde_json::Value;
 
-use crate::differential::{BINARY, prometheus_with};
+use crate::differential::prometheus_with;
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 
 /// Their expressions need no samples, so that both see the same values whenever they look.
@@ -69,18 +67,13 @@ async fn answer(api: &ApiClient, path: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus 3"]
 async fn rules_raise_the_alerts_that_prometheus_raises() {
-    let Ok(binary) = std::env::var(BINARY) else {
-        eprintln!("\n==== SKIPPED: {BINARY} does not name a Prometheus ====\n");
-        return;
-    };
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("rules.yml"), RULES).expect("a file");
     let config = "global: {evaluation_interval: 1s}\nrule_files: [rules.yml]\n";
     fs::write(dir.path().join("norn.yml"), config).expect("a file");
-    let Some((_guard, theirs)) = prometheus_with(&binary, config, "", dir.path()).await else {
-        panic!("{BINARY}={binary} cannot be started");
-    };
+    let (_guard, theirs) = prometheus_with(config, "", dir.path()).await;
     // Links in annotations have it.
     let flags = ["--config.file=norn.yml", &format!("--web.external-url=http://{theirs}")];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;

@@ -1,5 +1,5 @@
 //! Thanos reads Norn, and Norn reads stores of Thanos. Norn's own store stands in for one of Thanos, since both speak the same; a real
-//! Querier is asked too where `NORN_TEST_THANOS` names Thanos 0.42.
+//! Querier is asked too.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 
 use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{RunningProgram, THANOS, required_path};
 
 /// Starts a cluster of one process, and returns it with the address at which others ask.
 async fn start_cluster(dir: &Path, name: &str) -> (NornProcess, String) {
@@ -81,6 +81,7 @@ async fn same_answers(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
 }
 
 #[tokio::test]
+#[ignore = "needs Thanos"]
 async fn both_read_each_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, address) = start_cluster(dir.path(), "eu").await;
@@ -90,15 +91,11 @@ async fn both_read_each_other() {
         start_querier(dir.path(), &format!("{{thanos: [{{name: old, addresses: ['{address}']}}]}}")).await;
     same_answers(&ours.api(), &eu.api(), end_ms).await;
 
-    let Some(thanos) = std::env::var_os("NORN_TEST_THANOS") else {
-        eprintln!("\n==== SKIPPED: NORN_TEST_THANOS names no Thanos; only Norn's own side is checked ====\n");
-        return;
-    };
+    let thanos = required_path(THANOS);
     let port = free_ports(2);
     let http = format!("127.0.0.1:{port}");
     let listen = [format!("--http-address={http}"), format!("--grpc-address=127.0.0.1:{}", port + 1)];
     let endpoint = format!("--endpoint={address}");
-    let thanos = thanos.to_string_lossy();
     for more in [
         "--query.mode=local",
         "--query.mode=distributed",
@@ -106,7 +103,7 @@ async fn both_read_each_other() {
         "--grpc.proxy-strategy=lazy",
     ] {
         let arguments = ["query", &listen[0], &listen[1], &endpoint, more];
-        let Some(_querier) = RunningProgram::start(&thanos, &arguments, dir.path()) else { return };
+        let _querier = RunningProgram::start(&thanos, &arguments, dir.path());
         let theirs = ApiClient::new(&http);
         until("a Querier that knows Norn", async || {
             let found = theirs.instant("count(served_total)", Some(end_ms)).await?;

@@ -1,6 +1,4 @@
 //! A cluster of the release before becomes one of today's, process by process, and can go back until its level is raised.
-//!
-//! `NORN_TEST_RELEASED` names the binary of release 0.1.0; without it the test says that it was skipped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,9 +14,8 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, free_ports, until};
+use crate::real_programs::required_path;
 
-/// Why the path is in a variable: the binary is no part of the source.
-const RELEASED: &str = "NORN_TEST_RELEASED";
 /// In this order the runbook upgrades them; each role has other processes that go on meanwhile, or nobody waits for it.
 const NODES: [&str; 9] = [
     "ingester-0",
@@ -31,10 +28,36 @@ const NODES: [&str; 9] = [
     "scraper-1",
     "compactor",
 ];
+const KEY_FILE: &str = "    key_file: ../key\n";
 /// Counts the 100 series of the load.
 const ALL_SERIES: &str = "count(last_over_time(load[1h]))";
 /// The pause between two queries.
 const QUERY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A release that a cluster is upgraded from.
+struct Release {
+    version: &'static str,
+    binary: PathBuf,
+    /// Whether it accepts `norn.cluster.key_file`.
+    knows_key: bool,
+    /// What its ingester logs on a disk of today's level.
+    refusal: &'static str,
+}
+
+impl Release {
+    fn binary(version: &str) -> PathBuf {
+        Path::new(&required_path("NORN_TEST_RELEASED")).join(version)
+    }
+
+    /// Stops a node and starts it with this release, without waiting for it.
+    async fn roll_back(&self, cluster: &mut LocalCluster, name: &str) {
+        cluster.stop(name).await;
+        if !self.knows_key {
+            edit_configuration(cluster, name, |text| text.replace(KEY_FILE, ""));
+        }
+        cluster.begin_release(name, BinaryRelease::Earlier(&self.binary));
+    }
+}
 
 /// Queries that go on beside an upgrade.
 struct SteadyQueries {
@@ -87,12 +110,9 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     failures
 }
 
-/// Has a node run another release, under load.
-async fn change(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str, release: BinaryRelease<'_>) {
+async fn upgrade(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str) {
     cluster.stop(name).await;
-    give_key(cluster, name, release);
-    cluster.begin_release(name, release);
-    cluster.wait_again(name).await;
+    start_with_key(cluster, name).await;
     load.more().await;
 }
 
@@ -101,7 +121,7 @@ async fn change(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str, relea
 /// Until then leaders of the release before move shards, also to a node that is stopping or starting: queries may warn of an election.
 async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: &[String; 2]) {
     let queries = SteadyQueries::start(queriers);
-    change(cluster, load, NODES[0], BinaryRelease::Today).await;
+    upgrade(cluster, load, NODES[0]).await;
     until("each shard's preferred leader", async || {
         let groups = cluster.status(NODES[1]).await?.groups;
         let mut shards = groups.iter().filter(|group| group.group > 0);
@@ -114,15 +134,19 @@ async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, qu
         .await;
 }
 
-/// Has the configuration of a node name the cluster key, which the release before does not know.
-fn give_key(cluster: &LocalCluster, name: &str, release: BinaryRelease<'_>) {
+/// Starts a stopped node with today's release and the cluster key.
+async fn start_with_key(cluster: &mut LocalCluster, name: &str) {
+    edit_configuration(cluster, name, |text| match text.contains("key_file:") {
+        true => text,
+        false => text.replace("  cluster:\n", &format!("  cluster:\n{KEY_FILE}")),
+    });
+    cluster.begin_again(name);
+    cluster.wait_again(name).await;
+}
+
+fn edit_configuration(cluster: &LocalCluster, name: &str, edit: impl FnOnce(String) -> String) {
     let file = cluster.configuration(name);
-    let text = fs::read_to_string(&file).expect("its configuration");
-    let before = "  cluster:\n";
-    let key = "  cluster:\n    key_file: ../key\n";
-    let text = text.replace(key, before);
-    let text = if matches!(release, BinaryRelease::Today) { text.replace(before, key) } else { text };
-    fs::write(&file, text).expect("a file");
+    fs::write(&file, edit(fs::read_to_string(&file).expect("its configuration"))).expect("a file");
 }
 
 async fn status(cluster: &LocalCluster) -> Result<Value, String> {
@@ -131,24 +155,37 @@ async fn status(cluster: &LocalCluster) -> Result<Value, String> {
 
 /// Runs `norn admin level`, which must succeed.
 fn admin_level(cluster: &LocalCluster, action: &str) {
-    let address = format!("--cluster.address={}", cluster.node("ingester-0").grpc);
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "level", action, &address]).output();
+    let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
+    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "level", action, &file]).output();
     let output = output.expect("the binary starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_is_upgraded_process_by_process_and_back() {
-    let Some(released) = std::env::var_os(RELEASED).map(PathBuf::from) else {
-        eprintln!("SKIPPED: {RELEASED} does not name the binary of release 0.1.0");
-        return;
-    };
-    let earlier = BinaryRelease::Earlier(&released);
+#[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_1_is_upgraded_process_by_process_and_back() {
+    let version = "0.1.0";
+    let refusal = "it has format 3, and this version writes 2";
+    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: false, refusal }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
+    let version = "0.2.0";
+    let refusal = "norn 0.3.0 or newer";
+    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+}
+
+async fn upgrade_from(released: &Release) {
+    let earlier = BinaryRelease::Earlier(&released.binary);
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("prometheus.yml"), "scrape_configs: []\n").expect("a file");
     let flags = ["--config.file=prometheus.yml".to_owned()];
     let mut cluster = LocalCluster::start_release(earlier, dir.path(), free_ports(22), &flags).await;
-    fs::write(dir.path().join("data/cluster/key"), "0123456789abcdef").expect("a file");
+    if !released.knows_key {
+        fs::write(dir.path().join("data/cluster/key"), "0123456789abcdef").expect("a file");
+    }
     let second = cluster.add("querier-1", "querier", earlier).await;
     let load = SteadyLoad::on(&cluster, &NODES[..3]);
     let writing = tokio::spawn(load.clone().run());
@@ -158,17 +195,19 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     let queries = SteadyQueries::start(&queriers);
 
     for name in &NODES[1..] {
-        change(&mut cluster, &load, name, BinaryRelease::Today).await;
+        upgrade(&mut cluster, &load, name).await;
     }
     // The other querier is of the release before: the level waits for it, and everybody can go back.
     until("what the level waits for", async || match status(&cluster).await?["nextLevel"].as_str() {
-        Some("waits for querier-1 (norn 0.1.0)") => Ok(()),
+        Some(next) if next == format!("waits for querier-1 (norn {})", released.version) => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
     for name in ["ingester-1", "scraper-0"] {
-        change(&mut cluster, &load, name, earlier).await;
-        change(&mut cluster, &load, name, BinaryRelease::Today).await;
+        released.roll_back(&mut cluster, name).await;
+        cluster.wait_again(name).await;
+        load.more().await;
+        upgrade(&mut cluster, &load, name).await;
     }
     cluster.again("querier-1").signal("TERM");
     cluster.again("querier-1").ended().await;
@@ -181,7 +220,7 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
     })
     .await;
     load.more().await;
-    refuses_earlier_releases(&mut cluster, &released).await;
+    refuses_earlier_releases(&mut cluster, released).await;
     load.more().await;
     load.stop();
     writing.await.expect("the writers do not fail");
@@ -189,14 +228,11 @@ async fn a_cluster_is_upgraded_process_by_process_and_back() {
 }
 
 /// Makes sure that no process of the release before comes back to a cluster with a higher level, and that each says why.
-async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Path) {
-    for (name, reason) in [
-        ("ingester-1", "it has format 3, and this version writes 2"),
-        ("scraper-0", "has level 4, which norn 0.1.0 does not read: start norn 0.3.0 or newer"),
-    ] {
-        cluster.stop(name).await;
-        give_key(cluster, name, BinaryRelease::Earlier(released));
-        cluster.begin_release(name, BinaryRelease::Earlier(released));
+async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
+    let too_new =
+        format!("has level 4, which norn {} does not read: start norn 0.3.0 or newer", released.version);
+    for (name, reason) in [("ingester-1", released.refusal), ("scraper-0", &too_new)] {
+        released.roll_back(cluster, name).await;
         let refused = cluster.again(name);
         until("a refusal", async || {
             let text = refused.log_text();
@@ -204,9 +240,7 @@ async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Path) {
         })
         .await;
         refused.kill();
-        give_key(cluster, name, BinaryRelease::Today);
-        cluster.begin_again(name);
-        cluster.wait_again(name).await;
+        start_with_key(cluster, name).await;
     }
 }
 

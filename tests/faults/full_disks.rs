@@ -14,6 +14,7 @@ const SAMPLES: i64 = 120;
 const STEP_MS: i64 = 1000;
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn disks_that_filled_while_the_bucket_was_away_free_themselves() {
     NetworkLab::run(async |lab| {
         let dir = tempfile::tempdir().expect("a directory");

@@ -26,6 +26,7 @@ fn others(of: usize) -> impl Iterator<Item = usize> {
 }
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn parted_networks_lose_nothing() {
     NetworkLab::run(async |lab| {
         let dir = tempfile::tempdir().expect("a directory");
@@ -54,6 +55,7 @@ fn parted_networks_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn bad_networks_lose_nothing() {
     NetworkLab::run(async |lab| {
         let dir = tempfile::tempdir().expect("a directory");

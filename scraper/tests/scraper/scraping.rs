@@ -90,7 +90,9 @@ async fn relabeling_is_shown_step_by_step() {
     let target = HttpTarget::start(TargetPage::text("")).await;
     let more = ", relabel_configs: [{target_label: a, replacement: b}, {source_labels: [a], regex: c, action: keep}]";
     let running = cluster.scraper("scraper-0", &job("node", &target, more)).await;
+    let hung_at = std::time::Instant::now() + Duration::from_secs(180);
     while cluster.targets(&running).await.dropped.is_empty() {
+        assert!(std::time::Instant::now() < hung_at, "the target was never dropped");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let steps = cluster.relabel_steps(&running, "node", [("x", "y")]).await.expect("the job is there");

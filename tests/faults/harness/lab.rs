@@ -3,7 +3,7 @@
 //! The namespaces have no names: each exists as long as a process that holds it, which ends with the test, however that
 //! ends. Everything a host receives passes its own packet filter, which can block single directions of single pairs.
 //!
-//! Needs root and the programs `unshare`, `nsenter`, `ip` and `nft`. Without them the tests are skipped with a message.
+//! Needs root and the programs `unshare`, `nsenter`, `ip` and `nft`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,8 +14,8 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::harness::ProcessHost;
 use crate::harness::cluster::PROCESSES;
-use crate::harness::{ProcessHost, tell};
 
 /// First three parts of all addresses, which are only visible inside.
 const NETWORK: &str = "10.77.0";
@@ -33,16 +33,11 @@ impl NetworkLab {
     /// Index of the host on which the test runs.
     pub(crate) const CLIENT: usize = PROCESSES as usize;
 
-    /// Runs a test within a new lab; skips it with a message if namespaces are unavailable.
+    /// Runs a test within a new lab.
     pub(crate) fn run(test: impl AsyncFnOnce(&mut Self) + Send + 'static) {
         let here = std::thread::current();
         let name = here.name().unwrap_or("a test").to_owned();
-        let mut lab = match Self::new() {
-            Ok(lab) => lab,
-            Err(reason) => {
-                return tell(format_args!("\n!!!! SKIPPED {name}: no network namespaces here: {reason}\n"));
-            }
-        };
+        let mut lab = Self::new().expect("network namespaces, which need root, ip and nft");
         // All threads of the runtime are children of this one, so they run on the same host.
         let thread = std::thread::Builder::new().name(name).spawn(move || {
             lab.hosts[Self::CLIENT].enter();

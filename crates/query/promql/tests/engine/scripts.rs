@@ -1,4 +1,4 @@
-//! The engine against scripts: our own, and Prometheus's when they are next to the checkout.
+//! The engine against scripts: our own, and Prometheus's from the folder that `NORN_TEST_PROMQL_SCRIPTS` names.
 
 use std::path::{Path, PathBuf};
 
@@ -58,29 +58,21 @@ async fn own_scripts_pass_with_names_removed_late() {
     check_own("delayed", true).await;
 }
 
-/// Runs Prometheus's scripts; returns how many cases passed, when the scripts are there.
-async fn conformance(name: &str, arrange: Arrange) -> Option<usize> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../../shared/conformance/prometheus-3.16");
-    if !folder.is_dir() {
-        println!("SKIPPED: no conformance scripts at {}", folder.display());
-        return None;
-    }
-    let (passed, total, failures) = run_all(&folder, true, arrange).await;
-    for failure in &failures {
-        println!("{failure}");
-    }
-    println!("{name}: {passed}/{total}");
-    Some(passed)
+async fn check_conformance(arrange: Arrange) {
+    let folder = std::env::var("NORN_TEST_PROMQL_SCRIPTS").expect("NORN_TEST_PROMQL_SCRIPTS names a folder");
+    let (passed, _, failures) = run_all(Path::new(&folder), true, arrange).await;
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(passed >= CONFORMANCE_MIN, "{folder} has {passed} cases, fewer than {CONFORMANCE_MIN}");
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus's test scripts"]
 async fn conformance_with_prometheus() {
-    let passed = conformance("conformance", WHOLE).await.unwrap_or(CONFORMANCE_MIN);
-    assert!(passed >= CONFORMANCE_MIN, "{passed} cases pass, the floor is {CONFORMANCE_MIN}");
+    check_conformance(WHOLE).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus's test scripts"]
 async fn conformance_when_pushed() {
-    let passed = conformance("conformance when pushed", divided).await.unwrap_or(CONFORMANCE_MIN);
-    assert!(passed >= CONFORMANCE_MIN, "{passed} cases pass, the floor is {CONFORMANCE_MIN}");
+    check_conformance(divided).await;
 }

@@ -1,8 +1,6 @@
-//! The parser against 2,210 expressions with Prometheus's verdict, when the corpus is next to the checkout.
+//! The parser against 2,210 expressions with Prometheus's verdict, from the file that `NORN_TEST_PARSER_CORPUS` names.
 //!
 //! The corpus is not part of the project. The counts are printed, and a floor holds them.
-
-use std::path::Path;
 
 use promql::{ParserOptions, parse_with};
 
@@ -24,13 +22,10 @@ fn says(message: &str, expected: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs a corpus of Prometheus's parser tests"]
 fn verdicts_agree_with_prometheus() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../../../shared/conformance/promql/parser_corpus.jsonl");
-    let Ok(corpus) = std::fs::read_to_string(&path) else {
-        println!("SKIPPED: no parser corpus at {}", path.display());
-        return;
-    };
+    let path = std::env::var("NORN_TEST_PARSER_CORPUS").expect("NORN_TEST_PARSER_CORPUS names a file");
+    let corpus = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     let mut total = 0;
     let mut agree = 0;
     let mut messages = 0;
