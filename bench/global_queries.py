@@ -28,6 +28,7 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import processes
 from wire import field, varint
 
 STEP_SECONDS = 30
@@ -145,8 +146,7 @@ def wait_ready(server: Server) -> None:
 
 
 def cpu_seconds(servers: list[Server]) -> float:
-    # The clock that clock_getcpuclockid(3) gives on Linux. The ticks of /proc are too coarse.
-    return sum(time.clock_gettime(~server.process.pid << 3 | 2) for server in servers)
+    return processes.cpu_seconds(*(server.process.pid for server in servers))
 
 
 def idle_rate(servers: list[Server], seconds: float = IDLE_SECONDS) -> float:

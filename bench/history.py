@@ -28,6 +28,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from history_blocks import BLOCK_MS, CHUNK_SAMPLES, SERIES_PER_POD, write_blocks
+from processes import cpu_seconds
 from wire import field, varint
 
 HOUR = 3600
@@ -205,11 +206,6 @@ def answers(url: str) -> bool:
     except OSError:
         return False
     return True
-
-
-def cpu_seconds(pid: int) -> float:
-    # The clock that clock_getcpuclockid(3) gives on Linux.
-    return time.clock_gettime(~pid << 3 | 2)
 
 
 def settle(pid: int) -> None:

@@ -44,7 +44,7 @@ const LAYERS: [&[&str]; 8] = [
     &ROLES,
     &["commands"],
     &["norn"],
-    &["tests", "simulation", "fuzz"],
+    &["tests", "simulation", "fuzz", "promload"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
@@ -128,13 +128,13 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
     DependencyOwner {
         dependency: "hyper*",
-        crates: &["http_client", "proto", "service", "tests"],
+        crates: &["http_client", "proto", "service", "tests", "promload"],
         roles: false,
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
@@ -143,7 +143,7 @@ const OWNERS: [DependencyOwner; 22] = [
         crates: &["service", "session", "discovery", "remote_write", "commands"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["commands", "promload"], roles: false },
     DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
