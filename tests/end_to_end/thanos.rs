@@ -81,8 +81,7 @@ async fn same_answers(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
 }
 
 #[tokio::test]
-#[ignore = "needs Thanos"]
-async fn both_read_each_other() {
+async fn a_store_is_read_by_the_store_api() {
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, address) = start_cluster(dir.path(), "eu").await;
     let end_ms = now_ms() / 1000 * 1000;
@@ -90,7 +89,15 @@ async fn both_read_each_other() {
     let ours =
         start_querier(dir.path(), &format!("{{thanos: [{{name: old, addresses: ['{address}']}}]}}")).await;
     same_answers(&ours.api(), &eu.api(), end_ms).await;
+}
 
+#[tokio::test]
+#[ignore = "needs Thanos"]
+async fn a_real_querier_reads_norn() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (eu, address) = start_cluster(dir.path(), "eu").await;
+    let end_ms = now_ms() / 1000 * 1000;
+    write(&eu, end_ms, 1).await;
     let thanos = required_path(THANOS);
     let port = free_ports(2);
     let http = format!("127.0.0.1:{port}");

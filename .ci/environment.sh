@@ -1,0 +1,115 @@
+# shellcheck shell=bash
+# What .ci/run and .ci/long share: where outside programs and files are, how they are installed, and how stages run.
+# CONTRIBUTING.md describes the variables; one that is already set wins.
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}
+outside=$(realpath -m "${NORN_TEST_FILES:-../shared}")
+declare -A releases=([0.1.0]=9b434ce [0.2.0]=dc0e7ec4)
+
+set -a
+: "${NORN_TEST_PROMETHEUS:=$cache/norn-peers/usr/bin/prometheus}"
+: "${NORN_TEST_ALERTMANAGER:=$cache/norn-peers}"
+: "${NORN_TEST_MINIO:=$cache/norn-minio/bin/minio}"
+: "${NORN_TEST_RELEASED:=$cache/norn-released}"
+: "${NORN_TEST_PROMQL_SCRIPTS:=$outside/conformance/prometheus-3.16}"
+: "${NORN_TEST_PARSER_CORPUS:=$outside/conformance/promql/parser_corpus.jsonl}"
+: "${CARGO_TARGET_DIR:=$cache/norn-target}"
+# Incremental state is of no use to a fresh clone. A panic names its line without debug information too.
+: "${CARGO_INCREMENTAL:=0}" "${CARGO_PROFILE_DEV_DEBUG:=false}"
+# Tests of whole clusters mostly wait, so more of them run at a time than there are cores.
+: "${RUST_TEST_THREADS:=$(($(nproc) + 2))}"
+set +a
+
+norn=$CARGO_TARGET_DIR/debug/norn
+simulation=$CARGO_TARGET_DIR/debug/simulation
+
+# Prints the names that .ci/ignored-tests gives to a stage; all names without an argument.
+ignored_tests() {
+    sed -n "s/^${1:-[a-z]\+} \+//p" .ci/ignored-tests
+}
+
+# Runs the ignored tests of a stage. A name that matches no test is an error, not an empty run.
+run_ignored() {
+    local names known name
+    mapfile -t names < <(ignored_tests "$1")
+    known=$(cargo test --workspace --locked --quiet --tests -- --ignored --list)
+    for name in "${names[@]}"; do
+        grep -qxF "$name: test" <<<"$known" || { echo ".ci/ignored-tests: no ignored test is named $name" >&2; exit 1; }
+    done
+    cargo test --workspace --locked --quiet --no-fail-fast --tests -- --ignored --exact "${names[@]}"
+}
+
+debian_packages() {
+    dpkg -s "$@" >/dev/null 2>&1 && return
+    local root=() policy=/usr/sbin/policy-rc.d
+    [ "$(id -u)" -eq 0 ] || root=(sudo)
+    (
+        # Packages start their services on installation unless this file forbids it.
+        if [ ! -e "$policy" ]; then
+            trap '"${root[@]}" rm -f "$policy"' EXIT
+            printf '#!/bin/sh\nexit 101\n' | "${root[@]}" install /dev/stdin "$policy"
+        fi
+        "${root[@]}" apt-get update -q
+        "${root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
+    )
+}
+
+# usage: conda_program DIR/bin/PROGRAM PACKAGE
+conda_program() {
+    [ -x "$1" ] || micromamba create -q -y -p "${1%/bin/*}" -c conda-forge "$2" >/dev/null
+}
+
+# usage: python_packages NAME REQUIREMENTS; their programs are in PATH until the stage ends.
+python_packages() {
+    [ -x "$cache/$1/bin/python" ] || python3 -m venv "$cache/$1"
+    "$cache/$1/bin/pip" install -q -r "$2"
+    PATH=$cache/$1/bin:$PATH
+}
+
+node_packages() {
+    (cd ui && npm ci --no-audit --no-fund --loglevel=error)
+}
+
+install_peers() {
+    debian_packages chromium-headless-shell curl iproute2 nftables prometheus prometheus-node-exporter python3-aiosmtpd zstd
+    [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus
+    [ -x "$NORN_TEST_ALERTMANAGER/usr/bin/amtool" ] || bench/get-peers "$cache/norn-peers" prometheus-alertmanager
+    conda_program "$NORN_TEST_MINIO" minio-server
+    [ -d ui/node_modules ] || node_packages
+}
+
+unpack_releases() {
+    local version binary
+    mkdir -p "$NORN_TEST_RELEASED"
+    for version in "${!releases[@]}"; do
+        binary=$NORN_TEST_RELEASED/$version
+        [ -x "$binary" ] && continue
+        zstd -dqc "$outside/released/${releases[$version]}/norn.zst" >"$binary"
+        chmod +x "$binary"
+    done
+}
+
+# With --package, cargo would choose other features and compile most crates again.
+build() {
+    cargo test --workspace --locked --no-run --quiet
+}
+
+# Runs the stages that are named, or all of $stages, each in a shell of its own.
+run_stages() {
+    local stage
+    [ $# -gt 0 ] || set -- "${stages[@]}"
+    for stage; do
+        declare -F "stage_$stage" >/dev/null || { echo "no stage $stage; there are: ${stages[*]}" >&2; exit 2; }
+    done
+    # Cargo compares only the times of files, so it would run the tests that another checkout built later.
+    if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2>/dev/null)" != "$PWD" ]; then
+        cargo clean --workspace --locked --quiet
+        mkdir -p "$CARGO_TARGET_DIR"
+        echo "$PWD" >"$CARGO_TARGET_DIR/checkout"
+    fi
+    for stage; do
+        printf '\n==== %s (after %d s)\n' "$stage" "$SECONDS"
+        ("stage_$stage")
+    done
+    printf '\n==== done (after %d s)\n' "$SECONDS"
+}
