@@ -26,7 +26,7 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 9] = [
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
     &[
@@ -43,14 +43,15 @@ const LAYERS: [&[&str]; 8] = [
         "alertmanager",
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
+    &["control"],
     &ROLES,
     &["commands"],
     &["norn"],
-    &["tests", "simulation", "fuzz"],
+    &["tests", "simulation", "fuzz", "promload"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 6] = [
+const EXCEPTIONS: [LayerException; 9] = [
     LayerException {
         from: "norn",
         to: "tests",
@@ -76,6 +77,24 @@ const EXCEPTIONS: [LayerException; 6] = [
         reason: "its tests need a control group",
     },
     LayerException {
+        from: "ingester",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "querier",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "scraper",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
         from: "ruler",
         to: "tests",
         kind: DependencyKind::Dev,
@@ -90,7 +109,9 @@ const EXCEPTIONS: [LayerException; 6] = [
 ];
 
 /// Edges that the layers would allow and that must not be: what a crate must not know.
-const FORBIDDEN: [(&str, &str, &str); 11] = [
+const FORBIDDEN: [(&str, &str, &str); 13] = [
+    ("control", "head", "the control group keeps no samples"),
+    ("control", "block", "the control group keeps no samples"),
     ("api", "head", "the HTTP API sees data only through the storage ports"),
     ("api", "block", "the HTTP API sees data only through the storage ports"),
     ("api", "service", "the HTTP API does not know which process it runs in"),
@@ -116,6 +137,8 @@ const OWNERS: [DependencyOwner; 23] = [
         dependency: "object_store",
         crates: &[
             "block",
+            "control",
+            "tests",
             "ingester",
             "gateway",
             "compactor",
@@ -128,7 +151,17 @@ const OWNERS: [DependencyOwner; 23] = [
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "commands", "tests", "simulation"],
+        crates: &[
+            "proto",
+            "otlp",
+            "session",
+            "peers",
+            "control",
+            "tracer",
+            "commands",
+            "tests",
+            "simulation",
+        ],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
@@ -140,13 +173,13 @@ const OWNERS: [DependencyOwner; 23] = [
     DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
     DependencyOwner {
         dependency: "hyper*",
-        crates: &["http_client", "proto", "service", "tests"],
+        crates: &["http_client", "proto", "service", "tests", "promload"],
         roles: false,
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
@@ -155,7 +188,7 @@ const OWNERS: [DependencyOwner; 23] = [
         crates: &["service", "session", "discovery", "remote_write", "commands"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["commands", "promload"], roles: false },
     DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];

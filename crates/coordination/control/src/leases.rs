@@ -1,0 +1,265 @@
+//! Each member's last heartbeat, with the oldest version that it reads from and its causes of alarms. Kept only in the leader's
+//! memory; a new leader gives every member a fresh lease.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use cluster::{ClusterMember, ControlState, MemberRelease, MemberRole};
+use model::{Epoch, NodeId};
+use parking_lot::Mutex;
+use proto::control::AlarmCause;
+use session::bounded_causes;
+
+/// The leader's memory of heartbeats.
+#[derive(Default)]
+pub(crate) struct LeaseTable {
+    heard: Mutex<HashMap<NodeId, LastSign>>,
+    /// Since when members are known to be gone, with the epoch of the membership that ended.
+    gone: Mutex<HashMap<NodeId, (Epoch, Instant)>>,
+}
+
+/// The last heartbeat of one member.
+struct LastSign {
+    epoch: Epoch,
+    at: Instant,
+    reads: OldestRead,
+    /// Unknown to a leader that only knows that the member lives.
+    software: Option<MemberRelease>,
+    /// Whether it has sent the cluster key.
+    has_key: bool,
+    /// Whether the membership is about to end: it was silent for too long, and its expiry is being proposed.
+    is_over: bool,
+    causes: Vec<AlarmCause>,
+}
+
+/// The oldest version of the control state that a member may still read blocks from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OldestRead {
+    /// No heartbeat has arrived yet.
+    Unknown,
+    /// The member's release does not report it.
+    Unsaid,
+    /// The member reads blocks of this version and later ones.
+    From(u64),
+}
+
+impl LeaseTable {
+    /// Records a heartbeat; `false` when it comes too late: another member may soon have what this one held.
+    pub(crate) fn renew(
+        &self,
+        node: NodeId,
+        epoch: Epoch,
+        software: MemberRelease,
+        reads: OldestRead,
+        now: Instant,
+    ) -> bool {
+        let mut heard = self.heard.lock();
+        let known = heard.get(&node).filter(|known| known.epoch == epoch);
+        if known.is_some_and(|known| known.is_over) {
+            return false;
+        }
+        let has_key = known.is_some_and(|known| known.has_key);
+        let software = Some(software);
+        heard.insert(
+            node,
+            LastSign { epoch, at: now, reads, software, has_key, is_over: false, causes: Vec::new() },
+        );
+        true
+    }
+
+    /// Notes the causes of alarms that came with a member's last heartbeat.
+    pub(crate) fn note_causes(&self, node: NodeId, causes: Vec<AlarmCause>) {
+        if let Some(heard) = self.heard.lock().get_mut(&node) {
+            heard.causes = bounded_causes(causes.into_iter());
+        }
+    }
+
+    /// Returns the causes of alarms at the live members.
+    pub(crate) fn causes(&self, state: &ControlState) -> Vec<AlarmCause> {
+        let heard = self.heard.lock();
+        let signs =
+            state.members.values().filter(|member| member.live).filter_map(|member| heard.get(&member.node));
+        bounded_causes(signs.flat_map(|sign| &sign.causes).cloned())
+    }
+
+    /// Notes that a member has sent the cluster key.
+    pub(crate) fn note_key(&self, node: NodeId, epoch: Epoch) {
+        if let Some(heard) = self.heard.lock().get_mut(&node).filter(|heard| heard.epoch == epoch) {
+            heard.has_key = true;
+        }
+    }
+
+    /// Returns whether a member has sent the cluster key in its present membership, as far as this leader has heard.
+    pub(crate) fn has_key(&self, member: &ClusterMember) -> bool {
+        let heard = self.heard.lock();
+        heard.get(&member.node).is_some_and(|heard| heard.epoch == member.epoch && heard.has_key)
+    }
+
+    /// Returns a member's release, if it has reported it to this leader in its present membership.
+    pub(crate) fn software(&self, member: &ClusterMember) -> Option<MemberRelease> {
+        let heard = self.heard.lock();
+        heard.get(&member.node).filter(|heard| heard.epoch == member.epoch)?.software.clone()
+    }
+
+    /// Returns whether every live member has reported its release to this leader.
+    pub(crate) fn knows_all_releases(&self, state: &ControlState) -> bool {
+        state.members.values().filter(|member| member.live).all(|member| self.software(member).is_some())
+    }
+
+    /// Returns the oldest version that any live member with queries or a backup may still read from; `None` while one of them has sent no
+    /// heartbeat. The present version when there are no such members.
+    pub(crate) fn oldest_version(&self, state: &ControlState) -> Option<u64> {
+        let heard = self.heard.lock();
+        // Backups join as compactors.
+        let readers = [MemberRole::Querier, MemberRole::Ruler, MemberRole::Compactor]
+            .into_iter()
+            .flat_map(|role| state.live(role));
+        let mut oldest = state.version;
+        for member in readers {
+            let heard = heard.get(&member.node).filter(|heard| heard.epoch == member.epoch);
+            match heard.map_or(OldestRead::Unknown, |heard| heard.reads) {
+                OldestRead::Unknown => return None,
+                OldestRead::Unsaid => {}
+                OldestRead::From(version) => oldest = oldest.min(version),
+            }
+        }
+        Some(oldest)
+    }
+
+    /// Forgets everything: a new leader knows of no heartbeat.
+    pub(crate) fn clear(&self) {
+        self.heard.lock().clear();
+        self.gone.lock().clear();
+    }
+
+    /// Returns for how long members have been gone, as far as this leader knows.
+    pub(crate) fn away(&self, state: &ControlState, now: Instant) -> HashMap<NodeId, Duration> {
+        let mut gone = self.gone.lock();
+        gone.retain(|node, (epoch, _)| state.members.get(node).is_some_and(|m| !m.live && m.epoch == *epoch));
+        for member in state.members.values().filter(|member| !member.live) {
+            gone.entry(member.node).or_insert((member.epoch, now));
+        }
+        gone.iter().map(|(node, (_, since))| (*node, now.duration_since(*since))).collect()
+    }
+
+    /// Returns the memberships that were silent for longer than `lease`: they cannot be renewed any more. Members without a
+    /// heartbeat so far begin their lease now.
+    pub(crate) fn lapsed(&self, state: &ControlState, lease: Duration, now: Instant) -> Vec<(NodeId, Epoch)> {
+        let mut heard = self.heard.lock();
+        let live = state.members.values().filter(|member| member.live);
+        let silent = |node: NodeId, epoch: Epoch, heard: &mut HashMap<NodeId, LastSign>| {
+            let fresh = || LastSign {
+                epoch,
+                at: now,
+                reads: OldestRead::Unknown,
+                software: None,
+                has_key: false,
+                is_over: false,
+                causes: Vec::new(),
+            };
+            let entry = heard.entry(node).or_insert_with(fresh);
+            if entry.epoch != epoch {
+                *entry = fresh();
+            }
+            entry.is_over |= now.duration_since(entry.at) > lease;
+            entry.is_over
+        };
+        live.filter(|m| silent(m.node, m.epoch, &mut heard)).map(|m| (m.node, m.epoch)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{ClusterSettings, ControlCommand, ControlResponse, MemberRelease};
+
+    use super::*;
+
+    fn join(state: &mut ControlState, name: &str, role: MemberRole) -> (NodeId, Epoch) {
+        let joined = state.apply(ControlCommand::Join {
+            name: name.to_owned(),
+            role,
+            zone: String::new(),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            disk_id: String::new(),
+            claimed: None,
+        });
+        let ControlResponse::Joined { node, epoch } = joined else { panic!("{joined:?}") };
+        (node, epoch)
+    }
+
+    fn founded() -> ControlState {
+        let mut state = ControlState::default();
+        let settings = ClusterSettings::default();
+        state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        state
+    }
+
+    #[test]
+    fn a_membership_that_is_about_to_end_is_not_renewed() {
+        let mut state = founded();
+        let (node, epoch) = join(&mut state, "a", MemberRole::Scraper);
+        let table = LeaseTable::default();
+        let now = Instant::now();
+        let lease = Duration::from_secs(5);
+        assert!(table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, now));
+        assert_eq!(table.lapsed(&state, lease, now + lease), []);
+        let late = now + lease * 2;
+        assert_eq!(table.lapsed(&state, lease, late), [(node, epoch)]);
+        assert!(
+            !table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, late),
+            "the log is being told that it ended"
+        );
+        assert_eq!(table.lapsed(&state, lease, late), [(node, epoch)], "the log may not have taken it");
+        let (again, next) = join(&mut state, "a", MemberRole::Scraper);
+        assert!(
+            again == node
+                && next != epoch
+                && table.renew(node, next, MemberRelease::own(), OldestRead::Unsaid, late)
+        );
+    }
+
+    #[test]
+    fn the_release_of_a_member_is_unknown_between_its_join_and_its_first_sign() {
+        let mut state = founded();
+        let table = LeaseTable::default();
+        let now = Instant::now();
+        let (node, epoch) = join(&mut state, "a", MemberRole::Ingester);
+        assert_eq!(table.lapsed(&state, Duration::from_secs(5), now), []);
+        assert!(!table.knows_all_releases(&state), "its lease began, but it has said nothing");
+        table.renew(node, epoch, MemberRelease::own(), OldestRead::Unknown, now);
+        assert!(table.knows_all_releases(&state));
+        let (node, epoch) = join(&mut state, "b", MemberRole::Querier);
+        assert!(!table.knows_all_releases(&state));
+        state.apply(ControlCommand::Expire { node, epoch });
+        assert!(table.knows_all_releases(&state), "nobody waits for a member that is gone");
+    }
+
+    #[test]
+    fn the_oldest_version_is_known_once_all_who_query_were_heard() {
+        let mut state = founded();
+        join(&mut state, "s", MemberRole::Scraper);
+        let table = LeaseTable::default();
+        let now = Instant::now();
+        assert_eq!(table.oldest_version(&state), Some(state.version), "nobody queries");
+        let (node, epoch) = join(&mut state, "backup", MemberRole::Compactor);
+        table.renew(node, epoch, MemberRelease::own(), OldestRead::From(1), now);
+        assert_eq!(table.oldest_version(&state), Some(1), "a backup holds its version");
+        state.apply(ControlCommand::Expire { node, epoch });
+        let (a, a_epoch) = join(&mut state, "a", MemberRole::Querier);
+        let (b, b_epoch) = join(&mut state, "b", MemberRole::Ruler);
+        assert_eq!(table.oldest_version(&state), None);
+        table.renew(a, a_epoch, MemberRelease::own(), OldestRead::From(3), now);
+        assert_eq!(table.oldest_version(&state), None);
+        table.renew(b, b_epoch, MemberRelease::own(), OldestRead::Unsaid, now);
+        assert_eq!(table.oldest_version(&state), Some(3));
+        table.renew(b, b_epoch, MemberRelease::own(), OldestRead::From(2), now);
+        assert_eq!(table.oldest_version(&state), Some(2));
+        join(&mut state, "b", MemberRole::Ruler);
+        assert_eq!(table.oldest_version(&state), None, "the membership is a new one");
+        state.apply(ControlCommand::Expire { node: b, epoch: state.members[&b].epoch });
+        assert_eq!(table.oldest_version(&state), Some(3), "who left reads nothing");
+        table.clear();
+        assert_eq!(table.oldest_version(&state), None);
+    }
+}
