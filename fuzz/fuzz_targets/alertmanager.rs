@@ -3,8 +3,8 @@
 
 #![no_main]
 
+use alertmanager::file::{AlertMatcher, parse_matchers};
 use alertmanager::{AlertmanagerCommand, AlertmanagerState};
-use config::alertmanager::{AlertMatcher, parse_matchers};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use config::ValueSources;
-use config::alertmanager::{YamlTree, parse};
+use alertmanager::file::parse;
+use config::{ValueSources, YamlTree};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

@@ -12,7 +12,9 @@ fuzz_target!(|text: &str| {
     let base_dir = Path::new("");
     let _ =
         (config::web::parse(text, base_dir), config::rules::parse(text), config::parse_target_groups(text));
-    let Ok(config) = config::parse(text, ValueSources { base_dir, variable: &|_| None }) else { return };
+    let Ok(config) = discovery::Config::parse(text, ValueSources { base_dir, variable: &|_| None }) else {
+        return;
+    };
     for job in config.scrape_configs {
         let mut labels = LabelSetBuilder::default();
         for (name, value) in [("__name__", "up"), ("__address__", "a:1"), ("job", "b"), ("c", "\u{1f9e}")] {

@@ -27,11 +27,8 @@ pub struct IngesterConfig {
     pub bucket: crate::bucket::BucketConfig,
     /// How long a membership lives after its last heartbeat.
     pub lease: Duration,
-    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
-    pub replace_after: Duration,
-    /// How long all members must read a higher cluster level before it is raised: until then a rollback to the previous release
-    /// is possible.
-    pub raise_level_after: Duration,
+    /// The section `norn` as the process started with it. A setting without a flag is read from here where it is used.
+    pub norn: Arc<config::NornConfig>,
     /// How long a stop waits for others to take over all replicas; zero hands over leadership alone.
     pub drain_on_stop: Duration,
     /// The StatefulSet of this node's pod, when Kubernetes runs it.
@@ -42,8 +39,6 @@ pub struct IngesterConfig {
     pub limits: SeriesLimits,
     /// How much memory the heads of this node may use; above it, no series is added to their shards.
     pub heads_bytes_max: u64,
-    /// The number of series above which a shard is split; 0 for never.
-    pub split_series: u64,
     /// How far a sample's timestamp may be ahead of the leader's clock, ms.
     pub future_ms_max: i64,
     /// How long a published window stays readable in the head, so that queries pinned before the publication can finish.
@@ -78,4 +73,12 @@ impl IngesterConfig {
     pub const FUTURE_MS_MAX: i64 = 600_000;
     /// Fifteen seconds: a query that takes longer to reach the head starts again with a new view.
     pub const PUBLISH_GRACE: Duration = Duration::from_secs(15);
+
+    pub(crate) fn replace_after(&self) -> Duration {
+        self.norn.cluster.replace_after_ms.map_or(Self::REPLACE_AFTER, Duration::from_millis)
+    }
+
+    pub(crate) fn raise_level_after(&self) -> Duration {
+        self.norn.cluster.raise_level_after_ms.map_or(Self::RAISE_LEVEL_AFTER, Duration::from_millis)
+    }
 }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alertmanager::message::NotificationMessage;
-use alertmanager::receivers::{self, DeliveryVerdict, HttpMessage, OutgoingMessage, ReceiverInput};
+use alertmanager::receivers::{
+    self, DeliveryVerdict, HttpMessage, Integration, OutgoingMessage, ReceiverInput,
+};
 use alertmanager::{LogEntry, LogKey};
 use config::SecretSource;
-use config::alertmanager::IntegrationTarget;
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Method};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
@@ -131,7 +132,7 @@ impl DeliveryJob {
     fn render(
         mut self,
         secrets: &HashMap<SecretSource, String>,
-    ) -> (Result<OutgoingMessage, String>, Vec<String>) {
+    ) -> (Result<OutgoingMessage, alertmanager::MessageError>, Vec<String>) {
         let templates = &self.setup.templates;
         let receiver = &self.setup.config.receivers[self.receiver];
         let mut faults = render_route_labels(templates, &receiver.name, &mut self.message, self.now);
@@ -145,7 +146,7 @@ impl DeliveryJob {
                 .reporting_to(&errors),
             secrets,
         };
-        let parcel = receivers::build(&receiver.integrations[self.integration], &letter);
+        let parcel = receiver.integrations[self.integration].target.build(&letter);
         faults.extend(errors.borrow().iter().map(ToString::to_string));
         (parcel, faults)
     }
@@ -160,7 +161,7 @@ async fn send(
     let integration = &setup.config.receivers[job.receiver].integrations[job.integration];
     let client = &setup.clients[job.receiver][job.integration];
     let mut secrets = HashMap::new();
-    for source in receivers::sources(integration) {
+    for source in integration.target.sources() {
         match http_client::read_source(source).await {
             Ok(text) => drop(secrets.insert(source.clone(), text)),
             // The file may be in the middle of being rewritten.
@@ -171,17 +172,14 @@ async fn send(
     *template_errors = errors;
     let parcel = match parcel {
         Ok(parcel) => parcel,
-        Err(fault) => return DeliveryOutcome::Answered(DeliveryVerdict::Refused(fault).into()),
+        Err(fault) => return DeliveryOutcome::Answered(DeliveryVerdict::Refused(fault.to_string()).into()),
     };
     if !book.may_notify().await {
         return DeliveryOutcome::Deposed;
     }
-    DeliveryOutcome::Answered(match (parcel, &integration.target) {
-        (OutgoingMessage::Mail(mail), IntegrationTarget::Email(email)) => {
-            mail::send(email, &mail, &secrets).await.into()
-        }
-        (OutgoingMessage::Http(requests), target) => ask_all(client, requests, target).await,
-        (OutgoingMessage::Mail(_), _) => unreachable!("only mail receivers get mails"),
+    DeliveryOutcome::Answered(match parcel {
+        OutgoingMessage::Mail(mail) => mail::send(&mail, &secrets).await.into(),
+        OutgoingMessage::Http(requests) => ask_all(client, requests, &*integration.target).await,
     })
 }
 
@@ -189,7 +187,7 @@ async fn send(
 async fn ask_all(
     client: &Arc<HttpClientSettings>,
     requests: Vec<HttpMessage>,
-    target: &IntegrationTarget,
+    target: &dyn Integration,
 ) -> DeliveryAnswer {
     let mut session = HttpSession::new(Arc::clone(client));
     for request in requests {
@@ -201,7 +199,7 @@ async fn ask_all(
     DeliveryVerdict::Taken.into()
 }
 
-async fn ask(session: &mut HttpSession, request: HttpMessage, target: &IntegrationTarget) -> DeliveryAnswer {
+async fn ask(session: &mut HttpSession, request: HttpMessage, target: &dyn Integration) -> DeliveryAnswer {
     let mut headers = HeaderMap::new();
     for (name, value) in request.headers {
         match HeaderValue::from_str(&value) {

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use alertmanager::receivers::{DeliveryVerdict, EmailMessage};
+use alertmanager::receivers::{DeliveryVerdict, EmailMessage, SmtpConfig};
 use config::SecretSource;
-use config::alertmanager::receivers::EmailConfig;
 use config::http_client::{TlsClient, TlsVersion};
 use lettre::Address;
 use lettre::address::Envelope;
@@ -22,16 +21,12 @@ const MECHANISMS: [Mechanism; 2] = [Mechanism::Plain, Mechanism::Login];
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a mail over a connection of its own. The caller limits the time.
-pub(crate) async fn send(
-    email: &EmailConfig,
-    mail: &EmailMessage,
-    secrets: &HashMap<SecretSource, String>,
-) -> DeliveryVerdict {
-    hand_over(email, mail, secrets).await.err().unwrap_or(DeliveryVerdict::Taken)
+pub(crate) async fn send(mail: &EmailMessage, secrets: &HashMap<SecretSource, String>) -> DeliveryVerdict {
+    hand_over(&mail.smtp, mail, secrets).await.err().unwrap_or(DeliveryVerdict::Taken)
 }
 
 async fn hand_over(
-    email: &EmailConfig,
+    email: &SmtpConfig,
     mail: &EmailMessage,
     secrets: &HashMap<SecretSource, String>,
 ) -> Result<(), DeliveryVerdict> {
@@ -68,7 +63,7 @@ fn envelope(mail: &EmailMessage) -> Result<Envelope, String> {
         .map_err(|error| error.to_string())
 }
 
-async fn connect(email: &EmailConfig) -> Result<AsyncSmtpConnection, DeliveryVerdict> {
+async fn connect(email: &SmtpConfig) -> Result<AsyncSmtpConnection, DeliveryVerdict> {
     let host = email.smarthost.host.as_str();
     let hello = ClientId::Domain(email.hello.clone());
     let mut parameters = None;

@@ -71,7 +71,7 @@ impl DeliveryQueues {
             for (position, integration) in receiver.integrations.iter().enumerate() {
                 let key = IntegrationKey {
                     receiver: receiver.name.clone(),
-                    integration: integration.target.name().to_owned(),
+                    integration: integration.kind.to_owned(),
                     index: integration.index,
                 };
                 let mut attempts = removed.remove(&key).unwrap_or_default();

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
+use alertmanager::MessageError;
 use alertmanager::message::NotificationMessage;
-use alertmanager::receivers::{self, ReceiverInput};
-use config::alertmanager::{IntegrationConfig, IntegrationTarget};
+use alertmanager::receivers::{IntegrationConfig, ReceiverInput};
 use model::TimestampMs;
 use templates::TemplateError;
 
@@ -29,7 +29,7 @@ impl NotifierSetup {
         let mut findings = SampleFindings::default();
         for receiver in &self.config.receivers {
             for integration in &receiver.integrations {
-                let kind = integration.target.name();
+                let kind = integration.kind;
                 let place = format!("{}.{kind}_configs[{}]", receiver.name, integration.index);
                 let (errors, refusal) = self.render_sample(&receiver.name, integration);
                 findings.errors.extend(refusal.map(|refusal| format!("{place}: {refusal}")));
@@ -50,9 +50,9 @@ impl NotifierSetup {
         &self,
         receiver: &str,
         integration: &IntegrationConfig,
-    ) -> (Vec<TemplateError>, Option<String>) {
+    ) -> (Vec<TemplateError>, Option<MessageError>) {
         let now = TimestampMs::now();
-        let sources = receivers::sources(integration).into_iter();
+        let sources = integration.target.sources().into_iter();
         let secrets: HashMap<_, _> =
             sources.map(|source| (source.clone(), SAMPLE_SECRET.to_owned())).collect();
         let errors = TemplateErrors::default();
@@ -68,12 +68,8 @@ impl NotifierSetup {
                     .reporting_to(&errors),
                 secrets: &secrets,
             };
-            refusal = refusal.or(receivers::build(integration, &letter).err());
+            refusal = refusal.or(integration.target.build(&letter).err());
         }
-        let has_fixed_addresses = matches!(
-            &integration.target,
-            IntegrationTarget::Email(email) if !email.to.contains("{{") && !email.from.contains("{{")
-        );
-        (errors.into_inner(), refusal.filter(|_| has_fixed_addresses))
+        (errors.into_inner(), refusal.filter(|_| integration.target.has_fixed_destination()))
     }
 }

@@ -4,11 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use alertmanager::RoutingTree;
-use config::alertmanager::receivers::PagerdutyKey;
-use config::alertmanager::{
-    AlertmanagerConfig, AlertmanagerPart, IntegrationConfig, IntegrationTarget, ReceiverConfig,
-};
-use config::{ConfigError, SecretSource, ValueSources};
+use alertmanager::file::{AlertmanagerConfig, AlertmanagerPart};
+use alertmanager::receivers::{IntegrationConfig, ReceiverConfig};
+use config::{ConfigError, ValueSources};
 use discovery::AlertmanagerResources;
 use http_client::HttpClientSettings;
 use templates::{EscapeMode, TemplateError, TemplateSet};
@@ -67,7 +65,7 @@ impl NotifierSetup {
         };
         let sources = ValueSources { base_dir: path.parent().unwrap_or(Path::new("")), variable };
         let text = read(path)?;
-        let config = config::alertmanager::parse(&text, sources)
+        let config = alertmanager::file::parse(&text, sources)
             .map_err(|reason| SetupError::Config { path: path.to_owned(), reason })?;
         let mut files = Vec::new();
         for pattern in &config.templates {
@@ -173,73 +171,10 @@ fn template_faults(templates: &TemplateSet, receivers: &[ReceiverConfig]) -> Vec
 
 /// Returns the templates of an integration, each with its location and how it is rendered.
 fn texts<'a>(receiver: &str, integration: &'a IntegrationConfig) -> Vec<(String, &'a str, EscapeMode)> {
-    let inline = |source: &'a SecretSource| match source {
-        SecretSource::Inline(secret) => secret.expose(),
-        SecretSource::File(_) => "",
-    };
-    let texts: Vec<(&str, &str)> = match &integration.target {
-        IntegrationTarget::Webhook(webhook) => vec![("url", inline(&webhook.url))],
-        IntegrationTarget::Email(email) => {
-            let own = named([
-                ("to", &email.to),
-                ("from", &email.from),
-                ("text", &email.text),
-                ("html", &email.html),
-            ]);
-            own.chain(email.headers.values().map(|text| ("headers", text.as_str()))).collect()
-        }
-        IntegrationTarget::Slack(slack) => named([
-            ("channel", &slack.channel),
-            ("title", &slack.title),
-            ("title_link", &slack.title_link),
-            ("pretext", &slack.pretext),
-            ("text", &slack.text),
-            ("message_text", &slack.message_text),
-            ("footer", &slack.footer),
-            ("fallback", &slack.fallback),
-            ("color", &slack.color),
-            ("username", &slack.username),
-        ])
-        .collect(),
-        IntegrationTarget::TeamsWorkflow(teams) | IntegrationTarget::TeamsConnector(teams) => {
-            named([("title", &teams.title), ("text", &teams.text)]).collect()
-        }
-        IntegrationTarget::Pagerduty(pagerduty) => {
-            let (PagerdutyKey::Service(key) | PagerdutyKey::Routing(key)) = &pagerduty.key;
-            let own = named([("description", &pagerduty.description), ("client", &pagerduty.client)]);
-            own.chain([("key", inline(key))]).collect()
-        }
-        IntegrationTarget::Opsgenie(opsgenie) => {
-            let own = [
-                ("message", &opsgenie.message),
-                ("description", &opsgenie.description),
-                ("tags", &opsgenie.tags),
-            ];
-            named(own).collect()
-        }
-        IntegrationTarget::Telegram(telegram) => named([("message", &telegram.message)]).collect(),
-        IntegrationTarget::Discord(discord) => {
-            let own =
-                [("content", &discord.content), ("title", &discord.title), ("message", &discord.message)];
-            named(own).collect()
-        }
-        IntegrationTarget::Sns(sns) => sns.templates(),
-    };
-    let kind = integration.target.name();
-    let is_html = |key: &str| match &integration.target {
-        IntegrationTarget::Email(_) => key == "html",
-        IntegrationTarget::Telegram(telegram) => telegram.parse_mode == "HTML",
-        _ => false,
-    };
+    let kind = integration.kind;
     let place = |(key, text): (&str, &'a str)| {
-        let mode = if is_html(key) { EscapeMode::Html } else { EscapeMode::Text };
+        let mode = if integration.target.is_html(key) { EscapeMode::Html } else { EscapeMode::Text };
         (format!("{receiver}.{kind}_configs[{}].{key}", integration.index), text, mode)
     };
-    texts.into_iter().map(place).collect()
-}
-
-fn named<'a, const N: usize>(
-    texts: [(&'static str, &'a String); N],
-) -> impl Iterator<Item = (&'static str, &'a str)> {
-    texts.into_iter().map(|(name, text)| (name, text.as_str()))
+    integration.target.templates().into_iter().map(place).collect()
 }

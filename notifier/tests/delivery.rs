@@ -46,7 +46,7 @@ receivers: [{{name: a, webhook_configs: [{{url: "{url}"}}]}}]
 "#
     );
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    let config = config::alertmanager::parse(&text, sources).expect("a valid file");
+    let config = alertmanager::file::parse(&text, sources).expect("a valid file");
     NotifierSetup::new(config, &[]).expect("valid templates")
 }
 

@@ -36,7 +36,7 @@ fn setup(integrations: &str, templates: &str) -> NotifierSetup {
         "{{route: {{receiver: r, group_by: [alertname], group_wait: 0s, routes: [{fast}]}}, receivers: [{{name: r, {integrations}}}]}}"
     );
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    let config = config::alertmanager::parse(&text, sources).expect("a valid file");
+    let config = alertmanager::file::parse(&text, sources).expect("a valid file");
     NotifierSetup::new(config, &[("own.tmpl".to_owned(), templates.to_owned())]).expect("valid templates")
 }
 

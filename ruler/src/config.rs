@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use alerts::AlertTimes;
 use cluster::{ControlState, MemberRole};
-use config::AlertingConfig;
 use config::rules::RuleReads;
+use discovery::AlertingConfig;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
 

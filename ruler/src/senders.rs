@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::AlertNotice;
-use config::{AlertingConfig, DiscoveryConfig, RelabelRule};
-use discovery::DiscoverySet;
+use config::RelabelRule;
 use discovery::kubernetes::KubernetesClusters;
+use discovery::{AlertingConfig, DiscoveryConfig, DiscoverySet};
 use http_client::{HttpClientSettings, StreamDialer};
 use model::TimestampMs;
 use parking_lot::Mutex;

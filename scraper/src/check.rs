@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, FoundTargets, TargetGroup};
+use discovery::{DiscoverySet, FoundTargets, ScrapeConfig, TargetGroup};
 use model::LabelSetBuilder;
 use scrape::{RelabelResult, relabel};
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::ScrapeDefaults;
 use config::operator::OperatorConfig;
-use config::{ScrapeConfig, ScrapeDefaults};
+use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use remote_write::RemoteReceivers;
 

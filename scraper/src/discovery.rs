@@ -5,8 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::ScrapeConfig;
-use discovery::{DiscoverySet, OperatorJobs};
+use discovery::{DiscoverySet, OperatorJobs, ScrapeConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +28,8 @@ pub(crate) async fn run(
         let own: HashSet<String> = now.iter().map(|job| job.job_name.clone()).collect();
         let others = operator.borrow_and_update().clone();
         now.extend(others.iter().filter(|job| !own.contains(&job.job_name)).cloned());
-        let wanted: HashSet<&config::DiscoveryConfig> = now.iter().flat_map(|job| &job.discoveries).collect();
+        let wanted: HashSet<&discovery::DiscoveryConfig> =
+            now.iter().flat_map(|job| &job.discoveries).collect();
         discoveries.follow(wanted);
         targets.send_replace(Arc::new(maker.make(&now, |discovery| discoveries.found(discovery))));
         tokio::select! {

@@ -1,7 +1,8 @@
 //! Computes the labels of a series from a line: adds the target's labels, applies metric relabelling, and checks limits
 //! (Prometheus `scrape/scrape.go`, `mutateSampleLabels` and `verifyLabelLimits`).
 
-use config::{NameValidation, ScrapeConfig, ScrapeLimits};
+use config::{NameValidation, ScrapeLimits};
+use discovery::ScrapeConfig;
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
@@ -120,7 +121,8 @@ mod tests {
             "scrape_configs: [{{job_name: j, static_configs: [{{targets: ['t:1'], labels: {{zone: z}}}}]{job}}}]"
         );
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
-        let config = config::parse(&text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let config =
+            discovery::Config::parse(&text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
         let jobs: Vec<_> = config.scrape_configs.into_iter().map(std::sync::Arc::new).collect();
         let target = ListMaker::default().make(&jobs, |_| discovery::FoundTargets::Waiting).targets.remove(0);
         let mut labels = LabelSetBuilder::default();

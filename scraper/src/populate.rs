@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use config::http_url::path_and_query;
-use config::{HistogramRules, HttpUrl, ScrapeConfig, UrlScheme};
-use discovery::TargetGroup;
+use config::{HistogramRules, HttpUrl, UrlScheme};
+use discovery::{ScrapeConfig, TargetGroup};
 use model::time::{format_duration_ms, parse_duration_ms};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};

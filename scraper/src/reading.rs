@@ -310,7 +310,7 @@ mod tests {
     fn target() -> (ScrapeTarget, Box<TargetMemory>) {
         let text = "scrape_configs: [{job_name: j, scrape_native_histograms: true, static_configs: [{targets: ['t:1']}]}]";
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
-        let config = config::parse(text, sources).expect("a configuration");
+        let config = discovery::Config::parse(text, sources).expect("a configuration");
         let jobs: Vec<_> = config.scrape_configs.into_iter().map(Arc::new).collect();
         let target = ListMaker::default().make(&jobs, |_| discovery::FoundTargets::Waiting).targets.remove(0);
         let mut known = TargetMemory::new(SeriesRoom::new(usize::MAX));

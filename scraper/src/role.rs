@@ -4,10 +4,10 @@ use std::num::NonZero;
 use std::sync::Arc;
 
 use axum::Router;
+use config::ScrapeDefaults;
 use config::operator::OperatorConfig;
-use config::{ScrapeConfig, ScrapeDefaults};
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, OperatorFollower, OperatorJobs};
+use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;

@@ -207,7 +207,7 @@ mod tests {
     fn status() -> Arc<TargetStatus> {
         let text = "scrape_configs: [{job_name: j, static_configs: [{targets: ['t:1']}]}]";
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
-        let config = config::parse(text, sources).expect("a valid configuration");
+        let config = discovery::Config::parse(text, sources).expect("a valid configuration");
         let jobs: Vec<_> = config.scrape_configs.into_iter().map(Arc::new).collect();
         let list = ListMaker::default().make(&jobs, |_| discovery::FoundTargets::Waiting);
         Arc::new(TargetStatus::new(list.targets[0].clone()))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::{HistogramRules, HttpClient, HttpUrl, ScrapeConfig};
-use discovery::TargetGroup;
+use config::{HistogramRules, HttpClient, HttpUrl};
+use discovery::{ScrapeConfig, TargetGroup};
 use http_client::HttpClientSettings;
 use model::LabelSet;
 

@@ -6,8 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use config::{DiscoveryConfig, ScrapeConfig};
-use discovery::{FoundTargets, TargetGroup};
+use discovery::{DiscoveryConfig, FoundTargets, ScrapeConfig, TargetGroup};
 use tracing::warn;
 
 use crate::populate::{DiscardedTarget, PopulatedTarget, populate_group};
@@ -144,7 +143,8 @@ mod tests {
 
     fn jobs(text: &str) -> Vec<Arc<ScrapeConfig>> {
         let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-        let config = config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let config =
+            discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
         config.scrape_configs.into_iter().map(Arc::new).collect()
     }
 

@@ -105,14 +105,20 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         objects: Arc::new(environment.objects.clone()),
         bucket: BucketConfig { is_read_only: false, shipping_interval: Some(SHIPPING_INTERVAL) },
         lease: LEASE,
-        replace_after: REPLACE_AFTER,
-        raise_level_after: RAISE_LEVEL_AFTER,
+        norn: Arc::new(config::NornConfig {
+            cluster: config::norn::ClusterConfig {
+                replace_after_ms: Some(REPLACE_AFTER.as_millis() as u64),
+                raise_level_after_ms: Some(RAISE_LEVEL_AFTER.as_millis() as u64),
+                split_series: Some(environment.split_series),
+                ..Default::default()
+            },
+            ..Default::default()
+        }),
         drain_on_stop: Duration::ZERO,
         own_set: None,
         series_max: IngesterConfig::SERIES_MAX,
         limits: SeriesLimits::default(),
         heads_bytes_max: u64::MAX,
-        split_series: environment.split_series,
         future_ms_max: FUTURE_MS_MAX,
         publish_grace: PUBLISH_GRACE,
         pushes: PushConfig::default(),

@@ -9,7 +9,8 @@ use std::time::Duration;
 use alerts::{AlertTimes, BookCommand, GroupRight};
 use async_trait::async_trait;
 use cluster::{ClusterLevel, ControlState, MemberRole};
-use config::{AlertingConfig, ValueSources};
+use config::ValueSources;
+use discovery::AlertingConfig;
 use http_client::StreamDialer;
 use model::{Epoch, NodeId, is_stale};
 use ruler::{AlertSettings, AlertmanagerAccess, RulerConfig, RulerRole};
@@ -71,7 +72,7 @@ fn config() -> RulerConfig {
 
 fn alerting() -> AlertingConfig {
     let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    config::parse(ALERTING, sources).expect("a valid section").alerting
+    discovery::Config::parse(ALERTING, sources).expect("a valid section").alerting
 }
 
 /// Writes to the alert book whenever a lease is lost, like a ruler that has not noticed it.

@@ -45,7 +45,7 @@ receivers:
   - name: mail
     email_configs:
       - to: SIDE@example.org
-        headers: {Subject: '{{ .Status }}: {{ .CommonLabels.alertname }} ü'}
+        headers: {Subject: '{{ .Status }}: {{ .CommonLabels.alertname }}'}
         html: ''
         text: '{{ range .Alerts }}{{ .Labels.alertname }} = {{ .Annotations.summary }}{{ end }}'
 "#;

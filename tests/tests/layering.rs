@@ -48,7 +48,13 @@ const LAYERS: [&[&str]; 8] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 6] = [
+const EXCEPTIONS: [LayerException; 7] = [
+    LayerException {
+        from: "config",
+        to: "discovery",
+        kind: DependencyKind::Dev,
+        reason: "its tests read whole files, with the keys of all providers",
+    },
     LayerException {
         from: "norn",
         to: "tests",
@@ -133,7 +139,7 @@ const OWNERS: [DependencyOwner; 22] = [
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
+    DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },

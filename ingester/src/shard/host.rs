@@ -93,8 +93,7 @@ pub(crate) struct ShardHost {
     pub(crate) chunks_dir: PathBuf,
     pub(crate) metrics: IngesterMetrics,
     pub(crate) series_max: u64,
-    /// The number of series above which a shard is split; 0 for never.
-    pub(crate) split_series: u64,
+    pub(crate) norn: Arc<config::NornConfig>,
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
@@ -257,7 +256,7 @@ impl ShardHost {
             replica: replica.clone(),
             session: self.session.clone(),
             settings: settings.clone(),
-            series_max: self.split_series,
+            series_max: self.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
         if !self.bucket.config.is_read_only {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use alertmanager::file::AlertMatcher;
 use alertmanager::{AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert};
 use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
-use config::alertmanager::AlertMatcher;
 use model::labels::quote;
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
@@ -199,7 +199,7 @@ impl PostedBody {
             updated_at: now,
             end_known_at: (ends_at <= now).then_some(now),
         };
-        alert.check().map(|()| alert)
+        alert.check().map(|()| alert).map_err(|error| error.to_string())
     }
 }
 

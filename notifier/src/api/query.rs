@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use config::alertmanager::{AlertMatcher, AlertmanagerConfig, ReceiverConfig, parse_matcher};
+use alertmanager::file::{AlertMatcher, AlertmanagerConfig, parse_matcher};
+use alertmanager::receivers::ReceiverConfig;
 use model::{MatchOp, Regexp};
 
 use super::fault::ApiFault;
@@ -25,7 +26,7 @@ pub(crate) fn matchers(parameters: &QueryParameters, name: &str) -> Result<Vec<A
     let mut matchers = Vec::new();
     let mut patterns_bytes = 0;
     for (_, text) in parameters.iter().filter(|(key, _)| key == name) {
-        let matcher = parse_matcher(text)?;
+        let matcher = parse_matcher(text).map_err(|error| error.to_string())?;
         patterns_bytes += matcher.pattern_size_bytes();
         if patterns_bytes > PATTERNS_BYTES_MAX {
             return Err(format!("the patterns take more than the {PATTERNS_BYTES_MAX} bytes allowed"));

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use alertmanager::file::AlertMatcher;
 use alertmanager::{
     AlertmanagerCommand, CommandResult, SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence,
 };
 use axum::extract::{Path, Query, Request, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
-use config::alertmanager::AlertMatcher;
 use model::labels::quote;
 use model::{MatchOp, TimestampMs};
 use serde_json::{Value, json};
@@ -84,7 +84,7 @@ pub(super) async fn post(
     let checking = Arc::clone(&api);
     let checked = service::blocking(move || {
         let (_, silences) = checking.indexed_view();
-        silences.check_room(edited, new_id, &draft, now).map(|()| draft)
+        silences.check_room(edited, new_id, &draft, now).map(|()| draft).map_err(|error| error.to_string())
     });
     let draft =
         checked.await?.map_err(|fault| ApiFault::content(format!("Failed to create silence: {fault}")))?;

@@ -19,7 +19,7 @@ const PRESENT: &str = "present";
 
 fn router() -> Router {
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    let config = config::alertmanager::parse(CONFIG, sources).expect("a valid file");
+    let config = alertmanager::file::parse(CONFIG, sources).expect("a valid file");
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
     let book = Arc::new(MemoryBook::default());

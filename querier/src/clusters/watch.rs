@@ -312,7 +312,9 @@ pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<S
         let looked_up = match address {
             ClusterAddress::Fixed(address) => Ok(vec![address.clone()]),
             ClusterAddress::Hosts(address) => in_time(hosts(address)).await,
-            ClusterAddress::Services(name) => in_time(discovery::services(name)).await,
+            ClusterAddress::Services(name) => {
+                in_time(async { discovery::services(name).await.map_err(|error| error.to_string()) }).await
+            }
         };
         match looked_up {
             Ok(addresses) => found.extend(addresses),

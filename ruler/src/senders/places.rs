@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use config::{AlertingConfig, AlertmanagersConfig, DiscoveryConfig, HttpUrl, UrlScheme};
-use discovery::{FoundTargets, TargetGroup};
+use config::{HttpUrl, UrlScheme};
+use discovery::{AlertingConfig, AlertmanagersConfig, DiscoveryConfig, FoundTargets, TargetGroup};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
 
@@ -105,7 +105,7 @@ fn url(labels: &LabelSet) -> Result<HttpUrl, String> {
     if address.contains('/') {
         return Err(format!("{address:?} is not a valid hostname"));
     }
-    HttpUrl::parse(&format!("{scheme}://{address}{path}"))
+    HttpUrl::parse(&format!("{scheme}://{address}{path}")).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -116,7 +116,7 @@ mod tests {
 
     fn alerting(text: &str) -> AlertingConfig {
         let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-        config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}")).alerting
+        discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}")).alerting
     }
 
     #[test]

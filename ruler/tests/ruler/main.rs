@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use axum::Json;
 use axum::routing::post;
 use cluster::MemberRole;
-use config::AlertingConfig;
 use config::rules::RuleConfig;
+use discovery::AlertingConfig;
 use discovery::kubernetes::KubernetesClusters;
 use model::{ErrorKind, LabelSet, is_stale};
 use proto::connect::Connector;
@@ -121,7 +121,7 @@ impl RulerBench {
         tokio::spawn(async move { axum::serve(listener, routes).await });
         let text = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
         let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
-        self.alerting = config::parse(&text, sources).expect("a valid section").alerting;
+        self.alerting = discovery::Config::parse(&text, sources).expect("a valid section").alerting;
         told
     }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use alerts::AlertNotice;
 use model::{LabelSet, TimestampMs};
 
+use crate::InputError;
+
 /// The maximum size of all texts of one posted alert.
 const ALERT_BYTES_MAX: usize = 64 << 10;
 
@@ -103,19 +105,17 @@ impl PostedAlert {
     /// Validates a posted alert.
     ///
     /// # Errors
-    /// A message, in Alertmanager's words where it has some.
-    pub fn check(&self) -> Result<(), String> {
+    /// The first fault.
+    pub fn check(&self) -> Result<(), InputError> {
         if self.ends_at < self.starts_at {
-            return Err("start time must be before end time".to_owned());
+            return Err(InputError::AlertTimes);
         }
         if self.labels.is_empty() {
-            return Err("at least one label pair required".to_owned());
+            return Err(InputError::Missing("label pair"));
         }
         let size = self.size_bytes();
         if size > ALERT_BYTES_MAX {
-            return Err(format!(
-                "an alert has {size} bytes of labels and annotations, the most are {ALERT_BYTES_MAX}"
-            ));
+            return Err(InputError::AlertSize(size, ALERT_BYTES_MAX));
         }
         Ok(())
     }

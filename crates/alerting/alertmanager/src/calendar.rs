@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use config::alertmanager::{DayRange, NumberRange, TimeInterval};
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Weekday};
 use jiff::tz::TimeZone;
 use model::TimestampMs;
+
+use crate::file::{DayRange, NumberRange, TimeInterval};
 
 /// Returns whether all conditions of an interval hold at a time.
 pub fn is_within(interval: &TimeInterval, at: TimestampMs) -> bool {

@@ -1,12 +1,14 @@
-//! Why a command was refused, or bytes were not read.
+//! Why a command, an alert or a silence was refused, or a message was not built.
 
 use std::borrow::Cow;
+use std::path::PathBuf;
 
+use model::labels::quote;
 use model::varint::ReadError;
 
 use crate::silence::SilenceId;
 
-/// An error of this crate. After a refusal nothing has changed.
+/// An error of the state. After a refusal nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// The bytes are not a valid command.
@@ -26,4 +28,62 @@ pub enum StateError {
         /// The maximum number of such items.
         limit: usize,
     },
+}
+
+/// Why no message can be built for a notification.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MessageError {
+    /// A template that names the destination failed, with the renderer's message.
+    #[error("{0}")]
+    Template(String),
+    /// The caller did not pass the content of this file.
+    #[error("{} was not read", .0.display())]
+    NotRead(PathBuf),
+    /// The named URL is malformed.
+    #[error("{0} is not valid: {1}")]
+    Url(&'static str, config::UrlError),
+    /// The named destination is empty.
+    #[error("{0} is empty after its template was rendered")]
+    Empty(&'static str),
+    /// The key of the named service is empty.
+    #[error("the key of {0} is empty")]
+    NoKey(&'static str),
+    /// A mail address is malformed.
+    #[error("{0}")]
+    Address(String),
+    /// A mail has this many senders.
+    #[error("must be exactly one 'from' address (got: {0})")]
+    Senders(usize),
+}
+
+/// Why a matcher, a posted alert or a silence is not valid; in Alertmanager's words where it has some.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InputError {
+    /// A matcher cannot be read, or a set of them would match every alert.
+    #[error("{0}")]
+    Matcher(String),
+    /// This text is not the id of a silence.
+    #[error("{} is not a UUID", quote(.0))]
+    Id(String),
+    /// The named part is missing.
+    #[error("at least one {0} required")]
+    Missing(&'static str),
+    /// An alert ends before it starts.
+    #[error("start time must be before end time")]
+    AlertTimes,
+    /// A silence ends before it starts.
+    #[error("end time must not be before start time")]
+    SilenceTimes,
+    /// The size of an alert, and the limit.
+    #[error("an alert has {0} bytes of labels and annotations, the most are {1}")]
+    AlertSize(usize, usize),
+    /// The size of a silence, and the limit.
+    #[error("silence exceeded maximum size: {0} bytes (limit: {1} bytes)")]
+    SilenceSize(usize, usize),
+    /// How many matchers one alert would be tested with, and the limit.
+    #[error(
+        "an alert would be tested with up to {0} matchers of silences (limit: {1}): \
+         expire silences, or add a matcher with a value that few other silences have"
+    )]
+    TooManyMatchers(usize, usize),
 }

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use config::alertmanager::{AlertMatcher, InhibitRule};
 use model::{LabelSet, TimestampMs};
 
 use crate::alert::{AlertFingerprint, PostedAlert};
+use crate::file::{AlertMatcher, InhibitRule};
 
 /// The alerts that hide others, rule by rule.
 #[derive(Debug)]

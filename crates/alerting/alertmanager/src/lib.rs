@@ -7,7 +7,7 @@
 //!    plan again. The same state and time give the same plan on every replica.
 //! 4. [`receivers`] builds requests and mails from a notification.
 //!
-//! No I/O, no clock, no async: times come with the calls. `alertmanager.yml` is read by `config::alertmanager`.
+//! No I/O, no clock, no async: times come with the calls. `alertmanager.yml` is read by [`mod@file`].
 
 mod alert;
 pub mod answer;
@@ -15,6 +15,7 @@ mod calendar;
 mod command;
 mod encoding;
 mod error;
+pub mod file;
 mod inhibition;
 mod log;
 pub mod message;
@@ -28,7 +29,7 @@ mod state;
 pub use alert::{AlertAnnotations, AlertFingerprint, PostedAlert};
 pub use calendar::{is_within, muting_intervals};
 pub use command::{AlertmanagerCommand, COMMAND_BYTES_MAX, VERSION};
-pub use error::StateError;
+pub use error::{InputError, MessageError, StateError};
 pub use inhibition::InhibitionIndex;
 pub use log::{LogEntry, LogKey};
 pub use planner::{

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use config::alertmanager::AlertmanagerConfig;
 use jiff::Timestamp;
 use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 
 use crate::alert::{AlertFingerprint, PostedAlert};
+use crate::file::AlertmanagerConfig;
 use crate::planner::{AlertGroup, DueNotification, NotificationPlan, NotificationReason, PlannerInput};
 use crate::routing::RoutingTree;
 

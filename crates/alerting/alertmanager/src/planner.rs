@@ -14,12 +14,12 @@ mod told;
 
 use std::collections::{HashMap, HashSet};
 
-use config::alertmanager::AlertmanagerConfig;
 use model::{LabelSet, TimestampMs};
 
 use self::group::GroupDraft;
 pub use self::steps::LastSteps;
 use crate::alert::{AlertFingerprint, PostedAlert};
+use crate::file::AlertmanagerConfig;
 use crate::inhibition::InhibitionIndex;
 use crate::log::{LogEntry, LogKey};
 use crate::routing::RoutingTree;

@@ -1,31 +1,39 @@
-//! Builds requests and mails from a notification, and interprets the responses.
+//! The kinds of receivers. Each has a module with its keys, defaults, checks and messages, and a line in `integrations!` here.
 //!
-//! Everything here is pure: templates are rendered by a [`TemplateRenderer`], and files with secrets were read before ([`sources`]).
+//! Everything here is pure: templates are rendered by a [`TemplateRenderer`], and files with secrets were read before.
 //! A template that fails is replaced by its default, unless it names the destination. `size` fits texts into limits.
 
 mod addresses;
-mod chat;
+mod check;
+mod discord;
 mod email;
-mod incidents;
+mod opsgenie;
+mod pagerduty;
 mod size;
+mod slack;
 mod sns;
+mod teams;
+mod telegram;
 #[cfg(test)]
 mod tests;
 mod verdict;
 mod webhook;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use config::alertmanager::receivers::PagerdutyKey;
-use config::alertmanager::{IntegrationConfig, IntegrationTarget};
-use config::{HttpUrl, SecretSource};
+use config::schema::{ConfigFaults, HttpKeys, KeyPath, ShownValue, SpannedText};
+use config::{HttpClient, HttpUrl, SecretSource, ValueSources, section};
 use model::TimestampMs;
 use sha2::{Digest, Sha256};
 
-pub use self::email::EmailMessage;
+use self::check::SectionCheck;
+pub(crate) use self::check::build_all;
+pub use self::check::{IntegrationConfig, ReceiverConfig};
+pub use self::email::{EmailMessage, SmtpConfig, SmtpServer};
 pub use self::verdict::{DeliveryVerdict, judge};
+use crate::MessageError;
 use crate::message::{NotificationMessage, to_json};
 
 /// Defaults for templates that fail.
@@ -33,6 +41,144 @@ const DEFAULT_TITLE: &str = r#"{{ template "__subject" . }}"#;
 const DEFAULT_LINK: &str = r#"{{ template "__alertmanagerURL" . }}"#;
 const DEFAULT_SENDER: &str = r#"{{ template "__alertmanager" . }}"#;
 const DEFAULT_BODY: &str = r#"{{ template "__dense_alerts" . }}"#;
+
+/// Defines the keys of a receiver and of `global`, from the kinds of integrations.
+macro_rules! integrations {
+    (
+        kinds { $($key:ident: $keys:ty => $read:path,)* }
+        global { $($name:ident: $global:ty => $defaults:ty,)* }
+    ) => {
+        section! {
+            /// One of `receivers`.
+            ReceiverKeys {
+                read {
+                    name: SpannedText,
+                    labels: BTreeMap<String, SpannedText>,
+                    $($key: Vec<Option<$keys>>,)*
+                }
+                unsupported {
+                    incidentio_configs, wechat_configs, pushover_configs, victorops_configs, webex_configs,
+                    jira_configs, rocketchat_configs, mattermost_configs,
+                }
+            }
+        }
+
+        section! {
+            /// `global`: the defaults of receivers.
+            GlobalKeys {
+                read {
+                    resolve_timeout: SpannedText,
+                    http_config: HttpKeys,
+                }
+                shared { $($name: $global,)* }
+                ignored {
+                    smtp_auth_secret, smtp_auth_secret_file, jira_api_url, wechat_api_url, wechat_api_secret,
+                    wechat_api_secret_file, wechat_api_corp_id, victorops_api_url, victorops_api_key, victorops_api_key_file,
+                    webex_api_url, rocketchat_api_url, rocketchat_token, rocketchat_token_file, rocketchat_token_id,
+                    rocketchat_token_id_file, mattermost_webhook_url, mattermost_webhook_url_file,
+                }
+            }
+        }
+
+        /// The validated `global`.
+        #[derive(Clone, Debug)]
+        pub(crate) struct ReceiverDefaults {
+            http: HttpClient,
+            $($name: $defaults,)*
+            pub(crate) shown: ShownValue,
+        }
+
+        impl ReceiverDefaults {
+            pub(crate) fn new(keys: GlobalKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> Self {
+                let place = KeyPath::root().key("global");
+                let mut check = SectionCheck::new("global", &keys, &place, sources, faults);
+                Self {
+                    http: check.own_http(keys.http_config.unwrap_or_default()),
+                    $($name: <$defaults>::new(keys.$name, &mut check),)*
+                    shown: check.shown,
+                }
+            }
+        }
+
+        impl ReceiverConfig {
+            fn add_integrations(
+                &mut self,
+                keys: ReceiverKeys,
+                global: &ReceiverDefaults,
+                place: &KeyPath,
+                sources: ValueSources<'_>,
+                faults: &mut ConfigFaults,
+            ) {
+                $(let key = stringify!($key);
+                let mut shown = Vec::new();
+                for (index, (place, one)) in (0..).zip(faults.items(&place.key(key), keys.$key, "receiver")) {
+                    let mut check = SectionCheck::new(key.trim_end_matches("_configs"), &one, &place, sources, faults);
+                    let built = $read(one, global, &mut check);
+                    self.integrations.extend(built.map(|built| IntegrationConfig { index, ..built }));
+                    shown.push(check.shown);
+                }
+                self.shown.set(key, if shown.is_empty() { ShownValue::Absent } else { ShownValue::List(shown) });)*
+            }
+        }
+    };
+}
+
+integrations! {
+    kinds {
+        webhook_configs: webhook::WebhookKeys => webhook::read,
+        email_configs: email::EmailKeys => email::read,
+        pagerduty_configs: pagerduty::PagerdutyKeys => pagerduty::read,
+        opsgenie_configs: opsgenie::OpsgenieKeys => opsgenie::read,
+        slack_configs: slack::SlackKeys => slack::read,
+        telegram_configs: telegram::TelegramKeys => telegram::read,
+        discord_configs: discord::DiscordKeys => discord::read,
+        msteams_configs: teams::TeamsKeys => teams::connector,
+        msteamsv2_configs: teams::TeamsKeys => teams::workflow,
+        sns_configs: sns::SnsKeys => sns::read,
+    }
+    global {
+        email: email::EmailGlobal => email::EmailDefaults,
+        slack: slack::SlackGlobal => slack::SlackDefaults,
+        pagerduty: pagerduty::PagerdutyGlobal => pagerduty::PagerdutyDefaults,
+        opsgenie: opsgenie::OpsgenieGlobal => opsgenie::OpsgenieDefaults,
+        telegram: telegram::TelegramGlobal => telegram::TelegramDefaults,
+    }
+}
+
+/// A validated destination, with the content of its notifications.
+pub trait Integration: std::fmt::Debug + Send + Sync {
+    /// Returns the secrets that it needs, some of them in files.
+    fn sources(&self) -> Vec<&SecretSource>;
+
+    /// Returns the templates whose syntax is checked when the file is loaded, each with its key.
+    fn templates(&self) -> Vec<(&'static str, &str)>;
+
+    /// Builds the requests or the mail to send.
+    ///
+    /// # Errors
+    /// When the destination or a key cannot be rendered, or is not valid: sending it again would not help.
+    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError>;
+
+    /// Returns whether the template at a key is rendered as HTML.
+    fn is_html(&self, _key: &str) -> bool {
+        false
+    }
+
+    /// Returns whether an error of [`Self::build`] for a sample alert would come for every alert.
+    fn has_fixed_destination(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a refusal with a status below 500 passes by itself.
+    fn is_busy(&self, status: u16, _answer: &str) -> bool {
+        status == 429
+    }
+
+    /// Interprets an answer with a status of 2xx. `_shown` is the start of the body, for messages.
+    fn judge_success(&self, _content_type: &str, _body: &[u8], _shown: &str) -> DeliveryVerdict {
+        DeliveryVerdict::Taken
+    }
+}
 
 /// Renders templates for one message, and reports those that fail to the operator.
 pub trait TemplateRenderer {
@@ -68,7 +214,7 @@ pub struct ReceiverInput<'a> {
     pub sent_at: TimestampMs,
     /// Renders the user's templates for this message.
     pub renderer: &'a dyn TemplateRenderer,
-    /// The texts of [`sources`], which are read again for each notification.
+    /// The texts of [`Integration::sources`], which are read again for each notification.
     pub secrets: &'a HashMap<SecretSource, String>,
 }
 
@@ -94,49 +240,13 @@ pub struct HttpMessage {
     pub body: Vec<u8>,
 }
 
-/// Returns the secrets that an integration needs, some of them in files.
-pub fn sources(integration: &IntegrationConfig) -> Vec<&SecretSource> {
-    match &integration.target {
-        IntegrationTarget::Webhook(webhook) => vec![&webhook.url],
-        IntegrationTarget::Email(email) => email.password.iter().collect(),
-        IntegrationTarget::Slack(slack) => vec![&slack.url],
-        IntegrationTarget::TeamsWorkflow(teams) | IntegrationTarget::TeamsConnector(teams) => {
-            vec![&teams.url]
-        }
-        IntegrationTarget::Pagerduty(pagerduty) => match &pagerduty.key {
-            PagerdutyKey::Service(key) | PagerdutyKey::Routing(key) => vec![key],
-        },
-        IntegrationTarget::Opsgenie(opsgenie) => vec![&opsgenie.key],
-        IntegrationTarget::Telegram(telegram) => vec![&telegram.token, &telegram.chat_id],
-        IntegrationTarget::Discord(discord) => vec![&discord.url],
-        IntegrationTarget::Sns(_) => Vec::new(),
-    }
-}
-
-/// Builds the requests or the mail to send.
-///
-/// # Errors
-/// A message when the destination or a key cannot be rendered, or is not valid: sending it again would not help.
-pub fn build(integration: &IntegrationConfig, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, String> {
-    Ok(OutgoingMessage::Http(match &integration.target {
-        IntegrationTarget::Webhook(webhook) => vec![webhook::build(webhook, letter)?],
-        IntegrationTarget::Email(email) => {
-            return Ok(OutgoingMessage::Mail(Box::new(email::build(email, letter)?)));
-        }
-        IntegrationTarget::Slack(slack) => vec![chat::slack(slack, letter)?],
-        IntegrationTarget::TeamsWorkflow(teams) => vec![chat::teams_workflow(teams, letter)?],
-        IntegrationTarget::TeamsConnector(teams) => vec![chat::teams_connector(teams, letter)?],
-        IntegrationTarget::Pagerduty(pagerduty) => vec![incidents::pagerduty(pagerduty, letter)?],
-        IntegrationTarget::Opsgenie(opsgenie) => incidents::opsgenie(opsgenie, letter)?,
-        IntegrationTarget::Telegram(telegram) => vec![chat::telegram(telegram, letter)?],
-        IntegrationTarget::Discord(discord) => vec![chat::discord(discord, letter)?],
-        IntegrationTarget::Sns(sns) => vec![sns::build(sns, letter)?],
-    }))
-}
-
 impl ReceiverInput<'_> {
-    fn text(&self, template: &str) -> Result<String, String> {
-        if template.is_empty() { Ok(String::new()) } else { self.renderer.text(template) }
+    fn text(&self, template: &str) -> Result<String, MessageError> {
+        if template.is_empty() {
+            Ok(String::new())
+        } else {
+            self.renderer.text(template).map_err(MessageError::Template)
+        }
     }
 
     /// Renders a template, or the default if it fails.
@@ -149,12 +259,12 @@ impl ReceiverInput<'_> {
         self.text(template).unwrap_or_default()
     }
 
-    fn secret<'s>(&'s self, source: &'s SecretSource) -> Result<&'s str, String> {
+    fn secret<'s>(&'s self, source: &'s SecretSource) -> Result<&'s str, MessageError> {
         match source {
             SecretSource::Inline(secret) => Ok(secret.expose()),
             SecretSource::File(path) => {
                 let read = self.secrets.get(source).map(|text| text.trim());
-                read.ok_or_else(|| format!("{} was not read", path.display()))
+                read.ok_or_else(|| MessageError::NotRead(path.clone()))
             }
         }
     }
@@ -167,7 +277,7 @@ impl ReceiverInput<'_> {
 
 impl HttpMessage {
     /// Creates a request with JSON. A user and password in the URL become a header.
-    fn json(method: &'static str, url: &str, body: &impl serde::Serialize) -> Result<Self, String> {
+    fn json(method: &'static str, url: &str, body: &impl serde::Serialize) -> Result<Self, MessageError> {
         let mut headers = vec![("Content-Type", "application/json".to_owned())];
         let url = match split_user(url) {
             None => HttpUrl::parse(url),
@@ -177,7 +287,7 @@ impl HttpMessage {
             }
         };
         // A URL may hold a secret, so the error does not show it.
-        let url = url.map_err(|error| format!("the URL is not valid: {error}"))?;
+        let url = url.map_err(|error| MessageError::Url("the URL", error))?;
         Ok(Self { method, url, headers, body: to_json(body) })
     }
 }
@@ -207,6 +317,17 @@ fn percent_decoded(text: &str) -> String {
         }
     }
     String::from_utf8_lossy(&bytes).into_owned()
+}
+
+impl From<HttpMessage> for OutgoingMessage {
+    fn from(request: HttpMessage) -> Self {
+        Self::Http(vec![request])
+    }
+}
+
+/// Returns a secret's text; empty if it is in a file.
+fn inline(source: &SecretSource) -> &str {
+    if let SecretSource::Inline(secret) = source { secret.expose() } else { "" }
 }
 
 /// Shortens a text to a number of characters; an ellipsis marks the cut.

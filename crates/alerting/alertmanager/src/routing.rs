@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use config::alertmanager::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
 use model::LabelSet;
 use model::labels::quote;
+
+use crate::file::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
 
 /// How long a new group waits for more alerts, unless configured.
 const GROUP_WAIT_MS: u64 = 30_000;
@@ -173,7 +174,7 @@ route:
 receivers: [{name: root}, {name: a}, {name: page}]
 "#;
         let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-        RoutingTree::new(&config::alertmanager::parse(text, sources).expect("a valid file"))
+        RoutingTree::new(&crate::file::parse(text, sources).expect("a valid file"))
     }
 
     fn check(labels: &[(&str, &str)], expected: &[&str]) {

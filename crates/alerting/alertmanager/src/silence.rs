@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use config::alertmanager::AlertMatcher;
 use model::labels::quote;
 use model::{MatchOp, TimestampMs};
+
+use crate::InputError;
+use crate::file::AlertMatcher;
 
 /// The maximum size of all texts of one silence.
 pub(crate) const SILENCE_BYTES_MAX: usize = 16 << 10;
@@ -39,10 +41,10 @@ impl fmt::Display for SilenceId {
 }
 
 impl FromStr for SilenceId {
-    type Err = String;
+    type Err = InputError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let fault = || format!("{} is not a UUID", quote(text));
+    fn from_str(text: &str) -> Result<Self, InputError> {
+        let fault = || InputError::Id(text.to_owned());
         let parts: Vec<&str> = text.split('-').collect();
         let lengths: Vec<usize> = parts.iter().map(|part| part.len()).collect();
         if lengths != [8, 4, 4, 4, 12] || !text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit()) {
@@ -129,23 +131,21 @@ impl SilenceDraft {
     /// Checks what does not depend on other silences.
     ///
     /// # Errors
-    /// A message, in Alertmanager's words where it has some.
-    pub fn check(&self) -> Result<(), String> {
+    /// The first fault.
+    pub fn check(&self) -> Result<(), InputError> {
         if self.matcher_sets.is_empty() {
-            return Err("at least one matcher set required".to_owned());
+            return Err(InputError::Missing("matcher set"));
         }
         // The size comes first: it limits the work of compiling the patterns.
         let size = self.size_bytes();
         if size > SILENCE_BYTES_MAX {
-            return Err(format!(
-                "silence exceeded maximum size: {size} bytes (limit: {SILENCE_BYTES_MAX} bytes)"
-            ));
+            return Err(InputError::SilenceSize(size, SILENCE_BYTES_MAX));
         }
         for (index, set) in self.matcher_sets.iter().enumerate() {
-            check_set(index, set)?;
+            check_set(index, set).map_err(InputError::Matcher)?;
         }
         if self.ends_at < self.starts_at {
-            return Err("end time must not be before start time".to_owned());
+            return Err(InputError::SilenceTimes);
         }
         Ok(())
     }
@@ -251,7 +251,7 @@ mod tests {
         let of = |op, value: &str| {
             let mut draft = draft("a", 0, 1);
             draft.matcher_sets[0][0] = SilenceMatcher { name: "a".to_owned(), op, value: value.to_owned() };
-            draft.check()
+            draft.check().map_err(|error| error.to_string())
         };
         assert_eq!(of(MatchOp::Equal, "x"), Ok(()));
         assert_eq!(of(MatchOp::NotEqual, "x"), Ok(()));
@@ -259,7 +259,7 @@ mod tests {
             assert!(of(op, value).is_err(), "{op:?} {value}");
         }
         let long = SilenceDraft { comment: "x".repeat(SILENCE_BYTES_MAX), ..draft("a", 0, 1) };
-        assert!(long.check().is_err_and(|error| error.contains("maximum size")));
+        assert!(long.check().is_err_and(|error| error.to_string().contains("maximum size")));
     }
 
     #[test]
@@ -267,6 +267,8 @@ mod tests {
         let mut long = draft("a", 0, 1);
         long.matcher_sets[0][0].op = MatchOp::Regex;
         long.matcher_sets[0][0].value = ")".repeat(SILENCE_BYTES_MAX);
-        assert!(long.check().is_err_and(|error| error.starts_with("silence exceeded maximum size")));
+        assert!(
+            long.check().is_err_and(|error| error.to_string().starts_with("silence exceeded maximum size"))
+        );
     }
 }

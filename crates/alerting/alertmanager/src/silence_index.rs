@@ -7,10 +7,11 @@ mod lookup;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use config::alertmanager::AlertMatcher;
 use model::{LabelSet, TimestampMs};
 
 use self::lookup::{CompiledSet, SetLookup};
+use crate::InputError;
+use crate::file::AlertMatcher;
 use crate::silence::{SilenceDraft, SilenceId, SilenceMatcher, StoredSilence};
 use crate::state::AlertmanagerState;
 
@@ -69,14 +70,14 @@ impl SilenceIndex {
     /// Costs as much as a refresh after a change.
     ///
     /// # Errors
-    /// A message for its author, if it raises the number of matchers that one alert is tested with beyond the limit.
+    /// If it raises the number of matchers that one alert is tested with beyond the limit.
     pub fn check_room(
         &self,
         edited: Option<SilenceId>,
         new_id: SilenceId,
         draft: &SilenceDraft,
         now: TimestampMs,
-    ) -> Result<(), String> {
+    ) -> Result<(), InputError> {
         // A repeated request finds its own silence.
         let others = self.lookup.sets().iter().filter(|set| set.id != new_id && Some(set.id) != edited);
         let sets: Vec<CompiledSet> = others.cloned().chain(sets_of(new_id, draft, &compile(draft))).collect();
@@ -84,10 +85,7 @@ impl SilenceIndex {
         if tested <= TESTED_MATCHERS_MAX || tested <= self.lookup.tested_matchers_max(now) {
             return Ok(());
         }
-        Err(format!(
-            "an alert would be tested with up to {tested} matchers of silences (limit: {TESTED_MATCHERS_MAX}): \
-             expire silences, or add a matcher with a value that few other silences have"
-        ))
+        Err(InputError::TooManyMatchers(tested, TESTED_MATCHERS_MAX))
     }
 }
 
@@ -204,7 +202,7 @@ mod tests {
         let broad = draft(&[("a", NotEqual, "x")]);
         let index = index_of(vec![broad.clone(); TESTED_MATCHERS_MAX]);
         let new_id = id(TESTED_MATCHERS_MAX);
-        let refusal = index.check_room(None, new_id, &broad, NOW).expect_err("there is no room");
+        let refusal = index.check_room(None, new_id, &broad, NOW).expect_err("there is no room").to_string();
         assert!(refusal.contains("up to 2001 matchers"), "{refusal}");
         assert_eq!(index.check_room(Some(id(0)), new_id, &broad, NOW), Ok(()));
         assert_eq!(index.check_room(None, id(0), &broad, NOW), Ok(()));

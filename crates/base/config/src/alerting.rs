@@ -4,12 +4,13 @@ use model::labels::quote;
 
 use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::discovery::{self, DiscoveryConfig};
+use crate::discovery::{Discovery, NoDiscovery};
 use crate::global::{ScrapeDefaults, positive_duration};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::UrlScheme;
 use crate::raw;
 use crate::relabel::{self, RelabelRule};
+use crate::schema::Section;
 use crate::scrape_config::{self, StaticConfig};
 
 /// How long a request may take by default.
@@ -18,17 +19,23 @@ const TIMEOUT_MS: u64 = 10_000;
 const API_VERSION: &str = "v2";
 
 /// The section `alerting`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AlertingConfig {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlertingConfig<D = NoDiscovery> {
     /// Applied to each alert before it is sent to any Alertmanager.
     pub alert_relabel: Vec<RelabelRule>,
     /// In the order of the file.
-    pub alertmanagers: Vec<AlertmanagersConfig>,
+    pub alertmanagers: Vec<AlertmanagersConfig<D>>,
+}
+
+impl<D> Default for AlertingConfig<D> {
+    fn default() -> Self {
+        Self { alert_relabel: Vec::new(), alertmanagers: Vec::new() }
+    }
 }
 
 /// Alertmanagers that are discovered and contacted in the same way, validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlertmanagersConfig {
+pub struct AlertmanagersConfig<D = NoDiscovery> {
     /// The URL scheme, unless relabeling changes it.
     pub scheme: UrlScheme,
     /// The path prefix of their API.
@@ -44,16 +51,16 @@ pub struct AlertmanagersConfig {
     /// Statically configured Alertmanagers.
     pub static_configs: Vec<StaticConfig>,
     /// Service discoveries for further Alertmanagers.
-    pub discoveries: Vec<DiscoveryConfig>,
+    pub discoveries: Vec<D>,
 }
 
 /// Checks the section.
-pub(crate) fn build(
-    raw: raw::Alerting,
+pub(crate) fn build<D: Discovery>(
+    raw: raw::Alerting<D::Keys>,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
-) -> AlertingConfig {
+) -> AlertingConfig<D> {
     let place = KeyPath::root().key("alerting");
     raw.report(&place, faults);
     let alertmanagers = faults.items(&place.key("alertmanagers"), raw.alertmanagers, "Alertmanager section");
@@ -71,18 +78,18 @@ pub(crate) fn build(
     }
 }
 
-fn build_one(
-    mut raw: raw::Alertmanagers,
+fn build_one<D: Discovery>(
+    mut raw: raw::Alertmanagers<D::Keys>,
     place: &KeyPath,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
-) -> AlertmanagersConfig {
+) -> AlertmanagersConfig<D> {
     raw.report(place, faults);
     let validation = global.name_validation;
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(raw.http, place, sources, faults);
     let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
-    let discoveries = discovery::build_all(raw.take_discoveries(), place, sources, faults);
+    let discoveries = D::build_all(raw.discoveries, place, sources, faults);
     faults.convert_given(&place.key("api_version"), raw.api_version.as_ref(), api_version);
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), |text| {
         UrlScheme::parse(text)

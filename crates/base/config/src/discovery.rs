@@ -1,120 +1,166 @@
-//! `*_sd_configs`: service discovery.
+//! Where service discovery plugs into `prometheus.yml`, and what it shares with `norn.operator`.
 //!
-//! Equal configurations find equal targets, so all jobs with the same one share a finder.
+//! The providers, with their keys, are in the crate `discovery`.
 
-mod consul;
-mod dns;
-mod ec2;
-mod file;
-mod http;
-mod kubernetes;
-mod list;
+use std::path::PathBuf;
 
-pub use self::consul::ConsulDiscovery;
-pub use self::dns::{DnsDiscovery, DnsRecordType};
-pub use self::ec2::{Ec2Discovery, Ec2Filter};
-pub use self::file::FileDiscovery;
-pub use self::http::HttpDiscovery;
-pub(crate) use self::kubernetes::server as kubernetes_server;
-pub use self::kubernetes::{
-    AttachMetadata, KubernetesDiscovery, KubernetesRole, KubernetesServer, NamespaceSelection,
-    ResourceSelector, SERVICE_ACCOUNT_DIR,
-};
-pub use self::list::{
-    AzureLogin, AzureMethod, GoogleLogin, ListDiscovery, ListFilter, ListKind, OpenStackLogin, OpenStackRole,
-    SwarmRole,
-};
-use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::raw;
+use crate::http_client::{HttpAuthentication, HttpClient, SecretSource, TlsClient};
+use crate::schema::Section;
+use crate::{HttpUrl, UnknownName, ValueSources, section};
 
-/// A service discovery configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum DiscoveryConfig {
-    /// Files that list targets.
-    File(FileDiscovery),
-    /// An HTTP server.
-    Http(HttpDiscovery),
-    /// Names in the DNS.
-    Dns(DnsDiscovery),
-    /// The API server of a Kubernetes cluster.
-    Kubernetes(KubernetesDiscovery),
-    /// A Consul agent.
-    Consul(ConsulDiscovery),
-    /// Instances of Amazon's EC2.
-    Ec2(Ec2Discovery),
-    /// Any other server that lists targets.
-    List(ListDiscovery),
+/// A validated entry of any `*_sd_configs`.
+pub trait Discovery: Sized {
+    /// The keys that scrape jobs and Alertmanagers have for it.
+    type Keys: Section;
+
+    /// Checks these keys of the section at `place`.
+    fn build_all(
+        keys: Self::Keys,
+        place: &KeyPath,
+        sources: ValueSources<'_>,
+        faults: &mut ConfigFaults,
+    ) -> Vec<Self>;
 }
 
-impl DiscoveryConfig {
-    /// Returns the name of the mechanism, as in the key of its section.
-    pub fn mechanism(&self) -> &'static str {
-        match self {
-            Self::File(_) => "file",
-            Self::Http(_) => "http",
-            Self::Dns(_) => "dns",
-            Self::Kubernetes(_) => "kubernetes",
-            Self::Consul(_) => "consul",
-            Self::Ec2(_) => "ec2",
-            Self::List(list) => list.kind.mechanism(),
-        }
+/// The discovery of a file that has only static targets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoDiscovery {}
+
+section! {
+    /// The keys of [`NoDiscovery`].
+    NoKeys {}
+}
+
+impl Discovery for NoDiscovery {
+    type Keys = NoKeys;
+
+    fn build_all(_: NoKeys, _: &KeyPath, _: ValueSources<'_>, _: &mut ConfigFaults) -> Vec<Self> {
+        Vec::new()
     }
 }
 
-/// Checks the discoveries of a section.
-pub(crate) fn build_all(
-    mut raw: raw::RawDiscoveries,
+/// Kind of objects that become targets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum KubernetesRole {
+    /// Nodes: their kubelets.
+    Node,
+    /// Services: their ports.
+    Service,
+    /// Pods: the ports of their containers.
+    Pod,
+    /// The endpoints of services, by the API that is deprecated.
+    Endpoints,
+    /// The endpoints of services.
+    EndpointSlice,
+    /// Ingresses: their hosts and paths.
+    Ingress,
+}
+
+impl KubernetesRole {
+    const ALL: [Self; 6] =
+        [Self::Node, Self::Service, Self::Pod, Self::Endpoints, Self::EndpointSlice, Self::Ingress];
+
+    /// Returns the name, which is also part of the names of its labels.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Service => "service",
+            Self::Pod => "pod",
+            Self::Endpoints => "endpoints",
+            Self::EndpointSlice => "endpointslice",
+            Self::Ingress => "ingress",
+        }
+    }
+
+    /// Returns the role with this name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.as_str() == name)
+    }
+
+    /// Reads the role that finds the endpoints of services, as prometheus-operator names it.
+    ///
+    /// # Errors
+    /// For any other role.
+    pub fn of_endpoints(text: &str) -> Result<Self, UnknownName> {
+        let role = Self::from_name(&text.to_ascii_lowercase());
+        role.filter(|role| matches!(role, Self::Endpoints | Self::EndpointSlice))
+            .ok_or_else(|| UnknownName::EndpointsRole(text.to_owned()))
+    }
+}
+
+/// Where a pod finds the token, the authority and the namespace of its account.
+pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Address and credentials of the API server.
+#[allow(clippy::large_enum_variant, reason = "there is one for each job at most")]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum KubernetesServer {
+    /// The server of the cluster that this process runs in, but it runs in none.
+    NotInCluster,
+    /// The one that a file of `kubectl` names.
+    Kubeconfig(PathBuf),
+    /// An API server with this URL.
+    Url {
+        /// URL of the API server.
+        url: HttpUrl,
+        /// Settings of the HTTP client.
+        http: HttpClient,
+    },
+}
+
+impl KubernetesServer {
+    /// Returns the API server of the cluster that this process runs in, with the service account of its pod.
+    pub fn own(sources: ValueSources<'_>) -> Self {
+        in_cluster(sources).unwrap_or(Self::NotInCluster)
+    }
+}
+
+/// Checks which API server is meant; the keys exclude one another.
+pub fn kubernetes_server(
+    api_server: Option<SpannedText>,
+    kubeconfig: Option<SpannedText>,
+    http: HttpClient,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
-) -> Vec<DiscoveryConfig> {
-    let mut all = Vec::new();
-    macro_rules! build {
-        ($($key:ident: $build:path => $variant:ident,)*) => {
-            $(let what = concat!("section in ", stringify!($key));
-            for (place, one) in faults.items(&place.key(stringify!($key)), raw.$key.take(), what) {
-                one.report(&place, faults);
-                // `None` if a fault makes the section unusable.
-                let built = Option::from($build(one, &place, sources, faults));
-                all.extend(built.map(DiscoveryConfig::$variant));
-            })*
-        };
+) -> KubernetesServer {
+    let api_server = api_server.filter(|text| !text.value.is_empty());
+    let kubeconfig = kubeconfig.filter(|text| !text.value.is_empty());
+    let custom = http != HttpClient::default();
+    if api_server.is_some() && kubeconfig.is_some() {
+        faults.add(place, "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
+    } else if kubeconfig.is_some() && custom {
+        faults.add(place, "cannot use a custom HTTP client configuration together with 'kubeconfig_file'");
+    } else if api_server.is_none() && custom {
+        faults.add(
+            place,
+            "to use custom HTTP client configuration please provide the 'api_server' URL explicitly",
+        );
     }
-    build! {
-        file_sd_configs: file::build => File,
-        http_sd_configs: http::build => Http,
-        dns_sd_configs: dns::build => Dns,
-        kubernetes_sd_configs: kubernetes::build => Kubernetes,
-        consul_sd_configs: consul::build => Consul,
-        ec2_sd_configs: ec2::build => Ec2,
-        azure_sd_configs: list::azure => List,
-        digitalocean_sd_configs: list::digitalocean => List,
-        docker_sd_configs: list::docker => List,
-        dockerswarm_sd_configs: list::dockerswarm => List,
-        eureka_sd_configs: list::eureka => List,
-        gce_sd_configs: list::gce => List,
-        hetzner_sd_configs: list::hetzner => List,
-        kuma_sd_configs: list::kuma => List,
-        linode_sd_configs: list::linode => List,
-        marathon_sd_configs: list::marathon => List,
-        nomad_sd_configs: list::nomad => List,
-        openstack_sd_configs: list::openstack => List,
+    if let Some(file) = kubeconfig {
+        return KubernetesServer::Kubeconfig(sources.base_dir.join(file.value));
     }
-    all
+    match faults.convert(&place.key("api_server"), api_server.as_ref(), HttpUrl::parse) {
+        Some(url) => KubernetesServer::Url { url, http },
+        None => KubernetesServer::own(sources),
+    }
 }
 
-/// Reads `refresh_interval`, which must be above zero.
-fn refresh_interval_ms(
-    text: Option<&SpannedText>,
-    default_ms: u64,
-    place: &KeyPath,
-    faults: &mut ConfigFaults,
-) -> u64 {
-    let interval = crate::global::positive_duration(faults, &place.key("refresh_interval"), text);
-    interval.unwrap_or(default_ms)
-}
-
-pub(crate) fn texts(raw: Option<Vec<SpannedText>>) -> Vec<String> {
-    raw.into_iter().flatten().map(|text| text.value).collect()
+/// Returns the API server that Kubernetes announces to its pods, with this pod's service account.
+fn in_cluster(sources: ValueSources<'_>) -> Option<KubernetesServer> {
+    let host = (sources.variable)("KUBERNETES_SERVICE_HOST")?;
+    let port = (sources.variable)("KUBERNETES_SERVICE_PORT")?;
+    let host = if host.contains(':') { format!("[{host}]") } else { host };
+    let file = |name: &str| SecretSource::File(PathBuf::from(SERVICE_ACCOUNT_DIR).join(name));
+    let http = HttpClient {
+        authentication: Some(HttpAuthentication::Credentials {
+            scheme: "Bearer".to_owned(),
+            credentials: file("token"),
+        }),
+        tls: TlsClient { authorities: Some(file("ca.crt")), ..TlsClient::default() },
+        ..HttpClient::default()
+    };
+    let url = HttpUrl::parse(&format!("https://{host}:{port}")).ok()?;
+    Some(KubernetesServer::Url { url, http })
 }

@@ -4,9 +4,8 @@
 
 use SettingEffect::{Cluster, Founding, Reload, ReloadInPart, Restart};
 
-use crate::in_force::{YamlNode, read};
-use crate::objstore::ObjstoreSource;
-use crate::{Config, RedactedConfig};
+use crate::schema::{Show, ShownValue};
+use crate::{Config, RedactedConfig, YamlTree};
 
 /// When a changed value takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,32 +102,17 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
 const IN_EITHER_FILE: [&str; 4] =
     ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.alertmanager.config_file"];
 
-/// The values of a configuration as they are written.
-struct WrittenFiles {
-    main: Option<YamlNode>,
-    node: Option<YamlNode>,
-}
-
-impl WrittenFiles {
-    fn of(config: &Config) -> Self {
-        Self {
-            main: read(&config.shown.yaml),
-            node: config.shown_node.as_ref().and_then(|node| read(&node.yaml)),
-        }
-    }
-
+impl<D> Config<D> {
     /// Returns the value of a key in the file that it is read from, and in the other file.
-    fn values(&self, key: &str) -> (Option<&YamlNode>, Option<&YamlNode>) {
-        let main = self.main.as_ref().and_then(|file| file.at(key));
-        match &self.node {
-            Some(node) if key.starts_with("norn.") => (node.at(key), main),
-            Some(node) => (main, node.at(key)),
+    fn values(&self, key: &str) -> (Option<&ShownValue>, Option<&ShownValue>) {
+        let main = self.shown.file.at(key);
+        match &self.shown_node {
+            Some(node) if key.starts_with("norn.") => (node.file.at(key), main),
+            Some(node) => (main, node.file.at(key)),
             None => (main, None),
         }
     }
-}
 
-impl Config {
     /// Takes the section `norn` from another file. Its limits, HA labels and rules count only if this one has none.
     pub fn take_norn_from(&mut self, node: Self) {
         let own = std::mem::replace(&mut self.norn, node.norn);
@@ -145,25 +129,14 @@ impl Config {
 
     /// Returns the keys of [`SETTING_EFFECTS`] that are written otherwise than in an earlier configuration.
     pub fn changed_keys(&self, earlier: &Self) -> Vec<(&'static str, SettingEffect)> {
-        let (now, before) = (WrittenFiles::of(self), WrittenFiles::of(earlier));
-        // The written values lack secrets.
-        let has_other_secret = |key: &str| match key {
-            "norn.objstore" => {
-                matches!(self.norn.objstore, Some(ObjstoreSource::Inline(_)))
-                    && self.norn.objstore != earlier.norn.objstore
-            }
-            "norn.operator" => self.norn.operator != earlier.norn.operator,
-            _ => false,
-        };
-        let is_changed = |key: &str| now.values(key).0 != before.values(key).0 || has_other_secret(key);
+        let is_changed = |key: &str| self.values(key).0 != earlier.values(key).0;
         SETTING_EFFECTS.iter().copied().filter(|(key, _)| is_changed(key)).collect()
     }
 
     /// Returns the keys that are set in the one of two files from which they are not read.
     pub fn unread_keys(&self) -> Vec<&'static str> {
-        let files = WrittenFiles::of(self);
         let is_unread = |key: &&str| {
-            let (counted, other) = files.values(key);
+            let (counted, other) = self.values(key);
             other.is_some() && other != counted && !IN_EITHER_FILE.contains(key)
         };
         SETTING_EFFECTS.iter().map(|(key, _)| *key).filter(is_unread).collect()
@@ -171,20 +144,23 @@ impl Config {
 
     /// Like [`Config::in_force`], in a process that began with `started`: keys that need a restart have their values of
     /// then, and keys that are not read are left out. Each of `of_cluster` is a key and its value in force, as YAML.
-    pub fn in_force_since(&self, started: &Self, of_cluster: &[(&str, Option<String>)]) -> RedactedConfig {
-        let before = WrittenFiles::of(started);
+    pub fn in_force_since(
+        &self,
+        started: &Self,
+        of_cluster: &[(&'static str, Option<String>)],
+    ) -> RedactedConfig {
         let unread = self.unread_keys();
         self.in_force_with(|file| {
             for (key, effect) in SETTING_EFFECTS {
                 let is_of_node = self.shown_node.is_some() && key.starts_with("norn.");
                 if is_of_node && unread.contains(key) {
-                    file.set_at(key, None);
+                    file.set(key, ShownValue::Absent);
                 } else if !is_of_node && *effect == Restart {
-                    file.set_at(key, before.values(key).0.cloned());
+                    file.set(key, started.values(key).0.cloned().unwrap_or_default());
                 }
             }
             for (key, yaml) in of_cluster {
-                file.set_at(key, yaml.as_deref().and_then(read));
+                file.set(key, yaml.as_deref().and_then(YamlTree::from_yaml).shown());
             }
         })
     }

@@ -1,6 +1,8 @@
-//! Errors of the configuration, always with a position.
+//! Errors of the configuration, with their positions, and of single values.
 
 use std::fmt;
+
+use model::labels::quote;
 
 /// Position in the text; both numbers count from 1, 0 means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,4 +65,75 @@ fn list(faults: &[ConfigFault]) -> String {
         return line.clone();
     }
     format!("{} faults:\n  {}", lines.len(), lines.join("\n  "))
+}
+
+/// Why a text is not the URL of an HTTP server. It never quotes a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    /// The scheme is missing, or another one.
+    #[error("URL scheme must be 'http' or 'https'")]
+    Scheme,
+    /// Nothing follows the scheme and the user.
+    #[error("host is missing in URL")]
+    NoHost,
+    /// A character of the password seems to have ended the address.
+    #[error("URL has no valid address; in a password write /, ? and # as %2F, %3F and %23")]
+    UnescapedPassword,
+    /// This address is malformed.
+    #[error("{} is not an address, expected host or host:port", quote(.0))]
+    Address(String),
+}
+
+/// For callers that only log the reason of a failed request.
+impl From<UrlError> for String {
+    fn from(error: UrlError) -> Self {
+        error.to_string()
+    }
+}
+
+/// Why bytes are not text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EncodingError {
+    /// With the line of the first bad byte.
+    #[error("line {0} is not UTF-8: save the file as UTF-8")]
+    NotUtf8(usize),
+    /// It has half a character.
+    #[error("begins like UTF-16 and is torn: save the file as UTF-8")]
+    TornUtf16,
+}
+
+/// Why a text is not a size.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SizeError {
+    /// The number or the unit is wrong.
+    #[error("not a valid size: {0:?}, expected a number with a unit like 64MB")]
+    Malformed(String),
+    /// It does not fit into 64 bits.
+    #[error("size {0:?} is too large")]
+    TooLarge(String),
+}
+
+/// A word that is none of those that a setting allows.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnknownName {
+    /// Of `runtime.log_level`.
+    #[error("unknown log level {0:?}, expected one of debug, info, warn, error")]
+    LogLevel(String),
+    /// Of `otlp.translation_strategy`.
+    #[error("unsupported OTLP translation strategy {}", quote(.0))]
+    Translation(String),
+    /// Of `scrape_protocols`, with the known ones.
+    #[error("unknown scrape protocol {0}, supported: [{known}]", known = .1.join(" "))]
+    Protocol(String, Vec<&'static str>),
+    /// Of `metric_name_validation_scheme`.
+    #[error(
+        "unknown global name validation method specified, must be either '', 'legacy' or 'utf8', got {0}"
+    )]
+    Validation(String),
+    /// Of `metric_name_escaping_scheme`.
+    #[error("unknown escaping scheme {0}, expected one of allow-utf-8, underscores, dots, values")]
+    Escaping(String),
+    /// Of the operator's `serviceDiscoveryRole`.
+    #[error("{} is not a role that finds endpoints, expected Endpoints or EndpointSlice", quote(.0))]
+    EndpointsRole(String),
 }

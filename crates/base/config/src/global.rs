@@ -8,6 +8,7 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::histograms::HistogramRules;
 use crate::labels;
 use crate::raw;
+use crate::schema::Section;
 use crate::scrape_config::ScrapeLimits;
 use crate::scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 
@@ -101,12 +102,15 @@ impl raw::Global {
             faults.at(&timeout_place, text, "global scrape timeout greater than scrape interval");
         }
         let validation_place = place.key("metric_name_validation_scheme");
-        let validation = self.metric_name_validation_scheme.as_ref();
+        let validation = self.limits.metric_name_validation_scheme.as_ref();
         let name_validation =
             faults.convert_given(&validation_place, validation, str::parse).unwrap_or_default();
         let escaping_place = place.key("metric_name_escaping_scheme");
-        let escaping =
-            faults.convert_given(&escaping_place, self.metric_name_escaping_scheme.as_ref(), str::parse);
+        let escaping = faults.convert_given(
+            &escaping_place,
+            self.limits.metric_name_escaping_scheme.as_ref(),
+            str::parse,
+        );
         let evaluation_place = place.key("evaluation_interval");
         let evaluation = positive_duration(faults, &evaluation_place, self.evaluation_interval.as_ref());
         let offset = faults.duration(&place.key("rule_query_offset"), self.rule_query_offset.as_ref());
@@ -123,11 +127,11 @@ impl raw::Global {
             limits,
             name_validation,
             escaping: escaping.unwrap_or_else(|| default_escaping(name_validation)),
-            extra_scrape_metrics: self.extra_scrape_metrics.flatten().unwrap_or(false),
+            extra_scrape_metrics: self.limits.extra_scrape_metrics.flatten().unwrap_or(false),
             histograms: HistogramRules {
-                native: self.scrape_native_histograms.flatten().unwrap_or(false),
-                always_classic: self.always_scrape_classic_histograms.flatten().unwrap_or(false),
-                classic_to_custom: self.convert_classic_histograms_to_nhcb.flatten().unwrap_or(false),
+                native: self.limits.scrape_native_histograms.flatten().unwrap_or(false),
+                always_classic: self.limits.always_scrape_classic_histograms.flatten().unwrap_or(false),
+                classic_to_custom: self.limits.convert_classic_histograms_to_nhcb.flatten().unwrap_or(false),
                 ..HistogramRules::default()
             },
             failure_log: log_file(self.scrape_failure_log_file, sources),
@@ -142,15 +146,15 @@ impl raw::Global {
 
     fn limits(&self, place: &KeyPath, faults: &mut ConfigFaults) -> ScrapeLimits {
         let place = place.key("body_size_limit");
-        let body = faults.size(&place, self.body_size_limit.as_ref());
+        let body = faults.size(&place, self.limits.body_size_limit.as_ref());
         ScrapeLimits {
             body_size_bytes: body.unwrap_or(0),
-            samples: self.sample_limit.unwrap_or(0),
-            labels: self.label_limit.unwrap_or(0),
-            label_name_length: self.label_name_length_limit.unwrap_or(0),
-            label_value_length: self.label_value_length_limit.unwrap_or(0),
-            targets: self.target_limit.unwrap_or(0),
-            dropped_targets_kept: self.keep_dropped_targets.unwrap_or(0),
+            samples: self.limits.sample_limit.unwrap_or(0),
+            labels: self.limits.label_limit.unwrap_or(0),
+            label_name_length: self.limits.label_name_length_limit.unwrap_or(0),
+            label_value_length: self.limits.label_value_length_limit.unwrap_or(0),
+            targets: self.limits.target_limit.unwrap_or(0),
+            dropped_targets_kept: self.limits.keep_dropped_targets.unwrap_or(0),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigFaults, KeyPath, SecretText};
 
 /// Headers that the protocols and the client set by themselves (Prometheus `config/config.go`, `reservedHeaders`).
 const RESERVED: [&str; 16] = [
@@ -26,7 +26,7 @@ const RESERVED: [&str; 16] = [
 
 /// Reads the section; `authorization` is the error message for setting that header here.
 pub(crate) fn build(
-    raw: Option<BTreeMap<String, SpannedText>>,
+    raw: Option<BTreeMap<String, SecretText>>,
     authorization: &str,
     place: &KeyPath,
     faults: &mut ConfigFaults,
@@ -40,7 +40,7 @@ pub(crate) fn build(
         } else if RESERVED.contains(&&*lower) {
             faults.add(&place, format!("{name} is a reserved header. It must not be changed"));
         }
-        headers.insert(name, value.value);
+        headers.insert(name, value.value.expose().to_owned());
     }
     headers
 }

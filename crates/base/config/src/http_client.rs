@@ -2,10 +2,9 @@
 
 mod oauth2;
 mod proxy;
-pub(crate) mod sigv4;
+pub mod sigv4;
 mod tls;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -14,15 +13,23 @@ use model::labels::quote;
 pub use self::oauth2::{OauthConfig, SignatureAlgorithm, SignedAssertion};
 pub use self::proxy::ProxyConfig;
 pub use self::sigv4::{AwsRole, Sigv4Config};
-pub(crate) use self::tls::build as tls_client;
+pub use self::tls::build as tls_client;
 pub use self::tls::{TlsClient, TlsVersion};
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigFaults, KeyPath, SecretText, SpannedText, texts};
 use crate::raw;
+use crate::schema::{Parameters, Section, Spanned};
 
 /// Text that must never be printed or logged.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, serde::Deserialize)]
+#[serde(transparent)]
 pub struct Secret(String);
+
+impl From<String> for Secret {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
 
 impl Secret {
     /// Wraps a text.
@@ -140,19 +147,25 @@ impl HttpClient {
     }
 }
 
-/// Checks the client's keys, which were taken out of the section at `place`.
-pub(crate) fn build(
-    raw: raw::HttpClient,
+/// Checks the client's keys of the section at `place`. `enable_http2` is not read: who allows HTTP/2 allows HTTP/1.1 as well.
+pub fn build(
+    raw: raw::HttpKeys,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> HttpClient {
     let base_dir = sources.base_dir;
+    let proxy = raw::RawProxy {
+        url: raw.proxy_url,
+        no_proxy: raw.no_proxy,
+        from_environment: raw.proxy_from_environment,
+        connect_header: raw.proxy_connect_header,
+    };
     HttpClient {
         unix_socket: None,
-        follow_redirects: raw.follow_redirects.unwrap_or(true),
+        follow_redirects: raw.follow_redirects,
         tls: tls::build(raw.tls_config, &place.key("tls_config"), base_dir, faults),
-        proxy: proxy::build(raw.proxy, place, sources, faults),
+        proxy: proxy::build(proxy, place, sources, faults),
         headers: headers(raw.http_headers, &place.key("http_headers"), base_dir, faults),
         authentication: authentication(
             ExclusiveKeys {
@@ -173,7 +186,7 @@ pub(crate) fn build(
 struct ExclusiveKeys {
     basic: Option<raw::BasicAuth>,
     authorization: Option<raw::Authorization>,
-    bearer_token: Option<SpannedText>,
+    bearer_token: Option<SecretText>,
     bearer_token_file: Option<SpannedText>,
     oauth2: Option<raw::Oauth2>,
 }
@@ -234,13 +247,13 @@ const RESERVED_HEADERS: [&str; 20] = [
 ];
 
 fn headers(
-    raw: Option<BTreeMap<String, raw::HttpHeader>>,
+    raw: Option<Parameters<raw::HttpHeader>>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
 ) -> Vec<(String, Vec<SecretSource>)> {
     let mut headers = Vec::new();
-    for (name, header) in raw.unwrap_or_default() {
+    for (name, header) in raw.into_iter().flatten() {
         header.report(&place.key(&name), faults);
         if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
             faults.add(&place.key(&name), format!("setting header {} is not allowed", quote(&name)));
@@ -250,8 +263,9 @@ fn headers(
         {
             faults.add(place, format!("{} is not the name of a header", quote(&name)));
         }
-        let inline = header.values.into_iter().chain(header.secrets).flatten();
-        let inline = inline.map(|text| SecretSource::Inline(Secret::new(text.value)));
+        let secrets = header.secrets.into_iter().flatten().map(|secret| secret.value);
+        let inline =
+            texts(header.values).into_iter().map(Secret::new).chain(secrets).map(SecretSource::Inline);
         let files =
             header.files.into_iter().flatten().map(|text| SecretSource::File(base_dir.join(text.value)));
         headers.push((name, inline.chain(files).collect()));
@@ -300,21 +314,22 @@ fn authorization(
 }
 
 /// Reads a text that is given inline or in a file.
-pub(crate) fn pair(
-    inline: Option<SpannedText>,
+pub fn pair(
+    inline: Option<Spanned<impl Into<Secret>>>,
     file: Option<SpannedText>,
     keys: [&str; 2],
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
 ) -> Option<SecretSource> {
-    match (inline.filter(|t| !t.value.is_empty()), file.filter(|t| !t.value.is_empty())) {
+    let inline = inline.map(|text| text.value.into()).filter(|secret: &Secret| !secret.0.is_empty());
+    match (inline, file.filter(|t| !t.value.is_empty())) {
         (Some(_), Some(file)) => {
             let message = format!("at most one of {} & {} must be configured", keys[0], keys[1]);
             faults.at(&place.key(keys[1]), &file, message);
             None
         }
-        (Some(inline), None) => Some(SecretSource::Inline(Secret::new(inline.value))),
+        (Some(inline), None) => Some(SecretSource::Inline(inline)),
         (None, Some(file)) => Some(SecretSource::File(base_dir.join(file.value))),
         (None, None) => None,
     }

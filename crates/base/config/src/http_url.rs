@@ -4,8 +4,7 @@
 
 use std::fmt;
 
-use model::labels::quote;
-
+use crate::UrlError;
 use crate::http_client::Secret;
 
 /// Protocol of a URL.
@@ -81,9 +80,9 @@ impl HttpUrl {
     ///
     /// # Errors
     /// When the scheme is another one, or there is no host.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, UrlError> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-        let scheme = UrlScheme::parse(scheme).ok_or("URL scheme must be 'http' or 'https'")?;
+        let scheme = UrlScheme::parse(scheme).ok_or(UrlError::Scheme)?;
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, target) = rest.split_at(end);
         let (user, address) = match authority.rsplit_once('@') {
@@ -91,16 +90,14 @@ impl HttpUrl {
             None => (None, authority),
         };
         if address.is_empty() {
-            return Err("host is missing in URL".to_owned());
+            return Err(UrlError::NoHost);
         }
         // Such a character in a password ends the address early, and the errors below would quote the password.
         if target.contains('@') && split_address(address).is_err() {
-            return Err(
-                "URL has no valid address; in a password write /, ? and # as %2F, %3F and %23".to_owned()
-            );
+            return Err(UrlError::UnescapedPassword);
         }
         if !address.bytes().all(|b| b.is_ascii_graphic()) {
-            return Err(format!("{} is not an address, expected host or host:port", quote(address)));
+            return Err(UrlError::Address(address.to_owned()));
         }
         split_address(address)?;
         let path_and_query = with_slash(&escape_invalid(target));
@@ -112,7 +109,7 @@ impl HttpUrl {
     ///
     /// # Errors
     /// As for [`HttpUrl::parse`].
-    pub fn join(&self, reference: &str) -> Result<Self, String> {
+    pub fn join(&self, reference: &str) -> Result<Self, UrlError> {
         let reference = escape_invalid(reference.trim());
         let reference = reference.split('#').next().unwrap_or_default();
         if has_scheme(reference) {
@@ -138,7 +135,7 @@ impl HttpUrl {
     ///
     /// # Errors
     /// When the address is neither `host` nor `host:port`.
-    pub fn host_and_port(&self) -> Result<(&str, u16), String> {
+    pub fn host_and_port(&self) -> Result<(&str, u16), UrlError> {
         let (host, port) = split_address(&self.address)?;
         Ok((host, port.unwrap_or_else(|| self.scheme.default_port())))
     }
@@ -192,8 +189,8 @@ fn escape_invalid(text: &str) -> String {
 }
 
 /// Splits `host`, `host:port`, `[v6]` or `[v6]:port`.
-fn split_address(address: &str) -> Result<(&str, Option<u16>), String> {
-    let fault = || format!("{} is not an address, expected host or host:port", quote(address));
+fn split_address(address: &str) -> Result<(&str, Option<u16>), UrlError> {
+    let fault = || UrlError::Address(address.to_owned());
     let (host, port) = match address.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) = rest.split_once(']').ok_or_else(fault)?;

@@ -8,7 +8,7 @@ use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::scrape_types::NameValidation;
 
 /// Labels as written.
-pub(crate) type RawLabels = BTreeMap<String, SpannedText>;
+pub type RawLabels = BTreeMap<String, SpannedText>;
 
 /// Returns whether a text may name a label.
 pub(crate) fn is_label_name(name: &str, validation: NameValidation) -> bool {
@@ -19,7 +19,7 @@ pub(crate) fn is_label_name(name: &str, validation: NameValidation) -> bool {
 }
 
 /// Returns labels with valid names; the others are noted.
-pub(crate) fn check(
+pub fn check(
     raw: Option<RawLabels>,
     validation: NameValidation,
     place: &KeyPath,

@@ -6,10 +6,10 @@
 //!    together, each with its key path and position: unknown keys, and keys that Prometheus knows and Norn does not support
 //!    yet, unless their value changes nothing (empty, `false`).
 //!
-//! Not here: which files there are, the environment (a look-up is passed in), discovery, PromQL (`expr` stays text).
+//! Not here: which files there are, the environment (a look-up is passed in), the providers of service discovery (they plug
+//! in as a [`Discovery`]), `alertmanager.yml`, PromQL (`expr` stays text).
 
 pub mod alerting;
-pub mod alertmanager;
 mod check;
 pub mod discovery;
 mod effects;
@@ -33,6 +33,7 @@ pub mod remote_read;
 pub mod remote_write;
 pub mod rule_tests;
 pub mod rules;
+pub mod schema;
 mod scrape_config;
 pub mod scrape_types;
 mod shown;
@@ -45,13 +46,14 @@ mod yaml;
 use std::path::{Path, PathBuf};
 
 pub use alerting::{AlertingConfig, AlertmanagersConfig};
-pub use discovery::DiscoveryConfig;
+pub use discovery::{Discovery, NoDiscovery};
 pub use effects::{SETTING_EFFECTS, SettingEffect};
-pub use error::{ConfigError, ConfigFault, TextPosition};
+pub use error::{ConfigError, ConfigFault, EncodingError, SizeError, TextPosition, UnknownName, UrlError};
 pub use global::{QueryCost, ScrapeDefaults};
 pub use histograms::HistogramRules;
 pub use http_client::{HttpAuthentication, HttpClient, Secret, SecretSource, TlsVersion};
 pub use http_url::{HttpUrl, UrlScheme, UrlUser};
+pub use in_force::{RedactedConfig, ShownFile};
 pub use log_level::LogLevel;
 pub use norn::NornConfig;
 pub use otlp::OtlpConfig;
@@ -60,13 +62,13 @@ pub use remote_read::RemoteRead;
 pub use remote_write::{RemoteWrite, RemoteWriteMessage, RemoteWriteQueue};
 pub use scrape_config::{ScrapeConfig, ScrapeLimits, StaticConfig};
 pub use scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
-pub use shown::RedactedConfig;
 pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};
 pub use web::WebConfig;
-pub use yaml::read_yaml;
+pub use yaml::{YamlTree, read_yaml};
 
 use crate::check::{ConfigFaults, KeyPath};
+use crate::schema::{Section, Show};
 use crate::yaml::{FileKind, YamlDocument};
 
 /// Sources of values outside of the file.
@@ -79,18 +81,18 @@ pub struct ValueSources<'a> {
 }
 
 /// The validated configuration.
-#[derive(Clone, Debug, Default)]
-pub struct Config {
+#[derive(Clone, Debug)]
+pub struct Config<D = NoDiscovery> {
     /// Defaults and identity.
     pub global: ScrapeDefaults,
     /// What to scrape, in the order of the file; job names are unique.
-    pub scrape_configs: Vec<ScrapeConfig>,
+    pub scrape_configs: Vec<ScrapeConfig<D>>,
     /// Patterns of files with further scrape configurations, made absolute; read by [`Config::add_scrape_file`].
     pub scrape_config_files: Vec<PathBuf>,
     /// Patterns of rule files, made absolute.
     pub rule_files: Vec<PathBuf>,
     /// The Alertmanagers that receive alerts.
-    pub alerting: AlertingConfig,
+    pub alerting: AlertingConfig<D>,
     /// Settings of `storage.tsdb`.
     pub tsdb: TsdbConfig,
     /// `storage.exemplars.max_exemplars`: how many exemplars are kept, 0 for none.
@@ -110,9 +112,9 @@ pub struct Config {
     /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
     /// The file itself, for display.
-    pub shown: RedactedConfig,
+    pub shown: ShownFile,
     /// The file that `norn` was taken from, if that is another one. See [`Config::take_norn_from`].
-    pub shown_node: Option<RedactedConfig>,
+    pub shown_node: Option<ShownFile>,
 }
 
 /// The section `storage.tsdb` of Prometheus's schema.
@@ -128,47 +130,43 @@ pub struct TsdbConfig {
     pub retention_percentage: Option<f64>,
 }
 
-/// Reads a configuration file's text.
+/// Reads a configuration without `*_sd_configs`. [`Config::parse`] reads one with them.
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] for text that is not YAML, unknown keys and wrong types; [`ConfigError::Invalid`] with every
 /// other fault of the file.
 pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Config, ConfigError> {
-    let document = YamlDocument::first(text);
-    yaml::misplaced(&document.text, FileKind::Configuration).map_or(Ok(()), Err)?;
-    let raw: raw::File = yaml::read(&document.text)?;
-    let mut faults = ConfigFaults::default();
-    document.warning().into_iter().for_each(|warning| faults.warn(warning));
-    let config = build(raw, sources, &mut faults);
-    faults.into_result(Config { shown: RedactedConfig::new(&document.text), ..config })
+    Config::parse(text, sources)
 }
 
 /// A validated file with only `scrape_configs`.
-#[derive(Clone, Debug, Default)]
-pub struct ScrapeFile {
+#[derive(Clone, Debug)]
+pub struct ScrapeFile<D = NoDiscovery> {
     /// In the order of the file; names are unique.
-    pub jobs: Vec<ScrapeConfig>,
+    pub jobs: Vec<ScrapeConfig<D>>,
     /// Warnings to log about settings that are accepted but have no effect.
     pub warnings: Vec<String>,
+    shown: ShownFile,
 }
 
 /// Reads the text of a file that holds nothing but `scrape_configs`.
 ///
 /// # Errors
 /// As for [`parse`].
-pub fn parse_scrape_file(
+pub fn parse_scrape_file<D: Discovery>(
     text: &str,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
-) -> Result<ScrapeFile, ConfigError> {
+) -> Result<ScrapeFile<D>, ConfigError> {
     let document = YamlDocument::first(text);
-    let raw: raw::ScrapeFile = yaml::read(&document.text)?;
+    let raw: raw::ScrapeFile<D::Keys> = yaml::read(&document.text)?;
     let mut faults = ConfigFaults::default();
     raw.report(&KeyPath::root(), &mut faults);
     document.warning().into_iter().for_each(|warning| faults.warn(warning));
+    let shown = ShownFile::new(raw.shown());
     let jobs = scrape_config::build_all(raw.scrape_configs, global, sources, &mut faults);
     let warnings = faults.take_warnings();
-    faults.into_result(ScrapeFile { jobs, warnings })
+    faults.into_result(ScrapeFile { jobs, warnings, shown })
 }
 
 /// Reads a list of target groups, as the files of `file_sd_configs` hold it.
@@ -188,14 +186,32 @@ pub fn parse_target_groups(text: &str) -> Result<Vec<StaticConfig>, ConfigError>
 /// # Errors
 /// As for [`parse`].
 pub fn parse_http_client(text: &str, sources: ValueSources<'_>) -> Result<HttpClient, ConfigError> {
-    let mut raw: raw::HttpConfig = yaml::read(&YamlDocument::first(text).text)?;
+    let raw: raw::HttpKeys = yaml::read(&YamlDocument::first(text).text)?;
     let mut faults = ConfigFaults::default();
     raw.report(&KeyPath::root(), &mut faults);
-    let client = http_client::build(raw.take_http(), &KeyPath::root(), sources, &mut faults);
+    let client = http_client::build(raw.http, &KeyPath::root(), sources, &mut faults);
     faults.into_result(client)
 }
 
-impl Config {
+/// The configuration of an empty file.
+impl<D: Discovery> Default for Config<D> {
+    fn default() -> Self {
+        let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
+        build(raw::File::default(), sources, &mut ConfigFaults::default())
+    }
+}
+
+impl<D: Discovery> Config<D> {
+    /// Reads a configuration file's text.
+    ///
+    /// # Errors
+    /// As for [`parse`].
+    pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Self, ConfigError> {
+        let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
+        let config = build(raw, sources, &mut faults);
+        faults.into_result(config)
+    }
+
     /// Adds the jobs of a file that `scrape_config_files` names.
     ///
     /// # Errors
@@ -213,12 +229,17 @@ impl Config {
         faults.into_result(())?;
         self.scrape_configs.extend(more.jobs);
         self.warnings.extend(more.warnings);
-        self.shown.jobs.extend(RedactedConfig::new(&YamlDocument::first(text).text).jobs);
+        self.shown.jobs.extend(more.shown.jobs);
         Ok(())
     }
 }
 
-fn build(raw: raw::File, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> Config {
+fn build<D: Discovery>(
+    raw: raw::File<D::Keys>,
+    sources: ValueSources<'_>,
+    faults: &mut ConfigFaults,
+) -> Config<D> {
+    let shown = ShownFile::new(raw.shown());
     let root = KeyPath::root();
     raw.report(&root, faults);
     let place = root.key("global");
@@ -258,7 +279,7 @@ fn build(raw: raw::File, sources: ValueSources<'_>, faults: &mut ConfigFaults) -
         log_level,
         norn,
         warnings: faults.take_warnings(),
-        shown: RedactedConfig::default(),
+        shown,
         shown_node: None,
     }
 }

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use crate::UnknownName;
+
 /// Minimum severity of log messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
@@ -30,11 +32,11 @@ impl LogLevel {
 }
 
 impl FromStr for LogLevel {
-    type Err = String;
+    type Err = UnknownName;
 
     /// Reads a name in any case, as Prometheus does.
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownName> {
         let found = Self::ALL.into_iter().find(|level| level.as_str().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("unknown log level {text:?}, expected one of debug, info, warn, error"))
+        found.ok_or_else(|| UnknownName::LogLevel(text.to_owned()))
     }
 }

@@ -1,10 +1,11 @@
 //! Norn's own section: the node, its cluster, its disks. Everything is optional; each role reports the keys that it needs.
 
+mod cluster;
 mod global;
 mod ha_pairs;
 mod tls;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use model::labels::quote;
@@ -14,8 +15,10 @@ use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::objstore::{self, ObjstoreSource};
 use crate::operator::{self, OperatorConfig};
-use crate::raw;
 use crate::rules::RuleReads;
+use crate::schema::{Parameters, Section};
+use crate::section;
+pub use cluster::{ClusterConfig, ClusterTlsConfig, IngesterConfig};
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
 pub use tls::{ListenerTls, ServerTls};
@@ -29,6 +32,88 @@ pub const GATEWAY_REPLICAS_MAX: u32 = 16;
 pub const LIMIT_OVERRIDES_MAX: usize = 10_000;
 /// The shortest block; a shorter one would hold hardly more than its own index.
 const BLOCK_DURATION_MS_MIN: u64 = 1000;
+
+section! {
+    /// Keys of `norn`.
+    NornKeys {
+        cluster: cluster::ClusterKeys,
+        node: NodeKeys,
+        storage: StorageKeys,
+        objstore: objstore::ObjstoreKeys,
+        objstore_file: SpannedText,
+        gateway: GatewayKeys,
+        operator: operator::OperatorKeys,
+        alertmanager: AlertmanagerKeys,
+        global: global::GlobalKeys,
+        limits: SeriesLimitsKeys,
+        ha_pairs: ha_pairs::HaPairsKeys,
+        rules: RulesKeys,
+    }
+}
+
+section! {
+    /// Keys of `norn.node`.
+    NodeKeys {
+        name: SpannedText,
+        zone: SpannedText,
+        grpc_listen_address: SpannedText,
+        http_listen_address: SpannedText,
+        otlp_listen_address: SpannedText,
+        advertise_address: SpannedText,
+        drain_on_stop: SpannedText,
+    }
+}
+
+section! {
+    /// Keys of `norn.storage`.
+    StorageKeys {
+        path: SpannedText,
+        block_duration: SpannedText,
+        log_shipping_interval: SpannedText,
+        read_only_bucket: bool,
+        out_of_order_time_window: SpannedText,
+        retention_time: SpannedText,
+        retention_5m: SpannedText,
+        retention_1h: SpannedText,
+        downsample_5m_after: SpannedText,
+        downsample_1h_after: SpannedText,
+        retention_size: SpannedText,
+        undo_window: SpannedText,
+        scrub_interval: SpannedText,
+        heads_memory: SpannedText,
+    }
+}
+
+section! {
+    /// Keys of `norn.gateway`.
+    GatewayKeys {
+        cache_path: SpannedText,
+        cache_size: SpannedText,
+        cache_memory: SpannedText,
+        index_memory: SpannedText,
+        replication_factor: Spanned<Option<u32>>,
+    }
+}
+
+section! {
+    /// Keys of `norn.limits`.
+    SeriesLimitsKeys {
+        label: SpannedText,
+        series: u64,
+        series_total: u64,
+        overrides: Parameters<u64>,
+    }
+}
+
+section! {
+    /// Keys of `norn.alertmanager`.
+    AlertmanagerKeys { config_file: SpannedText, }
+}
+
+section! {
+    /// Keys of `norn.rules`.
+    RulesKeys { scope: SpannedText, partial_response_strategy: SpannedText, }
+}
 
 /// The validated section `norn`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,51 +153,6 @@ pub struct SeriesLimits {
     pub series_total: u64,
     /// Limits by value, at most [`LIMIT_OVERRIDES_MAX`].
     pub overrides: BTreeMap<String, u64>,
-}
-
-/// Members and settings of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterConfig {
-    /// The cluster's name.
-    pub name: Option<String>,
-    /// How many shards a new cluster gets, from 1 to [`SHARDS_MAX`].
-    pub shards: Option<u32>,
-    /// The ingesters that found the cluster, names and addresses unique.
-    pub ingesters: Vec<IngesterConfig>,
-    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
-    pub replace_after_ms: Option<u64>,
-    /// How long all members must read a higher cluster level before it is raised.
-    pub raise_level_after_ms: Option<u64>,
-    /// The number of series above which a shard is split; 0 for never.
-    pub split_series: Option<u64>,
-    /// Whether external labels that the cluster had before no longer mean this cluster.
-    pub forgets_former_labels: bool,
-    /// The file with the key that calls between the cluster's processes carry.
-    pub key_file: Option<PathBuf>,
-    /// The certificates for these calls.
-    pub tls: Option<ClusterTlsConfig>,
-}
-
-/// Certificates of this process for calls within the cluster, in PEM.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterTlsConfig {
-    /// Certificate of this process.
-    pub certificate_file: PathBuf,
-    /// The private key.
-    pub private_key_file: PathBuf,
-    /// The authorities that sign the certificates of the cluster.
-    pub authorities_file: PathBuf,
-    /// Whether processes without certificates are answered, and called.
-    pub is_optional: bool,
-}
-
-/// An ingester that founds the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IngesterConfig {
-    /// Its node's name.
-    pub name: String,
-    /// Its gRPC address, `host:port`.
-    pub address: String,
 }
 
 /// Settings of this process.
@@ -184,7 +224,7 @@ pub struct GatewayConfig {
 }
 
 pub(crate) fn build(
-    raw: raw::Norn,
+    raw: NornKeys,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
@@ -202,7 +242,7 @@ pub(crate) fn build(
         ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
-        cluster: cluster(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),
+        cluster: cluster::build(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),
         node: node(raw.node.unwrap_or_default(), &place.key("node"), faults),
         storage: storage(raw.storage.unwrap_or_default(), &place.key("storage"), base_dir, faults),
         objstore: objstore::build(raw.objstore, raw.objstore_file, place, base_dir, faults),
@@ -212,10 +252,10 @@ pub(crate) fn build(
     }
 }
 
-fn series_limits(raw: raw::SeriesLimits, place: &KeyPath, faults: &mut ConfigFaults) -> SeriesLimits {
+fn series_limits(raw: SeriesLimitsKeys, place: &KeyPath, faults: &mut ConfigFaults) -> SeriesLimits {
     raw.report(place, faults);
     let series = raw.series.unwrap_or(0);
-    let overrides = raw.overrides.unwrap_or_default();
+    let overrides = raw.overrides.map(|overrides| overrides.0).unwrap_or_default();
     let label = text(raw.label).unwrap_or_default();
     if label.is_empty() && (series > 0 || !overrides.is_empty()) {
         faults
@@ -228,71 +268,7 @@ fn series_limits(raw: raw::SeriesLimits, place: &KeyPath, faults: &mut ConfigFau
     SeriesLimits { label, series, series_total: raw.series_total.unwrap_or(0), overrides }
 }
 
-fn cluster(raw: raw::Cluster, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> ClusterConfig {
-    raw.report(place, faults);
-    let shards = count(raw.shards, SHARDS_MAX, "shards", &place.key("shards"), faults);
-    let mut names = HashSet::new();
-    let mut addresses = HashSet::new();
-    let mut ingesters = Vec::new();
-    for (place, ingester) in faults.items(&place.key("ingesters"), raw.ingesters, "ingester") {
-        ingester.report(&place, faults);
-        let Some(name) = given(ingester.name) else {
-            faults.add(&place.key("name"), "missing: give each ingester a name of its own");
-            continue;
-        };
-        if !names.insert(name.value.clone()) {
-            faults.at(&place.key("name"), &name, format!("{} is given twice", quote(&name.value)));
-        }
-        if ingester.address.is_none() {
-            faults.add(&place.key("address"), "missing: write the ingester's host:port");
-        }
-        let address = check_address(ingester.address, &place.key("address"), HostPart::Required, faults);
-        let address = address.unwrap_or_default();
-        if !addresses.insert(address.clone()) {
-            faults.add(&place.key("address"), format!("{} is given twice", quote(&address)));
-        }
-        ingesters.push(IngesterConfig { name: name.value, address });
-    }
-    ClusterConfig {
-        name: text(raw.name),
-        shards,
-        ingesters,
-        replace_after_ms: faults.duration(&place.key("replace_after"), raw.replace_after.as_ref()),
-        raise_level_after_ms: faults
-            .duration(&place.key("raise_level_after"), raw.raise_level_after.as_ref()),
-        split_series: raw.split_series.and_then(|series| series.value),
-        forgets_former_labels: raw.forget_former_labels.unwrap_or(false),
-        key_file: text(raw.key_file).map(|path| base_dir.join(path)),
-        tls: raw.tls.and_then(|tls| cluster_tls(tls, &place.key("tls"), base_dir, faults)),
-    }
-}
-
-fn cluster_tls(
-    raw: raw::norn::ClusterTls,
-    place: &KeyPath,
-    base_dir: &Path,
-    faults: &mut ConfigFaults,
-) -> Option<ClusterTlsConfig> {
-    raw.report(place, faults);
-    let mut file = |key: &str, value| {
-        let file = text(value).map(|path| base_dir.join(path));
-        if file.is_none() {
-            faults.add(&place.key(key), "missing: name a file in PEM");
-        }
-        file
-    };
-    let certificate_file = file("cert_file", raw.cert_file);
-    let private_key_file = file("key_file", raw.key_file);
-    let authorities_file = file("ca_file", raw.ca_file);
-    Some(ClusterTlsConfig {
-        certificate_file: certificate_file?,
-        private_key_file: private_key_file?,
-        authorities_file: authorities_file?,
-        is_optional: raw.optional.unwrap_or(false),
-    })
-}
-
-fn node(raw: raw::Node, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfig {
+fn node(raw: NodeKeys, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfig {
     raw.report(place, faults);
     let mut listen =
         |key: &str, value| check_address(given(value), &place.key(key), HostPart::Optional, faults);
@@ -310,12 +286,7 @@ fn node(raw: raw::Node, place: &KeyPath, faults: &mut ConfigFaults) -> NodeConfi
     }
 }
 
-fn storage(
-    raw: raw::NornStorage,
-    place: &KeyPath,
-    base_dir: &Path,
-    faults: &mut ConfigFaults,
-) -> StorageConfig {
+fn storage(raw: StorageKeys, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> StorageConfig {
     raw.report(place, faults);
     let block_place = place.key("block_duration");
     let block_duration_ms = faults.duration(&block_place, raw.block_duration.as_ref());
@@ -346,7 +317,7 @@ fn storage(
     }
 }
 
-fn gateway(raw: raw::Gateway, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> GatewayConfig {
+fn gateway(raw: GatewayKeys, place: &KeyPath, base_dir: &Path, faults: &mut ConfigFaults) -> GatewayConfig {
     raw.report(place, faults);
     let mut bytes = |key: &str, text: Option<&SpannedText>| faults.size(&place.key(key), text);
     let cache_size_bytes = bytes("cache_size", raw.cache_size.as_ref());

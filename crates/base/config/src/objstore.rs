@@ -11,8 +11,13 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::raw;
-use crate::raw::YamlValue;
+use crate::schema::{Section, Show, ShownValue, YamlValue};
+use crate::section;
+
+section! {
+    /// `norn.objstore`, as Thanos writes it.
+    ObjstoreKeys { r#type: SpannedText, config: StoreSettings, prefix: SpannedText, }
+}
 
 /// Location of the settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -73,6 +78,21 @@ impl YamlValue for StoreSettings {
     }
 }
 
+impl Show for StoreSettings {
+    fn shown(&self) -> ShownValue {
+        crate::shown::without_credentials(&self.0)
+    }
+}
+
+impl Show for StoreSetting {
+    fn shown(&self) -> ShownValue {
+        match self {
+            Self::Value(value) => value.shown(),
+            Self::Group(settings) => settings.shown(),
+        }
+    }
+}
+
 struct SettingsVisitor;
 
 impl<'de> Visitor<'de> for SettingsVisitor {
@@ -129,7 +149,7 @@ fn scalar(value: &str) -> String {
 }
 
 pub(crate) fn build(
-    inline: Option<raw::Objstore>,
+    inline: Option<ObjstoreKeys>,
     file: Option<SpannedText>,
     place: &KeyPath,
     base_dir: &Path,
@@ -152,7 +172,7 @@ pub(crate) fn build(
     }
 }
 
-fn check(raw: raw::Objstore, place: &KeyPath, faults: &mut ConfigFaults) -> ObjstoreConfig {
+fn check(raw: ObjstoreKeys, place: &KeyPath, faults: &mut ConfigFaults) -> ObjstoreConfig {
     raw.report(place, faults);
     let kind = raw.r#type.as_ref().map(|kind| kind.value.to_ascii_uppercase()).unwrap_or_default();
     match &raw.r#type {

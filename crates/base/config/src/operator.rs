@@ -9,10 +9,41 @@ use model::labels::quote;
 use serde::Deserialize;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath};
-use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server, texts};
+use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
 use crate::http_client;
-use crate::raw;
+use crate::schema::{HttpKeys, Section, Show, ShownValue};
+use crate::section;
+
+section! {
+    /// Keys of `norn.operator`.
+    OperatorKeys {
+        read {
+            api_server: SpannedText,
+            kubeconfig_file: SpannedText,
+            namespace: SpannedText,
+            service_monitor_selector: LabelSelector,
+            service_monitor_namespace_selector: LabelSelector,
+            pod_monitor_selector: LabelSelector,
+            pod_monitor_namespace_selector: LabelSelector,
+            probe_selector: LabelSelector,
+            probe_namespace_selector: LabelSelector,
+            scrape_config_selector: LabelSelector,
+            scrape_config_namespace_selector: LabelSelector,
+            rule_selector: LabelSelector,
+            rule_namespace_selector: LabelSelector,
+            alertmanager_config_selector: LabelSelector,
+            alertmanager_config_namespace_selector: LabelSelector,
+            alertmanager_config_matcher_strategy: SpannedText,
+            service_discovery_role: SpannedText,
+            enforced_namespace_label: SpannedText,
+            enforced_sample_limit: u64,
+            enforced_target_limit: u64,
+            file_namespaces: Vec<SpannedText>,
+        }
+        shared { http: HttpKeys, }
+    }
+}
 
 /// The validated section `norn.operator`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +165,26 @@ impl LabelSelector {
     }
 }
 
+impl Show for LabelSelector {
+    fn shown(&self) -> ShownValue {
+        ShownValue::Section(vec![
+            ("matchLabels", self.match_labels.shown()),
+            ("matchExpressions", self.match_expressions.shown()),
+        ])
+    }
+}
+
+impl Show for LabelRequirement {
+    fn shown(&self) -> ShownValue {
+        let operator = format!("{:?}", self.operator).shown();
+        ShownValue::Section(vec![
+            ("key", self.key.shown()),
+            ("operator", operator),
+            ("values", self.values.shown()),
+        ])
+    }
+}
+
 impl LabelRequirement {
     /// Returns the values that it names.
     pub fn values(&self) -> &[String] {
@@ -153,13 +204,13 @@ impl LabelRequirement {
 }
 
 pub(crate) fn build(
-    mut raw: raw::Operator,
+    raw: OperatorKeys,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> OperatorConfig {
     raw.report(place, faults);
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(raw.http, place, sources, faults);
     let selection = |objects, namespaces| ResourceSelection { objects, namespaces };
     let role_place = place.key("service_discovery_role");
     let role = raw.service_discovery_role.as_ref();

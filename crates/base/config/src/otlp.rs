@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use model::labels::quote;
 
+use crate::UnknownName;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::raw;
 use crate::scrape_types::NameValidation;
@@ -36,15 +37,15 @@ impl NameTranslation {
 }
 
 impl FromStr for NameTranslation {
-    type Err = String;
+    type Err = UnknownName;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownName> {
         Ok(match text {
             "" | "UnderscoreEscapingWithSuffixes" => Self::UnderscoreEscapingWithSuffixes,
             "NoUTF8EscapingWithSuffixes" => Self::NoUtf8EscapingWithSuffixes,
             "UnderscoreEscapingWithoutSuffixes" => Self::UnderscoreEscapingWithoutSuffixes,
             "NoTranslation" => Self::NoTranslation,
-            other => return Err(format!("unsupported OTLP translation strategy {}", quote(other))),
+            other => return Err(UnknownName::Translation(other.to_owned())),
         })
     }
 }

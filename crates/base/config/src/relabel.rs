@@ -8,6 +8,7 @@ use model::labels::quote;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::labels::is_label_name;
 use crate::raw;
+use crate::schema::Section;
 use crate::scrape_types::NameValidation;
 
 /// Action of a relabelling rule.

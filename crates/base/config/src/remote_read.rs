@@ -8,6 +8,7 @@ use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
+use crate::schema::Section;
 use crate::{headers, raw, remote_write};
 
 /// How long one answer may take by default.
@@ -61,14 +62,14 @@ pub(crate) fn build_all(
 }
 
 fn build(
-    mut raw: raw::RemoteRead,
+    raw: raw::RemoteRead,
     index: usize,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> Option<RemoteRead> {
     raw.report(place, faults);
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(raw.http, place, sources, faults);
     let request_headers = headers::build(raw.headers, remote_write::AUTHORIZATION_ELSEWHERE, place, faults);
     let url = raw.url.filter(|url| !url.value.is_empty());
     if url.is_none() {

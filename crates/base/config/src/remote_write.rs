@@ -10,6 +10,7 @@ use crate::global::ScrapeDefaults;
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::relabel::{self, RelabelRule};
+use crate::schema::Section;
 use crate::{headers, raw};
 
 /// Error for setting the header `Authorization` directly.
@@ -130,7 +131,7 @@ fn build(
     faults: &mut ConfigFaults,
 ) -> Option<RemoteWrite> {
     raw.report(place, faults);
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(raw.http, place, sources, faults);
     let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
     let url = raw.url.take().filter(|url| !url.value.is_empty());
     if url.is_none() {

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use model::TimestampMs;
 use serde_saphyr::Spanned;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
 use crate::error::ConfigError;
 use crate::labels::RawLabels;
 use crate::raw;
+use crate::schema::Section;
 use crate::yaml::{self, YamlDocument};
 
 /// How often rules are evaluated where the file does not say.

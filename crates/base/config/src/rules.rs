@@ -13,6 +13,7 @@ use serde_saphyr::Spanned;
 pub use self::reads::{PartialResponse, RuleReads, RuleScope};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::{ConfigError, TextPosition};
+use crate::schema::Section;
 use crate::scrape_types::NameValidation;
 use crate::yaml::{self, FileKind, YamlDocument};
 use crate::{labels, raw};
@@ -262,7 +263,7 @@ fn rule_labels(
 }
 
 /// Makes patterns of files absolute.
-pub(crate) fn patterns(raw: Option<Vec<SpannedText>>, base_dir: &Path) -> Vec<PathBuf> {
+pub fn patterns(raw: Option<Vec<SpannedText>>, base_dir: &Path) -> Vec<PathBuf> {
     let given = raw.into_iter().flatten().map(|pattern| pattern.value);
     // A blank item of a list names no file.
     given.filter(|pattern| !pattern.is_empty()).map(|pattern| base_dir.join(pattern)).collect()

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use model::labels::quote;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::discovery::{self, DiscoveryConfig};
+use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::discovery::{Discovery, NoDiscovery};
 use crate::global::{ScrapeDefaults, default_escaping, log_file, positive_duration, protocols};
 use crate::histograms::{HistogramRules, schema_of_factor};
 use crate::http_client::{self, HttpClient};
@@ -15,6 +15,7 @@ use crate::http_url::{UrlScheme, unescape_pair};
 use crate::labels;
 use crate::raw;
 use crate::relabel::{self, RelabelRule};
+use crate::schema::Section;
 use crate::scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 
 /// Limits of one scrape; 0 means unlimited.
@@ -47,7 +48,7 @@ pub struct StaticConfig {
 
 /// A validated job, including the global defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScrapeConfig {
+pub struct ScrapeConfig<D = NoDiscovery> {
     /// Unique name, the label `job`.
     pub job_name: String,
     /// How often each target is scraped.
@@ -93,16 +94,16 @@ pub struct ScrapeConfig {
     /// Statically configured targets.
     pub static_configs: Vec<StaticConfig>,
     /// Service discoveries for further targets.
-    pub discoveries: Vec<DiscoveryConfig>,
+    pub discoveries: Vec<D>,
 }
 
 /// Turns all scrape configurations into typed ones.
-pub(crate) fn build_all(
-    raw: Option<Vec<Option<raw::Scrape>>>,
+pub(crate) fn build_all<D: Discovery>(
+    raw: Option<Vec<Option<raw::Scrape<D::Keys>>>>,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
-) -> Vec<ScrapeConfig> {
+) -> Vec<ScrapeConfig<D>> {
     let mut names = HashSet::new();
     let mut configs = Vec::new();
     for (place, raw) in faults.items(&KeyPath::root().key("scrape_configs"), raw, "scrape config section") {
@@ -118,21 +119,21 @@ pub(crate) fn build_all(
     configs
 }
 
-fn build(
-    mut raw: raw::Scrape,
+fn build<D: Discovery>(
+    mut raw: raw::Scrape<D::Keys>,
     global: &ScrapeDefaults,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
-) -> ScrapeConfig {
+) -> ScrapeConfig<D> {
     raw.report(place, faults);
     let job_name = raw.job_name.take().map(|name| name.value).unwrap_or_default();
     if job_name.is_empty() {
         faults.add(&place.key("job_name"), "job_name is empty");
     }
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(std::mem::take(&mut raw.http), place, sources, faults);
     check_addresses(&raw, place, faults);
-    let discoveries = discovery::build_all(raw.take_discoveries(), place, sources, faults);
+    let discoveries = D::build_all(std::mem::take(&mut raw.discoveries), place, sources, faults);
     let (scrape_interval_ms, scrape_timeout_ms) = timing(&raw, &job_name, global, place, faults);
     let (name_validation, escaping) = naming(&raw, global, place, faults);
     let limits = limits(&raw, global, place, faults);
@@ -143,8 +144,8 @@ fn build(
     let (metrics_path, more_params) = metrics_path(raw.metrics_path, &place.key("metrics_path"), faults);
     let asked = protocols(raw.scrape_protocols, &place.key("scrape_protocols"), faults);
     let asked = asked.or_else(|| global.scrape_protocols.clone());
-    let given = raw.params.unwrap_or_default().into_iter();
-    let given = given.map(|(name, values)| (name, discovery::texts(Some(values))));
+    let given = raw.params.into_iter().flatten();
+    let given = given.map(|(name, values)| (name, texts(Some(values))));
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), parse_scheme);
     ScrapeConfig {
         job_name,
@@ -163,7 +164,11 @@ fn build(
         limits,
         name_validation,
         escaping,
-        extra_scrape_metrics: raw.extra_scrape_metrics.flatten().unwrap_or(global.extra_scrape_metrics),
+        extra_scrape_metrics: raw
+            .limits
+            .extra_scrape_metrics
+            .flatten()
+            .unwrap_or(global.extra_scrape_metrics),
         histograms,
         failure_log: log_file(raw.scrape_failure_log_file, sources).or_else(|| global.failure_log.clone()),
         relabel: relabel::build_all(
@@ -201,7 +206,7 @@ fn params(
 
 /// Returns interval and timeout; a timeout that is not given is the global one, or the interval if that is shorter.
 fn timing(
-    raw: &raw::Scrape,
+    raw: &raw::Scrape<impl Section>,
     job: &str,
     global: &ScrapeDefaults,
     place: &KeyPath,
@@ -226,7 +231,7 @@ fn timing(
 }
 
 fn naming(
-    raw: &raw::Scrape,
+    raw: &raw::Scrape<impl Section>,
     global: &ScrapeDefaults,
     place: &KeyPath,
     faults: &mut ConfigFaults,
@@ -234,12 +239,12 @@ fn naming(
     let validation_place = place.key("metric_name_validation_scheme");
     let validation = faults.convert_given(
         &validation_place,
-        raw.metric_name_validation_scheme.as_ref(),
+        raw.limits.metric_name_validation_scheme.as_ref(),
         str::parse::<NameValidation>,
     );
     let escaping_place = place.key("metric_name_escaping_scheme");
     let escaping =
-        faults.convert_given(&escaping_place, raw.metric_name_escaping_scheme.as_ref(), str::parse);
+        faults.convert_given(&escaping_place, raw.limits.metric_name_escaping_scheme.as_ref(), str::parse);
     match (validation, escaping) {
         (None, None) => (global.name_validation, global.escaping),
         (None, Some(escaping)) => (global.name_validation, escaping),
@@ -250,32 +255,36 @@ fn naming(
 }
 
 fn limits(
-    raw: &raw::Scrape,
+    raw: &raw::Scrape<impl Section>,
     global: &ScrapeDefaults,
     place: &KeyPath,
     faults: &mut ConfigFaults,
 ) -> ScrapeLimits {
     let body_place = place.key("body_size_limit");
-    let body = faults.size(&body_place, raw.body_size_limit.as_ref());
+    let body = faults.size(&body_place, raw.limits.body_size_limit.as_ref());
     let or_global = |own: Option<u64>, global: u64| own.filter(|limit| *limit > 0).unwrap_or(global);
     let all = &global.limits;
     ScrapeLimits {
         body_size_bytes: or_global(body, all.body_size_bytes),
-        samples: or_global(raw.sample_limit, all.samples),
-        labels: or_global(raw.label_limit, all.labels),
-        label_name_length: or_global(raw.label_name_length_limit, all.label_name_length),
-        label_value_length: or_global(raw.label_value_length_limit, all.label_value_length),
-        targets: or_global(raw.target_limit, all.targets),
-        dropped_targets_kept: or_global(raw.keep_dropped_targets, all.dropped_targets_kept),
+        samples: or_global(raw.limits.sample_limit, all.samples),
+        labels: or_global(raw.limits.label_limit, all.labels),
+        label_name_length: or_global(raw.limits.label_name_length_limit, all.label_name_length),
+        label_value_length: or_global(raw.limits.label_value_length_limit, all.label_value_length),
+        targets: or_global(raw.limits.target_limit, all.targets),
+        dropped_targets_kept: or_global(raw.limits.keep_dropped_targets, all.dropped_targets_kept),
     }
 }
 
-fn histograms(raw: &raw::Scrape, global: &ScrapeDefaults) -> HistogramRules {
+fn histograms(raw: &raw::Scrape<impl Section>, global: &ScrapeDefaults) -> HistogramRules {
     let all = &global.histograms;
     HistogramRules {
-        native: raw.scrape_native_histograms.flatten().unwrap_or(all.native),
-        always_classic: raw.always_scrape_classic_histograms.flatten().unwrap_or(all.always_classic),
-        classic_to_custom: raw.convert_classic_histograms_to_nhcb.flatten().unwrap_or(all.classic_to_custom),
+        native: raw.limits.scrape_native_histograms.flatten().unwrap_or(all.native),
+        always_classic: raw.limits.always_scrape_classic_histograms.flatten().unwrap_or(all.always_classic),
+        classic_to_custom: raw
+            .limits
+            .convert_classic_histograms_to_nhcb
+            .flatten()
+            .unwrap_or(all.classic_to_custom),
         buckets_max: raw.native_histogram_bucket_limit.unwrap_or(0),
         schema_max: schema_of_factor(raw.native_histogram_min_bucket_factor.unwrap_or(0.0)),
     }
@@ -306,7 +315,7 @@ fn parse_scheme(text: &str) -> Result<UrlScheme, String> {
 }
 
 /// Refuses URLs where addresses are expected. Only without relabeling: with it, a URL may become a parameter.
-fn check_addresses(raw: &raw::Scrape, place: &KeyPath, faults: &mut ConfigFaults) {
+fn check_addresses(raw: &raw::Scrape<impl Section>, place: &KeyPath, faults: &mut ConfigFaults) {
     if raw.relabel_configs.iter().flatten().next().is_some() {
         return;
     }

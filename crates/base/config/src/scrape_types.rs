@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use crate::UnknownName;
+
 /// An exposition format to request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ScrapeProtocol {
@@ -77,12 +79,12 @@ impl ScrapeProtocol {
 }
 
 impl FromStr for ScrapeProtocol {
-    type Err = String;
+    type Err = UnknownName;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownName> {
         let names: Vec<&str> = Self::ALL.iter().map(|(name, _)| *name).collect();
         let found = Self::ALL.iter().find(|(name, _)| *name == text).map(|(_, protocol)| *protocol);
-        found.ok_or_else(|| format!("unknown scrape protocol {text}, supported: [{}]", names.join(" ")))
+        found.ok_or_else(|| UnknownName::Protocol(text.to_owned(), names))
     }
 }
 
@@ -97,15 +99,13 @@ pub enum NameValidation {
 }
 
 impl FromStr for NameValidation {
-    type Err = String;
+    type Err = UnknownName;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownName> {
         match text {
             "utf8" => Ok(Self::Utf8),
             "legacy" => Ok(Self::Legacy),
-            _ => Err(format!(
-                "unknown global name validation method specified, must be either '', 'legacy' or 'utf8', got {text}"
-            )),
+            _ => Err(UnknownName::Validation(text.to_owned())),
         }
     }
 }
@@ -137,12 +137,12 @@ impl EscapingScheme {
 }
 
 impl FromStr for EscapingScheme {
-    type Err = String;
+    type Err = UnknownName;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, UnknownName> {
         let all = [Self::AllowUtf8, Self::Underscores, Self::Dots, Self::Values];
-        all.into_iter().find(|scheme| scheme.as_str() == text).ok_or_else(|| {
-            format!("unknown escaping scheme {text}, expected one of allow-utf-8, underscores, dots, values")
-        })
+        all.into_iter()
+            .find(|scheme| scheme.as_str() == text)
+            .ok_or_else(|| UnknownName::Escaping(text.to_owned()))
     }
 }

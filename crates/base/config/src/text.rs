@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
+use crate::EncodingError;
+
 /// The largest file that is read.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -28,14 +30,14 @@ pub fn read_text(file: &Path) -> io::Result<String> {
 ///
 /// # Errors
 /// With the line of the first byte that is not UTF-8, and what to do.
-pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
+pub fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
     if let Some(text) = decode_utf16(&bytes) {
         return text.map(with_line_feeds);
     }
     let mut text = String::from_utf8(bytes).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = valid.iter().filter(|byte| **byte == b'\n').count() + 1;
-        format!("line {line} is not UTF-8: save the file as UTF-8")
+        EncodingError::NotUtf8(line)
     })?;
     if text.starts_with('\u{feff}') {
         text.drain(..'\u{feff}'.len_utf8());
@@ -52,7 +54,7 @@ fn with_line_feeds(text: String) -> String {
 /// Decodes UTF-16, which Windows PowerShell writes; `None` for any other text.
 ///
 /// No configuration begins with a NUL or has one behind its first letter, so the mark may be missing.
-fn decode_utf16(bytes: &[u8]) -> Option<Result<String, String>> {
+fn decode_utf16(bytes: &[u8]) -> Option<Result<String, EncodingError>> {
     let (from_pair, rest): (fn([u8; 2]) -> u16, _) = match bytes {
         [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
         [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
@@ -62,11 +64,7 @@ fn decode_utf16(bytes: &[u8]) -> Option<Result<String, String>> {
     };
     let (pairs, torn) = rest.as_chunks::<2>();
     let text = char::decode_utf16(pairs.iter().copied().map(from_pair)).collect::<Result<String, _>>();
-    Some(
-        text.ok()
-            .filter(|_| torn.is_empty())
-            .ok_or_else(|| "begins like UTF-16 and is torn: save the file as UTF-8".to_owned()),
-    )
+    Some(text.ok().filter(|_| torn.is_empty()).ok_or(EncodingError::TornUtf16))
 }
 
 #[cfg(test)]
@@ -96,7 +94,7 @@ mod tests {
             (&b"a: b\nc: \xfc\n"[..], "line 2 is not UTF-8: save the file as UTF-8"),
             (b"\xff\xfea\0b", "begins like UTF-16 and is torn: save the file as UTF-8"),
         ] {
-            assert_eq!(decode(bytes.to_vec()), Err(expected.to_owned()));
+            assert_eq!(decode(bytes.to_vec()).expect_err(expected).to_string(), expected);
         }
     }
 }

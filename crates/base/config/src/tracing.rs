@@ -6,6 +6,7 @@ use crate::ValueSources;
 use crate::check::{ConfigFaults, KeyPath};
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
+use crate::schema::Section;
 use crate::{headers, raw};
 
 /// How long one request may take by default.

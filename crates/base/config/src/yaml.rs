@@ -2,12 +2,15 @@
 
 mod document;
 mod quoted;
+mod tree;
 
 use serde::de::DeserializeOwned;
 use serde_saphyr::Error;
 
+use crate::check::ConfigFaults;
 use crate::error::{ConfigError, TextPosition};
 pub(crate) use document::YamlDocument;
+pub use tree::YamlTree;
 
 /// Other kinds of files that users pass by mistake, each recognized by a key that a configuration does not have.
 const NO_CONFIGURATIONS: [(&str, &str); 3] = [
@@ -56,10 +59,14 @@ fn is_list_of_targets(text: &str) -> bool {
 
 /// Kind of file to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileKind {
+pub enum FileKind {
+    /// `prometheus.yml`.
     Configuration,
+    /// Groups of rules.
     Rules,
+    /// `alertmanager.yml`.
     Alertmanager,
+    /// A file that is not mistaken for one of those.
     Other,
 }
 
@@ -81,14 +88,27 @@ pub(crate) fn read<T: DeserializeOwned + Default>(text: &str) -> Result<T, Confi
     })
 }
 
+/// Reads the first document of a file, and returns it with a collector for its faults.
+///
+/// # Errors
+/// [`ConfigError::Syntax`] when the text is not YAML, is another kind of file, or has a value of the wrong type.
+pub fn read_file<T: DeserializeOwned + Default>(
+    text: &str,
+    kind: FileKind,
+) -> Result<(T, ConfigFaults), ConfigError> {
+    let document = YamlDocument::first(text);
+    misplaced(&document.text, kind).map_or(Ok(()), Err)?;
+    let mut faults = ConfigFaults::default();
+    document.warning().into_iter().for_each(|warning| faults.warn(warning));
+    Ok((read(&document.text)?, faults))
+}
+
 /// Reads a file whose keys another crate knows, with the leniency and the hints of all other files; `None` if it is empty.
 ///
 /// # Errors
 /// [`ConfigError::Syntax`] when the text is not YAML, or does not fit the type.
 pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
-    let document = YamlDocument::first(text);
-    misplaced(&document.text, FileKind::Other).map_or(Ok(()), Err)?;
-    read(&document.text)
+    read_file(text, FileKind::Other).map(|(file, _)| file)
 }
 
 fn deserialize<T: DeserializeOwned + Default>(text: &str) -> Result<T, Error> {

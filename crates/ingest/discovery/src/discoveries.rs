@@ -5,19 +5,16 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::DiscoveryConfig;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::kubernetes::{KubernetesClusters, KubernetesFinder};
-use crate::list::ListFinder;
+use crate::DiscoveryConfig;
+use crate::kubernetes::KubernetesClusters;
 use crate::metrics::DiscoveryMetrics;
-use crate::refresh::refresh;
 use crate::sink::FinderOutput;
 pub use crate::sink::FoundTargets;
-use crate::{consul, dns, ec2, file, http};
 
 /// Pause before a finder that panicked is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(30);
@@ -71,7 +68,7 @@ impl DiscoverySet {
 
     fn start(&self, discovery: &DiscoveryConfig) -> RunningFinder {
         let found = Arc::new(Mutex::new(FoundTargets::Waiting));
-        let place = place_of(discovery);
+        let place = discovery.place();
         let mechanism = discovery.mechanism();
         let mut sink =
             FinderOutput::new(found.clone(), self.changes.clone(), self.metrics.clone(), mechanism, place);
@@ -79,46 +76,11 @@ impl DiscoverySet {
         let clusters = self.clusters.clone();
         let task = tokio::spawn(async move {
             // A finder never ends by itself.
-            while AssertUnwindSafe(run(&discovery, &clusters, &mut sink)).catch_unwind().await.is_err() {
+            while AssertUnwindSafe(discovery.run(&clusters, &mut sink)).catch_unwind().await.is_err() {
                 sink.failed("the finder panicked, see the log");
                 tokio::time::sleep(RESTART_PAUSE).await;
             }
         });
         RunningFinder { found, _task: AbortOnDropHandle::new(task) }
-    }
-}
-
-async fn run(discovery: &DiscoveryConfig, clusters: &KubernetesClusters, sink: &mut FinderOutput) {
-    match discovery {
-        DiscoveryConfig::File(files) => file::run(files, sink).await,
-        DiscoveryConfig::Http(server) => refresh(http::HttpFinder::new(server), sink).await,
-        DiscoveryConfig::Dns(names) => refresh(dns::DnsFinder::new(names), sink).await,
-        DiscoveryConfig::Kubernetes(objects) => KubernetesFinder::new(objects, clusters).run(sink).await,
-        DiscoveryConfig::Consul(services) => refresh(consul::ConsulFinder::new(services), sink).await,
-        DiscoveryConfig::Ec2(instances) => refresh(ec2::Ec2Finder::new(instances), sink).await,
-        DiscoveryConfig::List(list) => refresh(ListFinder::new(list), sink).await,
-    }
-}
-
-/// Returns a configuration's name for messages.
-fn place_of(discovery: &DiscoveryConfig) -> String {
-    match discovery {
-        DiscoveryConfig::File(files) => {
-            files.files.iter().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ")
-        }
-        DiscoveryConfig::Http(server) => server.url_text.clone(),
-        DiscoveryConfig::Dns(names) => names.names.join(", "),
-        DiscoveryConfig::Kubernetes(objects) => match objects.namespaces.names.as_slice() {
-            [] => objects.role.as_str().to_owned(),
-            names => format!("{} in {}", objects.role.as_str(), names.join(", ")),
-        },
-        DiscoveryConfig::Consul(services) => services.server.address.clone(),
-        DiscoveryConfig::Ec2(instances) => {
-            instances.sigv4.region.clone().unwrap_or_else(|| "own region".to_owned())
-        }
-        DiscoveryConfig::List(list) => match &list.http.unix_socket {
-            Some(socket) => socket.display().to_string(),
-            None => list.server.to_string(),
-        },
     }
 }

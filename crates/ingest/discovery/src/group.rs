@@ -185,7 +185,7 @@ pub(crate) fn check_groups(groups: Vec<StaticConfig>) -> Result<Vec<StaticConfig
 /// # Errors
 /// With what is wrong and where.
 pub(crate) fn from_json(text: Vec<u8>) -> Result<Vec<StaticConfig>, String> {
-    let text = config::decode(text)?;
+    let text = config::decode(text).map_err(|error| error.to_string())?;
     check_text(&text)?;
     let groups: Vec<Option<JsonGroup>> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
     let group =

@@ -1,20 +1,8 @@
 //! Servers that list targets in a form of their own: container engines, schedulers and clouds.
 //!
-//! Each has a module that requests what it needs and turns the answers into targets. This module sends the requests, follows
+//! A [`ListProvider`] requests what it needs and turns the answers into targets. This module sends the requests, follows
 //! pages, and turns lists into labels.
 
-mod azure;
-mod digitalocean;
-mod docker;
-mod dockerswarm;
-mod eureka;
-mod gce;
-mod hetzner;
-mod kuma;
-mod linode;
-mod marathon;
-mod nomad;
-mod openstack;
 #[cfg(test)]
 mod tests;
 
@@ -22,8 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::discovery::{ListDiscovery, ListFilter, ListKind};
-use config::http_url::escape_query;
+use config::schema::Section;
 use config::{HttpClient, HttpUrl};
 use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::{Method, StatusCode};
@@ -33,84 +20,108 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::group::{LabelMap, TargetGroup, TargetTotals, sanitized};
-use crate::http::AGENT;
-use crate::refresh::{FoundParts, PeriodicFinder, whole};
+use crate::kubernetes::KubernetesClusters;
+use crate::providers::http::AGENT;
+use crate::providers::{Provider, ProviderCheck};
+use crate::refresh::{FoundParts, PeriodicFinder, refresh, whole};
+use crate::sink::FinderOutput;
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of all answers of one refresh: the pages of a list are kept until its end.
 const REFRESH_BYTES_MAX: usize = 256 << 20;
 /// How many pages of a list are read: a server whose pages lead to themselves must not be asked for ever.
-const PAGES_MAX: usize = 10_000;
+pub(crate) const PAGES_MAX: usize = 10_000;
+/// The usual default of `refresh_interval`.
+pub(crate) const REFRESH_MS: u64 = 60_000;
+/// The default port of targets for which the server reports none.
+pub(crate) const PORT: u16 = 80;
 
-/// Discovers the targets that one server lists.
-pub(crate) struct ListFinder {
-    list: ListDiscovery,
-    asker: ListClient,
-    kuma: kuma::LastResponse,
-}
+pub(crate) type Groups = Vec<Arc<TargetGroup>>;
 
-impl ListFinder {
-    pub(crate) fn new(list: &ListDiscovery) -> Self {
-        Self { asker: ListClient::new(list), kuma: kuma::LastResponse::default(), list: list.clone() }
+/// A kind of server that lists targets, with its own settings.
+pub(crate) trait ListProvider: Clone + Send + Sync {
+    type Keys: Section;
+
+    /// As [`Provider::read`].
+    fn read(keys: Self::Keys, check: &mut ProviderCheck<'_>) -> Option<ListDiscovery<Self>>;
+
+    /// Returns all targets, or why they cannot be listed.
+    fn look(&mut self, asker: &mut ListClient) -> impl Future<Output = Result<Groups, String>> + Send;
+
+    /// Returns the timeout of a refresh, unless it is the interval.
+    fn timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// As [`Provider::missing_credentials`].
+    fn missing_credentials(&self) -> Option<&'static str> {
+        None
     }
 }
 
-impl PeriodicFinder for ListFinder {
+/// A server that lists targets.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ListDiscovery<P> {
+    pub(crate) provider: P,
+    /// The path has no trailing slash.
+    pub(crate) server: HttpUrl,
+    pub(crate) refresh_interval_ms: u64,
+    pub(crate) http: HttpClient,
+}
+
+impl<P: ListProvider> Provider for ListDiscovery<P> {
+    type Keys = P::Keys;
+
+    fn read(keys: P::Keys, check: &mut ProviderCheck<'_>) -> Option<Self> {
+        P::read(keys, check)
+    }
+
+    fn place(&self) -> String {
+        self.http
+            .unix_socket
+            .as_ref()
+            .map_or_else(|| self.server.to_string(), |socket| socket.display().to_string())
+    }
+
+    async fn run(&self, _: &KubernetesClusters, sink: &mut FinderOutput) {
+        refresh(ListFinder::new(self), sink).await;
+    }
+
+    fn missing_credentials(&self) -> Option<&'static str> {
+        self.provider.missing_credentials()
+    }
+}
+
+/// Discovers the targets that one server lists.
+struct ListFinder<P> {
+    list: ListDiscovery<P>,
+    asker: ListClient,
+}
+
+impl<P: Clone> ListFinder<P> {
+    fn new(list: &ListDiscovery<P>) -> Self {
+        Self { asker: ListClient::new(list), list: list.clone() }
+    }
+}
+
+impl<P: ListProvider> PeriodicFinder for ListFinder<P> {
     fn interval(&self) -> Duration {
         Duration::from_millis(self.list.refresh_interval_ms)
     }
 
     fn timeout(&self) -> Duration {
-        match &self.list.kind {
-            // The control plane may wait this long for changes before it answers.
-            ListKind::Kuma { fetch_timeout_ms, .. } => Duration::from_millis(*fetch_timeout_ms) + kuma::SPARE,
-            _ => self.interval(),
-        }
+        self.list.provider.timeout().unwrap_or_else(|| self.interval())
     }
 
     async fn look(&mut self) -> Result<FoundParts, String> {
-        let asker = &mut self.asker;
-        asker.bytes_left = REFRESH_BYTES_MAX;
-        let port = self.list.port;
-        let targets = match &self.list.kind {
-            ListKind::Docker { filters, host_networking_host, only_first_network } => {
-                let rules = docker::ContainerRules {
-                    port,
-                    host_networking_host,
-                    only_first_network: *only_first_network,
-                };
-                docker::look(asker, filters, &rules).await?
-            }
-            ListKind::DockerSwarm { role, filters } => dockerswarm::look(asker, *role, filters, port).await?,
-            ListKind::Nomad { namespace, region, allow_stale, tag_separator } => {
-                let query = nomad::query(namespace, region, *allow_stale);
-                nomad::look(asker, &query, tag_separator).await?
-            }
-            ListKind::Eureka => eureka::look(asker).await?,
-            ListKind::Linode { region, tag_separator } => {
-                linode::look(asker, region, tag_separator, port).await?
-            }
-            ListKind::DigitalOceanDroplets => digitalocean::droplets(asker, port).await?,
-            ListKind::DigitalOceanDatabases => digitalocean::databases(asker, port).await?,
-            ListKind::HetznerCloud { label_selector } => hetzner::cloud(asker, label_selector, port).await?,
-            ListKind::HetznerRobot => hetzner::robot(asker, port).await?,
-            ListKind::Marathon { others } => return within_limits(marathon::look(asker, others).await?),
-            ListKind::Kuma { client_id, fetch_timeout_ms } => {
-                kuma::look(asker, client_id.as_deref(), *fetch_timeout_ms, &mut self.kuma).await?
-            }
-            ListKind::Gce { project, zone, filter, tag_separator, login } => {
-                let place = gce::GceQuery { project, zone, filter, tag_separator, login };
-                gce::look(asker, &place, port).await?
-            }
-            ListKind::Azure(login) => azure::look(asker, login, port).await?,
-            ListKind::OpenStack { role, region, availability, all_tenants, login } => {
-                let place = openstack::OpenStackQuery { region, availability, all_tenants: *all_tenants };
-                openstack::look(asker, *role, &place, login, port).await?
-            }
-        };
-        within_limits(vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })])
+        self.asker.bytes_left = REFRESH_BYTES_MAX;
+        within_limits(self.list.provider.look(&mut self.asker).await?)
     }
+}
+
+pub(crate) fn one_group(targets: Vec<ListedTarget>) -> Groups {
+    vec![Arc::new(TargetGroup { targets, ..TargetGroup::default() })]
 }
 
 /// Returns groups as the result of a refresh, unless they exceed the scraper's limits.
@@ -124,17 +135,17 @@ fn within_limits(groups: Vec<Arc<TargetGroup>>) -> Result<FoundParts, String> {
 
 /// Sends requests for JSON to one server.
 pub(crate) struct ListClient {
-    server: HttpUrl,
+    pub(crate) server: HttpUrl,
     session: HttpSession,
-    headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
     /// Whether the session finds its token by itself.
-    has_own_login: bool,
+    pub(crate) has_own_login: bool,
     /// What is left of [`REFRESH_BYTES_MAX`] in this refresh.
     bytes_left: usize,
 }
 
 impl ListClient {
-    fn new(list: &ListDiscovery) -> Self {
+    fn new<P>(list: &ListDiscovery<P>) -> Self {
         let mut headers = HeaderMap::from_iter([(USER_AGENT, AGENT)]);
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
@@ -149,13 +160,13 @@ impl ListClient {
     }
 
     /// Authenticates all further requests with an account.
-    fn log_in(&mut self, http: &HttpClient) {
+    pub(crate) fn log_in(&mut self, http: &HttpClient) {
         self.session = HttpSession::new(HttpClientSettings::new(http));
         self.has_own_login = true;
     }
 
     /// Adds a header to all further requests.
-    fn set_header(&mut self, name: HeaderName, text: &str) -> Result<(), String> {
+    pub(crate) fn set_header(&mut self, name: HeaderName, text: &str) -> Result<(), String> {
         let mut value = HeaderValue::from_str(text).map_err(|_| format!("{name} cannot hold this text"))?;
         value.set_sensitive(name == AUTHORIZATION);
         self.headers.insert(name, value);
@@ -163,7 +174,7 @@ impl ListClient {
     }
 
     /// Returns a URL of the server.
-    fn url(&self, path_and_query: &str) -> HttpUrl {
+    pub(crate) fn url(&self, path_and_query: &str) -> HttpUrl {
         let path_and_query = format!("{}{path_and_query}", self.server.path_and_query);
         HttpUrl { path_and_query, ..self.server.clone() }
     }
@@ -172,18 +183,23 @@ impl ListClient {
     ///
     /// # Errors
     /// The path and the reason, when there is no answer of the expected form.
-    async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> Result<T, String> {
+    pub(crate) async fn get<T: DeserializeOwned>(&mut self, path_and_query: &str) -> Result<T, String> {
         let url = self.url(path_and_query);
         self.get_url(&url).await
     }
 
-    async fn get_url<T: DeserializeOwned>(&mut self, url: &HttpUrl) -> Result<T, String> {
+    pub(crate) async fn get_url<T: DeserializeOwned>(&mut self, url: &HttpUrl) -> Result<T, String> {
         let text = self.send(Method::GET, url, Bytes::new()).await?;
         serde_json::from_slice(&text).map_err(|error| format!("{url}: {error}"))
     }
 
     /// Sends a request and returns the answer's body.
-    async fn send(&mut self, method: Method, url: &HttpUrl, body: Bytes) -> Result<Vec<u8>, String> {
+    pub(crate) async fn send(
+        &mut self,
+        method: Method,
+        url: &HttpUrl,
+        body: Bytes,
+    ) -> Result<Vec<u8>, String> {
         let (status, _, text) = self.exchange(method, url, body).await?;
         if status.is_success() {
             Ok(text)
@@ -195,7 +211,7 @@ impl ListClient {
     }
 
     /// Sends a request and returns the answer, whatever its status.
-    async fn exchange(
+    pub(crate) async fn exchange(
         &mut self,
         method: Method,
         url: &HttpUrl,
@@ -218,7 +234,7 @@ impl ListClient {
 
 /// Returns labels that are found in a JSON object: each by its name, without the prefix that all have, and the pointer to its
 /// value (RFC 6901).
-fn found(prefix: &str, object: &Value, fields: &[(&str, &str)]) -> LabelMap {
+pub(crate) fn found(prefix: &str, object: &Value, fields: &[(&str, &str)]) -> LabelMap {
     let label = |(name, pointer): &(&str, &str)| {
         let value = object.pointer(pointer).map(text_of).unwrap_or_default();
         (format!("{prefix}{name}"), value)
@@ -227,14 +243,14 @@ fn found(prefix: &str, object: &Value, fields: &[(&str, &str)]) -> LabelMap {
 }
 
 /// Adds a label for each entry of a JSON object.
-fn add_map(labels: &mut LabelMap, prefix: &str, map: &Value) {
+pub(crate) fn add_map(labels: &mut LabelMap, prefix: &str, map: &Value) {
     for (name, value) in map.as_object().into_iter().flatten() {
         labels.set(format!("{prefix}{}", sanitized(name)), text_of(value));
     }
 }
 
 /// Returns a string, a number or a boolean as text.
-fn text_of(value: &Value) -> String {
+pub(crate) fn text_of(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Number(_) | Value::Bool(_) => value.to_string(),
@@ -242,36 +258,21 @@ fn text_of(value: &Value) -> String {
     }
 }
 
-fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
 /// Joins items with a separator that is also added at both ends, so that a pattern need not know where its item is; empty for
 /// none.
-fn enclosed<T: AsRef<str>>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+pub(crate) fn enclosed<T: AsRef<str>>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     let items: Vec<T> = items.into_iter().collect();
     let items: Vec<&str> = items.iter().map(AsRef::as_ref).collect();
     if items.is_empty() { String::new() } else { format!("{separator}{}{separator}", items.join(separator)) }
 }
 
-/// Writes Docker's filters as a parameter.
-fn docker_filters(filters: &[ListFilter]) -> String {
-    let mut map = serde_json::Map::new();
-    for filter in filters {
-        let values = map.entry(&filter.name).or_insert_with(|| serde_json::json!({}));
-        for value in &filter.values {
-            values[value] = true.into();
-        }
-    }
-    if map.is_empty() {
-        return String::new();
-    }
-    format!("filters={}", escape_query(&Value::Object(map).to_string()))
-}
-
 /// Labels and address of a target.
-type ListedTarget = LabelSet;
+pub(crate) type ListedTarget = LabelSet;

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedLimits, OperatorConfig, ResourceSelection};
-use config::{DiscoveryConfig, ScrapeConfig, ScrapeDefaults, ValueSources};
+use config::{ScrapeDefaults, ValueSources};
 use futures::future::BoxFuture;
 use futures::future::select_all;
 use tokio::sync::watch;
@@ -35,6 +35,7 @@ use crate::kubernetes::{
     KubernetesCluster, KubernetesClusters, ObjectWatch, WatchScope, WatchState, state_of,
 };
 use crate::metrics::{DiscoveryMetrics, ResourceKind};
+use crate::{DiscoveryConfig, ScrapeConfig};
 pub use alertmanager::AlertmanagerResources;
 use resources::{
     NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceFacts,

@@ -86,7 +86,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     settings::report(&settings.config);
     if settings.scrapes_itself {
         let own = web_access.scrape_itself(&http_address, settings.web.route_prefix());
-        settings.config = config::Config { norn: settings.config.norn, ..own };
+        settings.config = discovery::Config { norn: settings.config.norn, ..own };
     }
     let objects = open_objects(&settings, &context)?;
     let early_grpc = grpc.as_ref().map(second_handle).transpose()?;

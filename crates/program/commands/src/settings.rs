@@ -17,7 +17,8 @@ use block::ObjectStoreConfig;
 use cluster::MemberRole;
 use cluster::command::FirstIngester;
 use config::objstore::ObjstoreSource;
-use config::{Config, HttpClient, NornConfig, ValueSources};
+use config::{HttpClient, NornConfig, ValueSources};
+use discovery::Config;
 use ingester::bucket::BucketConfig;
 use model::{Matcher, NodeId};
 use parking_lot::RwLock;
@@ -142,12 +143,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) out_of_order_window_ms: u64,
     pub(crate) exemplars_max: u32,
     pub(crate) first_ingesters: Vec<FirstIngester>,
-    /// How long an ingester may be unreachable before its replicas are rebuilt on other ingesters.
-    pub(crate) replace_after: Duration,
-    /// How long all members must read a higher cluster level before it is raised.
-    pub(crate) raise_level_after: Duration,
-    /// The number of series above which a shard is split; 0 for never.
-    pub(crate) split_series: u64,
     /// How long a stop of this ingester waits for others to take over its replicas.
     pub(crate) drain_on_stop: Duration,
     /// The StatefulSet of this ingester's pod.
@@ -171,7 +166,7 @@ pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
     let fault = |file: &Path, error: &dyn std::fmt::Display| {
         FatalError::usage(format!("configuration file {}: {error}", file.display()))
     };
-    let mut config = config::parse(&text, sources).map_err(|error| fault(file, &error))?;
+    let mut config = Config::parse(&text, sources).map_err(|error| fault(file, &error))?;
     for pattern in std::mem::take(&mut config.scrape_config_files) {
         let files = service::files::expand(&pattern);
         for more in files.map_err(|error| fault(file, &format!("scrape_config_files: {error}")))? {
@@ -230,9 +225,6 @@ pub(crate) fn standalone(
             out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
             exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
             first_ingesters: vec![itself],
-            replace_after: replace_after(&norn),
-            raise_level_after: raise_level_after(&norn),
-            split_series: norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
             drain_on_stop: Duration::ZERO,
             stateful_set: None,
         },
@@ -329,9 +321,6 @@ pub(crate) fn role(
             out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
             exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
             first_ingesters: first_ingesters(&norn),
-            replace_after: replace_after(&norn),
-            raise_level_after: raise_level_after(&norn),
-            split_series: norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
             drain_on_stop: Duration::from_millis(norn.node.drain_on_stop_ms.unwrap_or_default()),
             stateful_set: flags.stateful_set.clone(),
         },
@@ -388,15 +377,6 @@ fn bucket_use(flags: BucketUseFlags, norn: &NornConfig) -> BucketConfig {
         is_read_only: flags.is_read_only || norn.storage.is_bucket_read_only,
         shipping_interval: (!interval.is_zero()).then_some(interval),
     }
-}
-
-fn replace_after(norn: &NornConfig) -> Duration {
-    norn.cluster.replace_after_ms.map_or(ingester::IngesterConfig::REPLACE_AFTER, Duration::from_millis)
-}
-
-fn raise_level_after(norn: &NornConfig) -> Duration {
-    let given = norn.cluster.raise_level_after_ms;
-    given.map_or(ingester::IngesterConfig::RAISE_LEVEL_AFTER, Duration::from_millis)
 }
 
 /// Reads the object store's settings: from the flag's file, else from the configuration or the file that it names.

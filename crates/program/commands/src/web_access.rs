@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use config::http_client::TlsVersion;
 use config::web::{ClientAuth, TlsServer};
-use config::{Config, SecretSource, ValueSources, WebConfig};
+use config::{SecretSource, ValueSources, WebConfig};
+use discovery::Config;
 use service::ServiceContext;
 use service::files::{FollowedFiles, FollowedValue};
 use service::http::{AccessRules, HTTP_1, HTTP_2, HttpAccess, RateLimiter};
@@ -80,7 +81,7 @@ impl WebAccess {
             credentials.unwrap_or_default()
         );
         let sources = ValueSources { base_dir: Path::new("."), variable: &|_| None };
-        config::parse(&text, sources)
+        Config::parse(&text, sources)
             .expect("an address of a bound socket has no character that breaks the text")
     }
 }
@@ -99,7 +100,7 @@ pub(crate) fn new_token() -> io::Result<String> {
 pub(crate) fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), String> {
     let of_file = |reason: String| format!("{}: {reason}", file.display());
     let text = files.read(file).map_err(|error| of_file(error.to_string()))?;
-    let text = config::decode(text).map_err(of_file)?;
+    let text = config::decode(text).map_err(|error| of_file(error.to_string()))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
     let config = config::web::parse(&text, base_dir).map_err(|error| of_file(error.to_string()))?;
     let warnings = config.warnings.clone();

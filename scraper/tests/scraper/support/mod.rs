@@ -253,7 +253,7 @@ impl ScraperCluster {
 }
 
 /// Reads jobs from a configuration.
-pub(crate) fn jobs(text: &str) -> Vec<config::ScrapeConfig> {
+pub(crate) fn jobs(text: &str) -> Vec<discovery::ScrapeConfig> {
     let sources = config::ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
-    config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}")).scrape_configs
+    discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}")).scrape_configs
 }

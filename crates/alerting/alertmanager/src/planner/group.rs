@@ -148,7 +148,7 @@ fn logged<'a>(
         let key = LogKey {
             group: group.to_owned(),
             receiver: receiver.name.clone(),
-            integration: integration.target.name().to_owned(),
+            integration: integration.kind.to_owned(),
             index: integration.index,
         };
         let entry = look.state.logged(&key).map(|entry| &**entry);

@@ -34,7 +34,7 @@ receivers:
 "
     );
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    config::alertmanager::parse(&text, sources).expect("a valid file")
+    crate::file::parse(&text, sources).expect("a valid file")
 }
 
 /// A notification: its time, the firing alerts, and the resolved ones.

@@ -1,154 +1,293 @@
-//! Mails: their senders and recipients, and their bytes (RFC 5322, RFC 2045 to 2047).
+//! `email_configs`: mails over SMTP. The notifier hands them to the server.
 
-use config::alertmanager::receivers::{EmailConfig, EmailThread};
-use jiff::Timestamp;
-use jiff::fmt::strtime;
+mod message;
 
-use super::size::{SizeLimit, TextMarkup};
-use super::{DEFAULT_BODY, DEFAULT_TITLE, ReceiverInput, addresses};
+use std::collections::BTreeMap;
 
-/// A little below the most that a template may write.
-const PART_SIZE: SizeLimit = SizeLimit::Bytes(900_000);
-const DEFAULT_HTML: &str = r#"{{ template "email.default.html" . }}"#;
-/// The longest line of an encoded body, and of an encoded word.
-const LINE_BYTES_MAX: usize = 75;
-/// How much of the group's hash names a thread.
-const THREAD_CHARACTERS: usize = 16;
+use config::http_client::{TlsClient, tls_client};
+use config::schema::{ConfigFaults, KeyPath, SecretText, Section, Show, SpannedText, TlsConfig, given};
+use config::{HttpClient, SecretSource, section};
+use model::labels::quote;
 
-/// A mail, ready to be handed over.
+use super::{Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck};
+use crate::MessageError;
+
+pub use self::message::EmailMessage;
+
+/// The port with implicit TLS.
+const PORT_WITH_TLS: u16 = 465;
+
+section! {
+    /// The keys of `global`.
+    EmailGlobal {
+        smtp_from: SpannedText,
+        smtp_hello: String = "localhost",
+        smtp_smarthost: SpannedText,
+        smtp_auth_username: SpannedText,
+        smtp_auth_password: SecretText,
+        smtp_auth_password_file: SpannedText,
+        smtp_auth_identity: SpannedText,
+        smtp_require_tls: Option<bool>,
+        smtp_tls_config: TlsConfig,
+        smtp_force_implicit_tls: Option<bool>,
+    }
+}
+
+section! {
+    /// One of `email_configs`.
+    EmailKeys {
+        read {
+            send_resolved: Option<bool>,
+            to: SpannedText,
+            from: SpannedText,
+            hello: SpannedText,
+            smarthost: SpannedText,
+            auth_username: SpannedText,
+            auth_password: SecretText,
+            auth_password_file: SpannedText,
+            auth_identity: SpannedText,
+            headers: BTreeMap<String, SpannedText>,
+            html: String = r#"{{ template "email.default.html" . }}"#,
+            text: String = "",
+            require_tls: Option<bool>,
+            tls_config: TlsConfig,
+            force_implicit_tls: Option<bool>,
+            threading: EmailThreading,
+        }
+        ignored { auth_secret, auth_secret_file, }
+    }
+}
+
+section! {
+    /// `threading` of mails.
+    EmailThreading { enabled: bool, thread_by_date: String = "", }
+}
+
+/// How mails are handed to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EmailMessage {
-    /// Address of the sender.
-    pub from: String,
-    /// Addresses of the recipients.
-    pub to: Vec<String>,
-    /// Headers and body; lines end with CR and LF.
-    pub message: Vec<u8>,
+pub struct SmtpConfig {
+    /// The host name sent in the SMTP greeting.
+    pub hello: String,
+    /// Address of the SMTP server.
+    pub smarthost: SmtpServer,
+    /// User name for SMTP authentication, if any.
+    pub username: Option<String>,
+    /// Password for SMTP authentication.
+    pub password: Option<SecretSource>,
+    /// Whether mail is sent only over TLS.
+    pub requires_tls: bool,
+    /// Whether TLS begins with the connection.
+    pub has_implicit_tls: bool,
+    /// TLS settings for the mail server.
+    pub tls: TlsClient,
 }
 
-pub(super) fn build(email: &EmailConfig, letter: &ReceiverInput<'_>) -> Result<EmailMessage, String> {
-    // Readers show the last part that they understand.
-    let parts = [
-        ("plain", letter.body(&email.text, DEFAULT_BODY, PART_SIZE)),
-        ("html", letter.fitted(&email.html, DEFAULT_HTML, PART_SIZE, TextMarkup::Html).text),
-    ];
-    let mut headers = Vec::new();
-    for (name, template) in &email.headers {
-        let value = match name.as_str() {
-            "Subject" => Ok(letter.text_or(template, DEFAULT_TITLE)),
-            "From" => letter.text(template).or_else(|_| letter.text(&email.from)),
-            "To" => letter.text(template).or_else(|_| letter.text(&email.to)),
-            _ => letter.text(template),
-        };
-        headers.extend(value.ok().map(|value| (name.as_str(), header_value(&value))));
+/// Address of an SMTP server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SmtpServer {
+    /// Its name or address.
+    pub host: String,
+    /// TCP port, 587 or 465 as a rule.
+    pub port: u16,
+}
+
+impl SmtpServer {
+    fn parse(address: &str) -> Result<Self, String> {
+        let fault = || format!("{} is not a mail server, expected host:port", quote(address));
+        let (host, port) = address.rsplit_once(':').ok_or_else(fault)?;
+        let unbracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        if host.is_empty() || (unbracketed.is_none() && host.contains(':')) {
+            return Err(fault());
+        }
+        let port = port.parse().map_err(|_| fault())?;
+        Ok(Self { host: unbracketed.unwrap_or(host).to_owned(), port })
     }
-    let from = addresses::parse(&letter.text(&email.from)?)?;
-    let [from] = from.as_slice() else {
-        return Err(format!("must be exactly one 'from' address (got: {})", from.len()));
+}
+
+/// Which emails of a group form a thread.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum EmailThread {
+    /// Each email is separate.
+    #[default]
+    Off,
+    /// All emails of a group.
+    All,
+    /// The emails of a group on one day.
+    Daily,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct EmailDefaults {
+    keys: EmailGlobal,
+    password: Option<SecretSource>,
+    smarthost: Option<SmtpServer>,
+    requires_tls: bool,
+    tls: TlsClient,
+}
+
+impl EmailDefaults {
+    pub(super) fn new(keys: EmailGlobal, check: &mut SectionCheck<'_>) -> Self {
+        Self {
+            password: check.secret(
+                "smtp_auth_password",
+                keys.smtp_auth_password.as_ref(),
+                keys.smtp_auth_password_file.as_ref(),
+            ),
+            smarthost: smarthost("smtp_smarthost", keys.smtp_smarthost.as_ref(), check),
+            requires_tls: check.show("smtp_require_tls", keys.smtp_require_tls.flatten().unwrap_or(true)),
+            tls: tls("smtp_tls_config", keys.smtp_tls_config.clone().unwrap_or_default(), check),
+            keys,
+        }
+    }
+}
+
+/// All texts are templates.
+#[derive(Debug)]
+struct Email {
+    to: String,
+    from: String,
+    /// By name as in `Message-Id`; `Subject`, `To` and `From` are always there.
+    headers: BTreeMap<String, String>,
+    html: String,
+    text: String,
+    thread: EmailThread,
+    smtp: SmtpConfig,
+}
+
+pub(super) fn read(
+    keys: EmailKeys,
+    global: &ReceiverDefaults,
+    check: &mut SectionCheck<'_>,
+) -> Option<IntegrationConfig> {
+    let global = &global.email;
+    let usual = global.keys.clone();
+    let to = check.required(given(keys.to), "missing to address in email config");
+    let from = check.show("from", given(keys.from).or(given(usual.smtp_from)));
+    let from = check.required(from, "from is missing here and smtp_from in global");
+    check.shown.set_default("smarthost", usual.smtp_smarthost.shown());
+    let server = smarthost("smarthost", keys.smarthost.as_ref(), check).or_else(|| global.smarthost.clone());
+    let server = check.required(server, "smarthost is missing here and smtp_smarthost in global");
+    let password =
+        check.secret("auth_password", keys.auth_password.as_ref(), keys.auth_password_file.as_ref());
+    let password =
+        password.or_else(|| check.inherit(["auth_password", "auth_password_file"], global.password.as_ref()));
+    let username = check.show("auth_username", given(keys.auth_username).or(given(usual.smtp_auth_username)));
+    let identity = check.show("auth_identity", given(keys.auth_identity).or(given(usual.smtp_auth_identity)));
+    if identity.is_some() && identity != username {
+        check
+            .faults
+            .add(&check.place.key("auth_identity"), "not supported yet, unless it is the user's name");
+    }
+    let mut headers = headers(keys.headers, check.place, check.faults);
+    let thread =
+        thread(keys.threading.unwrap_or_default(), &headers, &check.place.key("threading"), check.faults);
+    check.show("tls_config", usual.smtp_tls_config.unwrap_or_default());
+    let tls = keys.tls_config.map_or_else(|| global.tls.clone(), |own| tls("tls_config", own, check));
+    let to = to?;
+    let from = from?;
+    let smarthost = server?;
+    let defaults = [("Subject", r#"{{ template "email.default.subject" . }}"#), ("To", &to), ("From", &from)];
+    for (name, value) in defaults {
+        headers.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    let is_implicit = keys.force_implicit_tls.or(usual.smtp_force_implicit_tls).flatten();
+    let smtp = SmtpConfig {
+        hello: check.show("hello", given(keys.hello).unwrap_or(usual.smtp_hello)),
+        requires_tls: check.show("require_tls", keys.require_tls.flatten().unwrap_or(global.requires_tls)),
+        has_implicit_tls: check
+            .show("force_implicit_tls", is_implicit)
+            .unwrap_or(smarthost.port == PORT_WITH_TLS),
+        smarthost,
+        username,
+        password,
+        tls,
     };
-    let to = addresses::parse(&letter.text(&email.to)?)?;
-    if headers.iter().all(|(name, _)| *name != "Message-Id") {
-        let (_, domain) = from.rsplit_once('@').expect("an address has a domain");
-        // Lets a server recognize a mail that it gets twice.
-        headers.push(("Message-Id", format!("<{}@{domain}>", letter.idempotency_key)));
+    let headers = check.show("headers", headers);
+    let email = Email { to, from, headers, html: keys.html, text: keys.text, thread, smtp };
+    Some(check.integration(keys.send_resolved.flatten().unwrap_or(false), HttpClient::default(), email))
+}
+
+impl Integration for Email {
+    fn sources(&self) -> Vec<&SecretSource> {
+        self.smtp.password.iter().collect()
     }
-    let time = Timestamp::from_millisecond(letter.sent_at.0).unwrap_or_default();
-    let date = |format: &str| strtime::format(format, time).map_err(|error| error.to_string());
-    let by_day = match email.thread {
-        EmailThread::Off => None,
-        EmailThread::All => Some(String::new()),
-        EmailThread::Daily => Some(date("%Y-%m-%d")?),
+
+    fn templates(&self) -> Vec<(&'static str, &str)> {
+        let own = [("to", &self.to), ("from", &self.from), ("text", &self.text), ("html", &self.html)];
+        let all = own.into_iter().chain(self.headers.values().map(|text| ("headers", text)));
+        all.map(|(key, text)| (key, text.as_str())).collect()
+    }
+
+    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        Ok(OutgoingMessage::Mail(Box::new(message::build(self, letter)?)))
+    }
+
+    fn is_html(&self, key: &str) -> bool {
+        key == "html"
+    }
+
+    fn has_fixed_destination(&self) -> bool {
+        !self.to.contains("{{") && !self.from.contains("{{")
+    }
+}
+
+fn smarthost(key: &str, text: Option<&SpannedText>, check: &mut SectionCheck<'_>) -> Option<SmtpServer> {
+    check.faults.convert_given(&check.place.key(key), text, SmtpServer::parse)
+}
+
+fn tls(key: &'static str, keys: TlsConfig, check: &mut SectionCheck<'_>) -> TlsClient {
+    tls_client(Some(check.show(key, keys)), &check.place.key(key), check.sources.base_dir, check.faults)
+}
+
+fn headers(
+    raw: Option<BTreeMap<String, SpannedText>>,
+    place: &KeyPath,
+    faults: &mut ConfigFaults,
+) -> BTreeMap<String, String> {
+    let mut headers = BTreeMap::new();
+    for (name, value) in raw.into_iter().flatten() {
+        let canonical = canonical(&name);
+        let place = place.key("headers").key(&name);
+        if lettre::message::header::HeaderName::new_from_ascii(name.clone()).is_err() {
+            faults.at(&place, &value, format!("{} is not the name of a header", quote(&name)));
+        } else if headers.contains_key(&canonical) {
+            faults.at(&place, &value, format!("duplicate header {} in email config", quote(&canonical)));
+        }
+        headers.insert(canonical, value.value);
+    }
+    headers
+}
+
+fn thread(
+    raw: EmailThreading,
+    headers: &BTreeMap<String, String>,
+    place: &KeyPath,
+    faults: &mut ConfigFaults,
+) -> EmailThread {
+    raw.report(place, faults);
+    if !raw.enabled.unwrap_or(false) {
+        return EmailThread::Off;
+    }
+    for header in ["References", "In-Reply-To"].into_iter().filter(|name| headers.contains_key(*name)) {
+        faults.add(place, format!("threading sets the header {header}: remove it from headers"));
+    }
+    match raw.thread_by_date.as_str() {
+        "none" => EmailThread::All,
+        "daily" => EmailThread::Daily,
+        _ => {
+            faults.add(&place.key("thread_by_date"), "must be either 'none' or 'daily'");
+            EmailThread::Off
+        }
+    }
+}
+
+/// Writes the name of a header as Go does: `Message-Id`.
+fn canonical(name: &str) -> String {
+    let mut is_first = true;
+    let letter = |c: char| {
+        let written = if is_first { c.to_ascii_uppercase() } else { c.to_ascii_lowercase() };
+        is_first = c == '-';
+        written
     };
-    if let Some(day) = by_day {
-        let group = &letter.incident_key()[..THREAD_CHARACTERS];
-        let root = format!("<alert-{group}-{day}@alertmanager>");
-        headers.push(("References", root.clone()));
-        headers.push(("In-Reply-To", root));
-    }
-    let boundary = format!("norn-{}", letter.idempotency_key);
-    headers.push(("Date", date("%a, %d %b %Y %H:%M:%S +0000")?));
-    headers.push(("Content-Type", format!("multipart/alternative; boundary=\"{boundary}\"")));
-    headers.push(("MIME-Version", "1.0".to_owned()));
-    let mut message: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    message.push_str("\r\n");
-    for (kind, body) in parts.iter().filter(|(_, body)| !body.is_empty()) {
-        message.push_str(&format!(
-            "--{boundary}\r\nContent-Transfer-Encoding: quoted-printable\r\nContent-Type: text/{kind}; charset=UTF-8\r\n\r\n"
-        ));
-        message.push_str(&quoted_printable(body));
-        message.push_str("\r\n");
-    }
-    message.push_str(&format!("--{boundary}--\r\n"));
-    Ok(EmailMessage { from: from.clone(), to, message: message.into_bytes() })
-}
-
-/// Encodes the value of a header where it is more than ASCII text, so that no text can begin a header of its own.
-fn header_value(value: &str) -> String {
-    if value.bytes().all(|b| b == b' ' || b == b'\t' || b.is_ascii_graphic()) {
-        return value.to_owned();
-    }
-    let begin = "=?utf-8?q?";
-    let end = "?=";
-    let mut words = vec![String::from(begin)];
-    for c in value.chars() {
-        let mut encoded = String::new();
-        for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-            match byte {
-                b' ' => encoded.push('_'),
-                b'=' | b'?' | b'_' => encoded.push_str(&format!("={byte:02X}")),
-                b if b.is_ascii_graphic() => encoded.push(char::from(b)),
-                b => encoded.push_str(&format!("={b:02X}")),
-            }
-        }
-        if words.last().is_some_and(|word| word.len() + encoded.len() + end.len() > LINE_BYTES_MAX) {
-            words.push(String::from(begin));
-        }
-        words.last_mut().expect("there is always one").push_str(&encoded);
-    }
-    words.iter().map(|word| format!("{word}{end}")).collect::<Vec<_>>().join("\r\n ")
-}
-
-/// Encodes a text so that every server passes it on unchanged.
-fn quoted_printable(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for (index, line) in text.split('\n').enumerate() {
-        if index > 0 {
-            encoded.push_str("\r\n");
-        }
-        let line = line.strip_suffix('\r').unwrap_or(line).as_bytes();
-        let mut length = 0;
-        for (at, byte) in line.iter().enumerate() {
-            let is_last = at + 1 == line.len();
-            let unit = match byte {
-                b' ' | b'\t' if !is_last => char::from(*byte).to_string(),
-                b'=' => "=3D".to_owned(),
-                b if b.is_ascii_graphic() => char::from(*b).to_string(),
-                b => format!("={b:02X}"),
-            };
-            if length + unit.len() > LINE_BYTES_MAX {
-                encoded.push_str("=\r\n");
-                length = 0;
-            }
-            length += unit.len();
-            encoded.push_str(&unit);
-        }
-    }
-    encoded
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn texts_are_encoded() {
-        assert_eq!(header_value("plain text"), "plain text");
-        assert_eq!(header_value("Übersicht 1=1"), "=?utf-8?q?=C3=9Cbersicht_1=3D1?=");
-        assert_eq!(header_value("a\r\nBcc: b"), "=?utf-8?q?a=0D=0ABcc:_b?=");
-        assert!(header_value(&"ü".repeat(100)).split("\r\n ").all(|word| word.len() <= LINE_BYTES_MAX));
-        assert_eq!(quoted_printable("a = ü \nb\r\n"), "a =3D =C3=BC=20\r\nb\r\n");
-        let long = quoted_printable(&"x=".repeat(100));
-        assert!(long.split("\r\n").all(|line| line.len() <= 76));
-        assert_eq!(long.replace("=\r\n", ""), "x=3D".repeat(100));
-    }
+    name.chars().map(letter).collect()
 }

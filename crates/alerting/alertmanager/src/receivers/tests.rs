@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use config::alertmanager::AlertmanagerConfig;
 use model::LabelSet;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::file::AlertmanagerConfig;
 use crate::message::NotificationMessage;
 use crate::{
     AlertAnnotations, AlertmanagerCommand, AlertmanagerState, LastSteps, PlannerInput, PostedAlert,
@@ -44,7 +44,7 @@ impl TemplateRenderer for PlainRenderer {
 
 fn config() -> AlertmanagerConfig {
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    config::alertmanager::parse(CONFIG, sources).expect("a valid file")
+    crate::file::parse(CONFIG, sources).expect("a valid file")
 }
 
 pub(super) fn integrations() -> Vec<IntegrationConfig> {
@@ -113,7 +113,10 @@ fn sent(state: &mut AlertmanagerState, now_ms: i64) -> Vec<Value> {
             renderer: &PlainRenderer,
             secrets: &secrets,
         };
-        match build(&config.receivers[due.receiver].integrations[due.integration], &letter).expect("a letter")
+        match config.receivers[due.receiver].integrations[due.integration]
+            .target
+            .build(&letter)
+            .expect("a letter")
         {
             OutgoingMessage::Http(requests) => sent.extend(requests.into_iter().map(shown)),
             OutgoingMessage::Mail(mail) => sent.push(shown_mail(&mail, &due.idempotency_key)),
@@ -145,6 +148,9 @@ fn shown_mail(mail: &EmailMessage, key: &str) -> Value {
 
 /// Returns the headers of a mail and its parts, without the parts that differ in each mail.
 fn parts(mail: &str) -> Value {
+    // Folding, the case of a charset and the choice between the encodings Q and B mean nothing.
+    let mail = mail.replace("\n ", " ").replace("UTF-8", "utf-8");
+    let mail = mail.replace("?q?=C3=9Cbersicht", &format!("?b?{}", STANDARD.encode("Übersicht")));
     let (headers, body) = mail.split_once("\n\n").expect("headers end");
     let is_fixed =
         |line: &&str| !["Message-Id", "Content-Type", "Date"].iter().any(|name| line.starts_with(name));

@@ -1,8 +1,6 @@
 //! Interprets the response of a receiver.
 
-use config::alertmanager::IntegrationTarget;
-use config::alertmanager::receivers::PagerdutyKey;
-use serde::Deserialize;
+use super::Integration;
 
 /// How much of an answer is shown.
 const SHOWN_CHARACTERS_MAX: usize = 512;
@@ -18,53 +16,20 @@ pub enum DeliveryVerdict {
     Refused(String),
 }
 
-/// Slack's response to an app's message.
-#[derive(Deserialize)]
-struct SlackAnswer {
-    ok: bool,
-    #[serde(default)]
-    error: String,
-}
-
 /// Interprets a receiver's response.
-pub fn judge(target: &IntegrationTarget, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
+pub fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
     let shown: String = String::from_utf8_lossy(body).trim().chars().take(SHOWN_CHARACTERS_MAX).collect();
     if status / 100 == 2 {
-        return match target {
-            IntegrationTarget::Slack(_) => judge_slack(content_type, body, &shown),
-            _ => DeliveryVerdict::Taken,
-        };
+        return target.judge_success(content_type, body, &shown);
     }
-    let is_busy = match target {
-        IntegrationTarget::Pagerduty(pagerduty) => match pagerduty.key {
-            PagerdutyKey::Service(_) => status == 403,
-            PagerdutyKey::Routing(_) => status == 429,
-        },
-        IntegrationTarget::Sns(_) => status == 429 || super::sns::is_temporary(&shown),
-        // A rate-limited request is retried.
-        _ => status == 429,
-    };
     let reason = match shown.is_empty() {
         true => format!("unexpected status code {status}"),
         false => format!("unexpected status code {status}: {shown}"),
     };
-    if is_busy || status / 100 == 5 {
+    if target.is_busy(status, &shown) || status / 100 == 5 {
         DeliveryVerdict::Busy(reason)
     } else {
         DeliveryVerdict::Refused(reason)
-    }
-}
-
-/// Slack reports in the body whether it accepted a message.
-fn judge_slack(content_type: &str, body: &[u8], shown: &str) -> DeliveryVerdict {
-    let refused = |error: &str| DeliveryVerdict::Refused(format!("error response from Slack: {error}"));
-    if !content_type.starts_with("application/json") {
-        return if body == b"ok" { DeliveryVerdict::Taken } else { refused(shown) };
-    }
-    match serde_json::from_slice::<SlackAnswer>(body) {
-        Ok(SlackAnswer { ok: true, .. }) => DeliveryVerdict::Taken,
-        Ok(answer) => refused(&answer.error),
-        Err(_) => DeliveryVerdict::Busy(format!("the answer of Slack is not JSON: {shown}")),
     }
 }
 
@@ -76,7 +41,7 @@ mod tests {
     #[test]
     fn answers() {
         let all = integrations();
-        let target = |name: &str| &all.iter().find(|one| one.target.name() == name).expect(name).target;
+        let target = |name: &str| &*all.iter().find(|one| one.kind == name).expect(name).target;
         let is = |name, status, body: &str, expected: fn(&DeliveryVerdict) -> bool| {
             let verdict = judge(target(name), status, "text/plain", body.as_bytes());
             assert!(expected(&verdict), "{name} {status} {body}: {verdict:?}");

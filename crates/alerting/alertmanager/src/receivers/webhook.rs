@@ -1,23 +1,72 @@
-//! Alertmanager's own message, for any server.
+//! `webhook_configs`: Alertmanager's own message, for any server.
 
-use config::alertmanager::receivers::WebhookConfig;
+use config::schema::{HttpKeys, SecretText, SpannedText};
+use config::{SecretSource, YamlTree, section};
 
-use super::{HttpMessage, ReceiverInput};
+use super::{
+    HttpMessage, Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput,
+    SectionCheck, inline,
+};
+use crate::MessageError;
 
-pub(super) fn build(webhook: &WebhookConfig, letter: &ReceiverInput<'_>) -> Result<HttpMessage, String> {
-    let payload = webhook.payload.as_ref();
-    let payload = payload.and_then(|payload| payload.rendered(&mut |template| letter.text(template)).ok());
-    let url = letter.text(letter.secret(&webhook.url)?)?;
-    if url.is_empty() {
-        return Err("the webhook's URL is empty after its template was rendered".to_owned());
+section! {
+    /// One of `webhook_configs`.
+    WebhookKeys {
+        send_resolved: Option<bool>,
+        http_config: HttpKeys,
+        url: SecretText,
+        url_file: SpannedText,
+        max_alerts: u64 = 0_u64,
+        timeout: SpannedText,
+        payload: YamlTree,
     }
-    let mut request = match payload {
-        Some(payload) => HttpMessage::json("POST", &url, &payload)?,
-        None => {
-            let (message, truncated) = letter.message.truncated(webhook.alerts_max);
-            HttpMessage::json("POST", &url, &message.for_webhook(letter.group_key, truncated))?
+}
+
+#[derive(Debug)]
+struct Webhook {
+    keys: WebhookKeys,
+    /// A template, even when read from a file.
+    url: SecretSource,
+}
+
+pub(super) fn read(
+    keys: WebhookKeys,
+    global: &ReceiverDefaults,
+    check: &mut SectionCheck<'_>,
+) -> Option<IntegrationConfig> {
+    let http = check.http(keys.http_config.as_ref(), global);
+    check.valid_url("url", keys.url.as_ref().filter(|url| !url.value.expose().contains("{{")));
+    let url = check.secret("url", keys.url.as_ref(), keys.url_file.as_ref());
+    let url = check.required(url, "one of url or url_file must be configured");
+    check.timeout(keys.timeout.as_ref());
+    Some(check.integration(keys.send_resolved.flatten().unwrap_or(true), http, Webhook { keys, url: url? }))
+}
+
+impl Integration for Webhook {
+    fn sources(&self) -> Vec<&SecretSource> {
+        vec![&self.url]
+    }
+
+    fn templates(&self) -> Vec<(&'static str, &str)> {
+        vec![("url", inline(&self.url))]
+    }
+
+    fn build(&self, letter: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
+        let payload = self.keys.payload.as_ref();
+        let payload =
+            payload.and_then(|payload| payload.rendered(&mut |template| letter.text(template)).ok());
+        let url = letter.text(letter.secret(&self.url)?)?;
+        if url.is_empty() {
+            return Err(MessageError::Empty("the webhook's URL"));
         }
-    };
-    request.headers.push(("Idempotency-Key", letter.idempotency_key.to_owned()));
-    Ok(request)
+        let mut request = match payload {
+            Some(payload) => HttpMessage::json("POST", &url, &payload)?,
+            None => {
+                let (message, truncated) = letter.message.truncated(self.keys.max_alerts);
+                HttpMessage::json("POST", &url, &message.for_webhook(letter.group_key, truncated))?
+            }
+        };
+        request.headers.push(("Idempotency-Key", letter.idempotency_key.to_owned()));
+        Ok(request.into())
+    }
 }

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use config::alertmanager::AlertMatcher;
 use model::{LabelSet, MatchOp, TimestampMs};
 
+use crate::file::AlertMatcher;
 use crate::silence::SilenceId;
 
 /// The maximum number of values under which one pattern is filed: a few character classes can stand for thousands.

@@ -2,9 +2,10 @@
 
 use super::{HttpClient, Secret, SecretSource, pair, proxy, tls};
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::check::{ConfigFaults, KeyPath, given};
 use crate::http_url::HttpUrl;
 use crate::raw;
+use crate::schema::Section;
 
 /// How to get a token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -102,7 +103,6 @@ pub(super) fn build(
             let found = all.into_iter().find(|algorithm| algorithm.as_str() == text);
             found.ok_or("valid signature algorithms are RS256, RS384 and RS512")
         });
-    let given = |text: Option<SpannedText>| text.map(|text| text.value).filter(|text| !text.is_empty());
     let assertion = given(raw.grant_type).filter(|grant| grant == SIGNED).map(|_| SignedAssertion {
         signing_key: signing_key.unwrap_or_else(|| SecretSource::Inline(Secret::new(""))),
         key_id: given(raw.client_certificate_key_id).unwrap_or_default(),

@@ -66,7 +66,7 @@ pub(super) fn build(
         exempt: exempt.as_deref().map(rules),
         connect_headers: connect_headers
             .into_iter()
-            .map(|(name, values)| (name, values.into_iter().map(|text| Secret::new(text.value)).collect()))
+            .map(|(name, values)| (name, values.into_iter().map(|text| text.value).collect()))
             .collect(),
     }
 }

@@ -5,6 +5,7 @@ use model::labels::quote;
 use super::{HttpAuthentication, HttpClient, Secret};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::raw;
+use crate::schema::Section;
 
 /// Amazon Managed Service for Prometheus, as signatures name it.
 const PROMETHEUS_SERVICE: &str = "aps";
@@ -50,7 +51,7 @@ impl Sigv4Config {
 }
 
 /// Checks the keys at `place`. `service` is used unless they name another; roles are assumed with the settings of `http`.
-pub(crate) fn build(
+pub fn build(
     raw: raw::Sigv4,
     service: &str,
     http: &HttpClient,
@@ -62,7 +63,8 @@ pub(crate) fn build(
     let given = |text: Option<SpannedText>| {
         text.map(|text| text.value.trim().to_owned()).filter(|text| !text.is_empty())
     };
-    let keys = match (given(raw.access_key), given(raw.secret_key)) {
+    let secret = raw.secret_key.as_ref().map(|key| key.value.expose().trim()).filter(|key| !key.is_empty());
+    let keys = match (given(raw.access_key), secret) {
         (Some(access), Some(secret)) => Some((access, Secret::new(secret))),
         (None, None) => None,
         _ => {

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::{SecretSource, pair};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::raw;
+use crate::schema::Section;
 
 /// Minimum or maximum version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,7 +33,8 @@ pub struct TlsClient {
     pub version_max: Option<TlsVersion>,
 }
 
-pub(crate) fn build(
+/// Checks the section at `place`.
+pub fn build(
     raw: Option<raw::TlsConfig>,
     place: &KeyPath,
     base_dir: &Path,
@@ -69,7 +71,7 @@ pub(crate) fn build(
         authorities,
         identity,
         server_name: raw.server_name.map(|name| name.value).filter(|name| !name.is_empty()),
-        accepts_any: raw.insecure_skip_verify.unwrap_or(false),
+        accepts_any: raw.insecure_skip_verify,
         version_min: version("min_version", min_version.as_ref()),
         version_max: version("max_version", raw.max_version.as_ref()),
     }

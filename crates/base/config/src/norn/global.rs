@@ -6,12 +6,49 @@ use std::path::{Path, PathBuf};
 use model::TimestampMs;
 use model::labels::quote;
 
-use super::tls::{self, ListenerTls, ServerTls};
+use super::tls::{self, ListenerTls, ListenerTlsKeys, ServerTls, ServerTlsKeys};
 use super::{HostPart, check_address, given};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::ConfigError;
+use crate::schema::{RawLabels, Section};
 use crate::yaml::{self, YamlDocument};
-use crate::{NameValidation, labels, raw, rules};
+use crate::{NameValidation, labels, rules, section};
+
+section! {
+    /// Keys of `norn.global`.
+    GlobalKeys {
+        listen_address: SpannedText,
+        tls: ListenerTlsKeys,
+        allow_unauthenticated: bool,
+        clusters: Vec<Option<RemoteClusterKeys>>,
+        cluster_files: Vec<SpannedText>,
+        thanos: Vec<Option<ThanosSourceKeys>>,
+        since: SpannedText,
+    }
+}
+
+section! {
+    /// One of `norn.global.clusters`, and of the files beside them.
+    RemoteClusterKeys {
+        name: SpannedText,
+        addresses: Vec<SpannedText>,
+        tls: ServerTlsKeys,
+        external_labels: RawLabels,
+        since: SpannedText,
+        mirror_of: SpannedText,
+    }
+}
+
+section! {
+    /// One of `norn.global.thanos`.
+    ThanosSourceKeys {
+        name: SpannedText,
+        addresses: Vec<SpannedText>,
+        tls: ServerTlsKeys,
+        replica_labels: Vec<SpannedText>,
+        dedup: SpannedText,
+    }
+}
 
 /// Settings for queries over several clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -110,7 +147,7 @@ impl ClusterAddress {
 }
 
 pub(super) fn build(
-    raw: raw::GlobalQueries,
+    raw: GlobalKeys,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
@@ -147,7 +184,7 @@ fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFault
 }
 
 fn thanos(
-    raw: Option<Vec<Option<raw::ThanosSource>>>,
+    raw: Option<Vec<Option<ThanosSourceKeys>>>,
     mut names: HashSet<String>,
     place: &KeyPath,
     base_dir: &Path,
@@ -220,7 +257,7 @@ fn addresses(
 }
 
 fn clusters(
-    raw: Option<Vec<Option<raw::RemoteCluster>>>,
+    raw: Option<Vec<Option<RemoteClusterKeys>>>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
@@ -250,7 +287,7 @@ fn clusters(
 /// # Errors
 /// As for [`crate::parse`].
 pub fn parse_clusters(text: &str, base_dir: &Path) -> Result<Vec<RemoteCluster>, ConfigError> {
-    let raw: Vec<Option<raw::RemoteCluster>> = yaml::read(&YamlDocument::first(text).text)?;
+    let raw: Vec<Option<RemoteClusterKeys>> = yaml::read(&YamlDocument::first(text).text)?;
     let mut faults = ConfigFaults::default();
     let clusters = clusters(Some(raw), &KeyPath::root(), base_dir, &mut faults);
     faults.into_result(clusters)

@@ -3,8 +3,14 @@
 use model::labels::{METRIC_NAME, quote};
 
 use super::text;
-use crate::check::{ConfigFaults, KeyPath};
-use crate::raw;
+use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::schema::Section;
+use crate::section;
+
+section! {
+    /// Keys of `norn.ha_pairs`.
+    HaPairsKeys { pair_labels: Vec<SpannedText>, replica_label: SpannedText, }
+}
 
 /// How many labels may name a pair.
 pub const PAIR_LABELS_MAX: usize = 4;
@@ -25,7 +31,7 @@ impl Default for HaPairLabels {
     }
 }
 
-pub(super) fn build(raw: raw::norn::HaPairs, place: &KeyPath, faults: &mut ConfigFaults) -> HaPairLabels {
+pub(super) fn build(raw: HaPairsKeys, place: &KeyPath, faults: &mut ConfigFaults) -> HaPairLabels {
     raw.report(place, faults);
     let default = HaPairLabels::default();
     let replica = text(raw.replica_label).unwrap_or(default.replica);

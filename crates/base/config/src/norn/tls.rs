@@ -4,7 +4,18 @@ use std::path::{Path, PathBuf};
 
 use super::text;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
-use crate::raw;
+use crate::schema::Section;
+use crate::section;
+
+section! {
+    /// Keys below `norn.global.tls`.
+    ListenerTlsKeys { cert_file: SpannedText, key_file: SpannedText, client_ca_file: SpannedText, }
+}
+
+section! {
+    /// `tls` of an entry of `norn.global.clusters` or `norn.global.thanos`.
+    ServerTlsKeys { ca_file: SpannedText, cert_file: SpannedText, key_file: SpannedText, server_name: SpannedText, }
+}
 
 /// TLS settings of the listener for other clusters. Files are PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +78,7 @@ fn identity(
 }
 
 pub(super) fn listener(
-    raw: Option<raw::ListenerTls>,
+    raw: Option<ListenerTlsKeys>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
@@ -84,7 +95,7 @@ pub(super) fn listener(
 }
 
 pub(super) fn server(
-    raw: Option<raw::ServerTls>,
+    raw: Option<ServerTlsKeys>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,

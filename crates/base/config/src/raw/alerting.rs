@@ -1,20 +1,20 @@
 //! `alerting`: the Alertmanagers that receive alerts.
 
-use super::{Relabel, Sigv4, section};
+use super::{HttpKeys, Relabel, Sigv4, StaticGroup, section};
 use crate::check::SpannedText;
 
 section! {
     /// Keys of `alerting`.
-    Alerting {
+    Alerting<D> {
         alert_relabel_configs: Vec<Option<Relabel>>,
-        alertmanagers: Vec<Option<Alertmanagers>>,
+        alertmanagers: Vec<Option<Alertmanagers<D>>>,
     }
 }
 
 section! {
     /// One entry of `alertmanagers`.
-    Alertmanagers {
-        read, with all discoveries, an http client {
+    Alertmanagers<D> {
+        read {
             scheme: SpannedText,
             path_prefix: SpannedText,
             timeout: SpannedText,
@@ -22,8 +22,8 @@ section! {
             relabel_configs: Vec<Option<Relabel>>,
             alert_relabel_configs: Vec<Option<Relabel>>,
             sigv4: Sigv4,
+            static_configs: Vec<Option<StaticGroup>>,
         }
-        unsupported, with the discoveries of others { }
-        ignored { }
+        shared { discoveries: D, http: HttpKeys, }
     }
 }

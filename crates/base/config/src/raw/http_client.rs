@@ -3,20 +3,26 @@
 use std::collections::BTreeMap;
 
 use super::section;
-use crate::check::SpannedText;
+use crate::check::{SecretText, SpannedText};
+use crate::schema::Parameters;
 
-/// The HTTP client keys of a section.
-#[derive(Debug, Default)]
-pub(crate) struct HttpClient {
-    pub(crate) basic_auth: Option<BasicAuth>,
-    pub(crate) authorization: Option<Authorization>,
-    pub(crate) bearer_token: Option<SpannedText>,
-    pub(crate) bearer_token_file: Option<SpannedText>,
-    pub(crate) oauth2: Option<Oauth2>,
-    pub(crate) tls_config: Option<TlsConfig>,
-    pub(crate) follow_redirects: Option<bool>,
-    pub(crate) proxy: RawProxy,
-    pub(crate) http_headers: Option<BTreeMap<String, HttpHeader>>,
+section! {
+    /// The keys of an HTTP client.
+    HttpKeys {
+        basic_auth: BasicAuth,
+        authorization: Authorization,
+        bearer_token: SecretText,
+        bearer_token_file: SpannedText,
+        oauth2: Oauth2,
+        tls_config: TlsConfig,
+        follow_redirects: bool = true,
+        enable_http2: bool = true,
+        proxy_url: SpannedText,
+        no_proxy: SpannedText,
+        proxy_from_environment: bool,
+        proxy_connect_header: BTreeMap<String, Vec<SecretText>>,
+        http_headers: Parameters<HttpHeader>,
+    }
 }
 
 /// The proxy keys, which `oauth2` also has.
@@ -25,24 +31,22 @@ pub(crate) struct RawProxy {
     pub(crate) url: Option<SpannedText>,
     pub(crate) no_proxy: Option<SpannedText>,
     pub(crate) from_environment: Option<bool>,
-    pub(crate) connect_header: Option<BTreeMap<String, Vec<SpannedText>>>,
+    pub(crate) connect_header: Option<BTreeMap<String, Vec<SecretText>>>,
 }
 
 section! {
     /// Keys of `basic_auth`.
     BasicAuth {
-        read { username: SpannedText, username_file: SpannedText, password: SpannedText, password_file: SpannedText, }
+        read { username: SpannedText, username_file: SpannedText, password: SecretText, password_file: SpannedText, }
         unsupported { username_ref, password_ref, }
-        ignored { }
     }
 }
 
 section! {
     /// Keys of `authorization`.
     Authorization {
-        read { r#type: SpannedText, credentials: SpannedText, credentials_file: SpannedText, }
+        read { r#type: SpannedText, credentials: SecretText, credentials_file: SpannedText, }
         unsupported { credentials_ref, }
-        ignored { }
     }
 }
 
@@ -54,15 +58,14 @@ section! {
             ca_file: SpannedText,
             cert: SpannedText,
             cert_file: SpannedText,
-            key: SpannedText,
+            key: SecretText,
             key_file: SpannedText,
             server_name: SpannedText,
-            insecure_skip_verify: bool,
+            insecure_skip_verify: bool = false,
             min_version: SpannedText,
             max_version: SpannedText,
         }
         unsupported { ca_ref, cert_ref, key_ref, }
-        ignored { }
     }
 }
 
@@ -71,26 +74,25 @@ section! {
     Oauth2 {
         read {
             client_id: SpannedText,
-            client_secret: SpannedText,
+            client_secret: SecretText,
             client_secret_file: SpannedText,
             grant_type: SpannedText,
             client_certificate_key_id: SpannedText,
-            client_certificate_key: SpannedText,
+            client_certificate_key: SecretText,
             client_certificate_key_file: SpannedText,
             signature_algorithm: SpannedText,
             iss: SpannedText,
             audience: SpannedText,
             scopes: Vec<SpannedText>,
             token_url: SpannedText,
-            endpoint_params: BTreeMap<String, SpannedText>,
+            endpoint_params: Parameters<SpannedText>,
             tls_config: TlsConfig,
             proxy_url: SpannedText,
             no_proxy: SpannedText,
             proxy_from_environment: bool,
-            proxy_connect_header: BTreeMap<String, Vec<SpannedText>>,
+            proxy_connect_header: BTreeMap<String, Vec<SecretText>>,
         }
         unsupported { client_secret_ref, client_certificate_key_ref, claims, }
-        ignored { }
     }
 }
 
@@ -98,7 +100,7 @@ section! {
     /// One of `http_headers`.
     HttpHeader {
         values: Vec<SpannedText>,
-        secrets: Vec<SpannedText>,
+        secrets: Vec<SecretText>,
         files: Vec<SpannedText>,
     }
 }
@@ -108,7 +110,7 @@ section! {
     Sigv4 {
         region: SpannedText,
         access_key: SpannedText,
-        secret_key: SpannedText,
+        secret_key: SecretText,
         profile: SpannedText,
         role_arn: SpannedText,
         external_id: SpannedText,

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use super::section;
-use crate::check::SpannedText;
+use super::{HttpKeys, section};
+use crate::check::{SecretText, SpannedText};
+use crate::schema::Parameters;
 
 section! {
     /// A server that is asked for samples.
     RemoteRead {
-        read, with an http client {
+        read {
             url: SpannedText,
             name: SpannedText,
             remote_timeout: SpannedText,
             chunked_read_limit: u64,
-            headers: BTreeMap<String, SpannedText>,
+            headers: BTreeMap<String, SecretText>,
             read_recent: bool,
-            required_matchers: BTreeMap<String, SpannedText>,
+            required_matchers: Parameters<SpannedText>,
             filter_external_labels: bool,
         }
-        unsupported { }
-        ignored { }
+        shared { http: HttpKeys, }
     }
 }

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::{Relabel, Sigv4, section};
-use crate::check::SpannedText;
+use super::{HttpKeys, Relabel, Sigv4, section};
+use crate::check::{SecretText, SpannedText};
 
 section! {
     /// Keys of a receiver.
     RemoteWrite {
-        read, with an http client {
+        read {
             url: SpannedText,
             name: SpannedText,
             protobuf_message: SpannedText,
             remote_timeout: SpannedText,
-            headers: BTreeMap<String, SpannedText>,
+            headers: BTreeMap<String, SecretText>,
             write_relabel_configs: Vec<Option<Relabel>>,
             send_exemplars: bool,
             send_native_histograms: bool,
@@ -21,6 +21,7 @@ section! {
             metadata_config: Metadata,
             sigv4: Sigv4,
         }
+        shared { http: HttpKeys, }
         unsupported { azuread, google_iam, convert_nhcb_to_classic, }
         ignored { round_robin_dns, failed_request_logging, }
     }
@@ -39,7 +40,6 @@ section! {
             retry_on_http_429: bool,
             sample_age_limit: SpannedText,
         }
-        unsupported { }
         ignored { min_shards, }
     }
 }
@@ -48,7 +48,6 @@ section! {
     /// Keys of `metadata_config`.
     Metadata {
         read { send: bool, send_interval: SpannedText, }
-        unsupported { }
         ignored { max_samples_per_send, }
     }
 }

@@ -1,15 +1,14 @@
 //! One entry of `scrape_configs`.
 
-use std::collections::BTreeMap;
-
-use super::section;
+use super::{HttpKeys, LimitKeys, section};
 use crate::check::SpannedText;
 use crate::labels::RawLabels;
+use crate::schema::Parameters;
 
 section! {
     /// A scrape configuration.
-    Scrape {
-        read, with all discoveries, an http client and the limits of a scrape {
+    Scrape<D> {
+        read {
             job_name: SpannedText,
             scrape_interval: SpannedText,
             scrape_timeout: SpannedText,
@@ -23,13 +22,13 @@ section! {
             native_histogram_min_bucket_factor: f64,
             scheme: SpannedText,
             scrape_failure_log_file: SpannedText,
-            params: BTreeMap<String, Vec<SpannedText>>,
+            params: Parameters<Vec<SpannedText>>,
             enable_compression: bool,
             relabel_configs: Vec<Option<Relabel>>,
             metric_relabel_configs: Vec<Option<Relabel>>,
+            static_configs: Vec<Option<StaticGroup>>,
         }
-        unsupported, with the discoveries of others { }
-        ignored { }
+        shared { discoveries: D, http: HttpKeys, limits: LimitKeys, }
     }
 }
 

@@ -5,41 +5,29 @@ use serde_saphyr::Spanned;
 use super::section;
 use crate::TsdbConfig;
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
+use crate::schema::Section;
 
 section! {
     /// Keys of `storage`.
-    Storage {
-        read { tsdb: RawTsdb, exemplars: RawExemplars, }
-        unsupported { }
-        ignored { }
-    }
+    Storage { tsdb: RawTsdb, exemplars: RawExemplars, }
 }
 
 section! {
     /// Keys of `storage.tsdb`.
     RawTsdb {
         read { out_of_order_time_window: SpannedText, retention: Retention, }
-        unsupported { }
         ignored { stale_series_compaction_threshold, chunk_encoding, }
     }
 }
 
 section! {
     /// Keys of `storage.exemplars`.
-    RawExemplars {
-        read { max_exemplars: i64, }
-        unsupported { }
-        ignored { }
-    }
+    RawExemplars { max_exemplars: i64, }
 }
 
 section! {
     /// Keys of `storage.tsdb.retention`.
-    Retention {
-        read { time: SpannedText, size: SpannedText, percentage: Spanned<Option<f64>>, }
-        unsupported { }
-        ignored { }
-    }
+    Retention { time: SpannedText, size: SpannedText, percentage: Spanned<Option<f64>>, }
 }
 
 impl Storage {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{TlsConfig, section};
-use crate::check::SpannedText;
+use crate::check::{SecretText, SpannedText};
 
 section! {
     /// Keys of `tracing`.
@@ -13,7 +13,7 @@ section! {
         sampling_fraction: f64,
         insecure: bool,
         tls_config: TlsConfig,
-        headers: BTreeMap<String, SpannedText>,
+        headers: BTreeMap<String, SecretText>,
         compression: SpannedText,
         timeout: SpannedText,
     }

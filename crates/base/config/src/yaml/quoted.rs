@@ -39,7 +39,7 @@ pub(super) fn indented(text: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::alertmanager::YamlTree;
+    use crate::YamlTree;
     use crate::yaml::read;
 
     #[test]

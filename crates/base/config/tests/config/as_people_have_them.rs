@@ -4,10 +4,11 @@
 use std::path::Path;
 
 use config::http_client::TlsVersion;
-use config::{Config, ConfigError, ScrapeConfig, ValueSources};
+use config::{ConfigError, ValueSources};
+use discovery::{Config, ScrapeConfig};
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
-    config::parse(text, ValueSources { base_dir: Path::new("/etc/norn"), variable: &|_| None })
+    Config::parse(text, ValueSources { base_dir: Path::new("/etc/norn"), variable: &|_| None })
 }
 
 fn job(keys: &str) -> ScrapeConfig {

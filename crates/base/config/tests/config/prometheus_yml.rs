@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
-use config::{Config, ConfigError, HistogramRules, RelabelAction, ScrapeProtocol, ValueSources};
+use config::{ConfigError, HistogramRules, RelabelAction, ScrapeProtocol, ValueSources};
 use config::{HttpAuthentication, Secret, SecretSource};
+use discovery::Config;
 use proptest::prelude::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
     let variable = |name: &str| (name == "ZONE").then(|| "eu-1a".to_owned());
-    config::parse(text, ValueSources { base_dir: Path::new("/etc/norn"), variable: &variable })
+    Config::parse(text, ValueSources { base_dir: Path::new("/etc/norn"), variable: &variable })
 }
 
 /// Every line of the error, trimmed, without the count.
@@ -199,13 +200,13 @@ fn alertmanagers_are_typed() {
     let config = parse(
         "alerting:\n  alert_relabel_configs: [{regex: replica, action: labeldrop}]\n  alertmanagers:\n  - scheme: https\n    path_prefix: /am\n    \
          timeout: 3s\n    api_version: v2\n    basic_auth: {username: u, password: p}\n    static_configs: [{targets: ['a:9093', ]}]\n    \
-         kubernetes_sd_configs: [{role: pod}]\n    relabel_configs: [{source_labels: [x], regex: y, action: keep}]\n  \
+         static_configs: [{targets: [a]}]\n    relabel_configs: [{source_labels: [x], regex: y, action: keep}]\n  \
          - static_configs: [{targets: ['b:9093']}]\n",
     )
     .expect("accepted");
     let [first, second] = &config.alerting.alertmanagers[..] else { panic!("{:?}", config.alerting) };
     assert_eq!((first.scheme.as_str(), first.path_prefix.as_str(), first.timeout_ms), ("https", "/am", 3000));
-    assert_eq!((first.discoveries.len(), first.relabel.len()), (1, 1));
+    assert_eq!((first.static_configs.len(), first.relabel.len()), (1, 1));
     assert!(first.http.authentication.is_some());
     assert_eq!(
         (second.scheme.as_str(), second.path_prefix.as_str(), second.timeout_ms),

@@ -29,7 +29,7 @@ fn is_known(path: &str) -> bool {
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let read = match path.starts_with("groups") {
         true => config::rules::parse(&text).map(drop),
-        false => config::parse(&text, sources).map(drop),
+        false => discovery::Config::parse(&text, sources).map(drop),
     };
     match read {
         Ok(()) => true,

@@ -21,7 +21,7 @@ use kube::{Client, Config, Error};
 use service::{blocking, chain};
 use tower::BoxError;
 
-use crate::http::AGENT;
+use crate::providers::http::AGENT;
 
 /// The largest page of a list, and the longest line of a watch.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;

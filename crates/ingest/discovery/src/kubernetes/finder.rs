@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::discovery::{KubernetesDiscovery, KubernetesRole};
+use config::discovery::KubernetesRole;
 use futures::future::select_all;
 use tokio::sync::watch;
 
+use super::KubernetesDiscovery;
 use super::cluster::{KubernetesCluster, KubernetesClusters};
 use super::facts::{LabelFacts, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::objects::{

@@ -9,6 +9,7 @@ use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Error};
 
 use super::client::{connect, in_time, reason};
+use crate::DiscoveryError;
 
 /// The status that an API server returns if the object already exists.
 const CONFLICT: u16 = 409;
@@ -22,8 +23,8 @@ pub async fn make_secret(
     name: &str,
     key: &str,
     text: &str,
-) -> Result<bool, String> {
-    let client = connect(server).await?;
+) -> Result<bool, DiscoveryError> {
+    let client = connect(server).await.map_err(DiscoveryError::NoCluster)?;
     let secret = Secret {
         metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
         data: Some(BTreeMap::from([(key.to_owned(), ByteString(text.as_bytes().to_vec()))])),
@@ -33,6 +34,6 @@ pub async fn make_secret(
     match in_time(secrets.create(&PostParams::default(), &secret)).await {
         Ok(_) => Ok(true),
         Err(Error::Api(status)) if status.code == CONFLICT => Ok(false),
-        Err(error) => Err(reason(&error)),
+        Err(error) => Err(DiscoveryError::Request(reason(&error))),
     }
 }

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::client::{connect, in_time, reason};
 use super::objects::{Node, Pod};
+use crate::DiscoveryError;
 use crate::lenient::lenient;
 
 /// What `kubectl describe pod` shows beside the condition that is not met.
@@ -55,8 +56,8 @@ impl OwnSet {
     ///
     /// # Errors
     /// When this process does not run in Kubernetes.
-    pub async fn connect(server: &KubernetesServer, set: &str, pod: &str) -> Result<Self, String> {
-        let client = connect(server).await?;
+    pub async fn connect(server: &KubernetesServer, set: &str, pod: &str) -> Result<Self, DiscoveryError> {
+        let client = connect(server).await.map_err(DiscoveryError::NoCluster)?;
         let namespace = client.default_namespace().to_owned();
         Ok(Self { client, namespace, name: set.to_owned(), pod: pod.to_owned() })
     }
@@ -65,14 +66,14 @@ impl OwnSet {
     ///
     /// # Errors
     /// When the request to the API server fails.
-    pub async fn after_stop(&self) -> Result<AfterStop, String> {
+    pub async fn after_stop(&self) -> Result<AfterStop, DiscoveryError> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", self.namespace);
         let request = Request::new(path).get(&self.name, &GetParams::default());
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
         match in_time(self.client.request::<StatefulSet>(request)).await {
             Ok(set) => Ok(after_stop(&set, ordinal(&self.pod))),
             Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(AfterStop::AllStop),
-            Err(error) => Err(reason(&error)),
+            Err(error) => Err(DiscoveryError::Request(reason(&error))),
         }
     }
 
@@ -81,23 +82,26 @@ impl OwnSet {
     ///
     /// # Errors
     /// When the request to the API server fails.
-    pub async fn zone(&self) -> Result<String, String> {
+    pub async fn zone(&self) -> Result<String, DiscoveryError> {
         let pod: Pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), &self.pod).await?;
         let mut node: Node = self.get("/api/v1/nodes", &pod.spec.node_name).await?;
         Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default())
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, String> {
+    async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, DiscoveryError> {
         let request = Request::new(path).get(name, &GetParams::default());
-        let answer = in_time(self.client.request(request.map_err(|error| error.to_string())?)).await;
-        answer.map_err(|error| reason(&error))
+        let answer = in_time(
+            self.client.request(request.map_err(|error| DiscoveryError::Request(error.to_string()))?),
+        )
+        .await;
+        answer.map_err(|error| DiscoveryError::Request(reason(&error)))
     }
 
     /// Has Services stop sending clients to a pod, until its kubelet says that it is ready.
     ///
     /// # Errors
     /// When the API server refuses, or does not answer.
-    pub async fn mark_unreachable(&self, pod: &str) -> Result<(), String> {
+    pub async fn mark_unreachable(&self, pod: &str) -> Result<(), DiscoveryError> {
         let condition = json!({
             "type": "Ready",
             "status": "False",
@@ -108,9 +112,9 @@ impl OwnSet {
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));
         let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch);
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
         let answer = in_time(self.client.request::<IgnoredAny>(request)).await;
-        answer.map(drop).map_err(|error| reason(&error))
+        answer.map(drop).map_err(|error| DiscoveryError::Request(reason(&error)))
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use config::discovery::AttachMetadata;
 use model::LabelSet;
 use tracing::warn;
 
+use super::AttachMetadata;
 use super::facts::{ContainerFacts, LabelFacts, NAMESPACE, OwnerFacts, PodFacts, ServiceEndpoints};
 use super::related::RelatedObjects;
 use crate::group::{ADDRESS, LabelMap, TargetGroup, TargetTotals, is_ipv6, join_host_port};

@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ::tests::kube_api::KubeApi;
-use config::discovery::{
-    AttachMetadata, KubernetesDiscovery, KubernetesRole, KubernetesServer, NamespaceSelection,
-};
-use config::{DiscoveryConfig, HttpClient, HttpUrl};
+use config::discovery::{KubernetesRole, KubernetesServer};
+use config::{HttpClient, HttpUrl};
 use model::LabelSet;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{DiscoverySet, FoundTargets};
+use crate::{DiscoveryConfig, DiscoverySet, FoundTargets};
 
 /// When a wait counts as hung.
 const HUNG: Duration = Duration::from_secs(120);

@@ -6,9 +6,10 @@ use std::path::Path;
 use axum::Router;
 use axum::http::{StatusCode, Uri};
 use axum::response::IntoResponse;
-use config::{Config, DiscoveryConfig, HttpUrl, ValueSources};
+use config::{HttpUrl, ValueSources};
 
 use super::*;
+use crate::{Config, DiscoveryConfig};
 
 /// Starts a server with these answers by path, and returns what is found by a section that asks it. `SERVER` stands for the
 /// server's address, in the section and in the answers.
@@ -30,16 +31,24 @@ async fn found(section: &str, answers: &[(&'static str, &'static str)]) -> Vec<S
     let text = format!("scrape_configs: [{{job_name: a, {}}}]", section.replace("SERVER", &address));
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
     let Config { mut scrape_configs, .. } =
-        config::parse(&text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
-    let DiscoveryConfig::List(mut list) = scrape_configs.remove(0).discoveries.remove(0) else {
-        panic!("{text}")
-    };
-    if !section.contains("SERVER") {
-        // Clouds have an address of their own.
-        list.server = HttpUrl::parse(&format!("http://{address}")).expect("a URL");
-        list.server.path_and_query.clear();
+        Config::parse(&text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
+    macro_rules! look {
+        ($($variant:ident)*) => {
+            match scrape_configs.remove(0).discoveries.remove(0) {
+                $(DiscoveryConfig::$variant(mut list) => {
+                    if !section.contains("SERVER") {
+                        // Clouds have an address of their own.
+                        list.server = HttpUrl::parse(&format!("http://{address}")).expect("a URL");
+                        list.server.path_and_query.clear();
+                    }
+                    ListFinder::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error}"))
+                })*
+                _ => panic!("{text}"),
+            }
+        };
     }
-    let parts = ListFinder::new(&list).look().await.unwrap_or_else(|error| panic!("{section}: {error}"));
+    let parts =
+        look!(Azure DigitalOcean Docker DockerSwarm Eureka Gce Hetzner Kuma Linode Marathon Nomad OpenStack);
     serving.abort();
     let groups = parts.into_values().flat_map(|groups| groups.expect("found"));
     let all = |group: Arc<TargetGroup>| {
@@ -262,8 +271,8 @@ async fn the_answers_of_a_refresh_share_one_limit() {
     let serving = tokio::spawn(async move { axum::serve(listener, router).await });
     let text = format!("scrape_configs: [{{job_name: a, docker_sd_configs: [{{host: 'tcp://{address}'}}]}}]");
     let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-    let config = config::parse(&text, sources).expect("a configuration");
-    let DiscoveryConfig::List(list) = &config.scrape_configs[0].discoveries[0] else { panic!("{text}") };
+    let config = Config::parse(&text, sources).expect("a configuration");
+    let DiscoveryConfig::Docker(list) = &config.scrape_configs[0].discoveries[0] else { panic!("{text}") };
     let mut finder = ListFinder::new(list);
     finder.asker.bytes_left = 3;
     finder.asker.get::<Value>("/networks").await.expect("two bytes fit");

@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
+use ::alertmanager::file::AlertMatcher;
 use config::Secret;
-use config::alertmanager::AlertMatcher;
 use config::operator::MatcherStrategy;
 use model::MatchOp;
 use serde_json::{Map, Value, json};
@@ -163,7 +163,7 @@ fn matcher(given: &Value) -> Result<Value, String> {
     if let Some(key) = keys.find(|key| !["name", "value", "match_type", "regex"].contains(&key.as_str())) {
         return Err(fault(&format!("unknown key {key:?}")));
     }
-    let matcher = AlertMatcher::new(op, name, value).map_err(|reason| fault(&reason))?;
+    let matcher = AlertMatcher::new(op, name, value).map_err(|reason| fault(&reason.to_string()))?;
     Ok(json!(matcher.to_string()))
 }
 

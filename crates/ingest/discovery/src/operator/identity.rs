@@ -8,8 +8,7 @@
 
 use std::sync::Arc;
 
-use config::discovery::{AzureMethod, ListKind};
-use config::{DiscoveryConfig, ScrapeConfig};
+use crate::ScrapeConfig;
 
 /// Checks that the discoveries of a namespace bring their own credentials, unless it may use those of this process.
 ///
@@ -20,7 +19,7 @@ pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[Stri
         return Ok(());
     }
     for discovery in jobs.iter().flat_map(|job| &job.discoveries) {
-        if let Some(remedy) = missing_credentials(discovery) {
+        if let Some(remedy) = discovery.missing_credentials() {
             return Err(format!(
                 "{}_sd_configs would use the scraper's cloud identity, which resources of namespace {namespace:?} may not: \
                  {remedy}, or add the namespace to norn.operator.file_namespaces",
@@ -29,21 +28,4 @@ pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[Stri
         }
     }
     Ok(())
-}
-
-/// Returns what to change if a discovery would use this process's identity.
-fn missing_credentials(discovery: &DiscoveryConfig) -> Option<&'static str> {
-    match discovery {
-        DiscoveryConfig::Ec2(ec2) if ec2.sigv4.uses_process_identity() => {
-            Some("give accessKey and secretKey and no profile")
-        }
-        DiscoveryConfig::List(list) => match &list.kind {
-            ListKind::Azure(login) if !matches!(login.method, AzureMethod::OAuth { .. }) => {
-                Some("use the authenticationMethod OAuth")
-            }
-            ListKind::Gce { .. } => Some("use another discovery"),
-            _ => None,
-        },
-        _ => None,
-    }
 }

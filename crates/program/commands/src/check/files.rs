@@ -5,8 +5,9 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use config::HttpClient;
 use config::rules::{RuleConfig, RuleFile, UnknownKeys};
-use config::{Config, DiscoveryConfig, HttpClient};
+use discovery::{Config, DiscoveryConfig};
 use notifier::NotifierSetup;
 use ruler::RuleSyntax;
 use service::files::{FollowedFiles, expand};
@@ -216,7 +217,9 @@ pub(super) fn rules(flags: &CheckRulesFlags) -> Result<(), FatalError> {
         println!("Checking standard input");
         let mut bytes = Vec::new();
         let read = std::io::stdin().lock().take(INPUT_BYTES_MAX).read_to_end(&mut bytes);
-        let text = read.map_err(|error| error.to_string()).and_then(|_| config::decode(bytes));
+        let text = read
+            .map_err(|error| error.to_string())
+            .and_then(|_| config::decode(bytes).map_err(|error| error.to_string()));
         let text = text.map_err(|error| FatalError::failed(format!("standard input: {error}")))?;
         let read = ruler::parse_rules(Path::new("standard input"), &text, checks.syntax);
         judge(read, &checks, &mut outcome);

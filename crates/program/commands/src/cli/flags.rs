@@ -438,7 +438,7 @@ pub(super) fn time_ms(text: &str) -> Result<TimestampMs, String> {
 
 /// Reads a size: a number of bytes, or a number with a unit.
 pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
-    text.parse().or_else(|_| parse_size_bytes(text))
+    text.parse().or_else(|_| parse_size_bytes(text)).map_err(|error| error.to_string())
 }
 
 pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {

@@ -381,7 +381,8 @@ mod tests {
         let files: BTreeMap<PathBuf, &str> = plan.files().collect();
         let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
         let scrape = files[Path::new("/x/my data/cluster/prometheus.yml")];
-        let job = config::parse(scrape, sources).expect("a valid file").scrape_configs.swap_remove(0);
+        let job =
+            discovery::Config::parse(scrape, sources).expect("a valid file").scrape_configs.swap_remove(0);
         let client = files[Path::new("/x/my data/cluster/http-client.yml")];
         let client = config::parse_http_client(client, sources).expect("a valid file");
         assert_eq!(job.http, client);
@@ -392,10 +393,13 @@ mod tests {
     fn every_file_is_a_valid_configuration() {
         let plan = plan("norn cluster --storage.block-duration=90s --enable-feature=a").expect("a plan");
         let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let parsed: BTreeMap<PathBuf, config::Config> = plan
+        let parsed: BTreeMap<PathBuf, discovery::Config> = plan
             .files()
             .map(|(path, text)| {
-                (path, config::parse(text, sources).unwrap_or_else(|error| panic!("{error}\n{text}")))
+                (
+                    path,
+                    discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{error}\n{text}")),
+                )
             })
             .collect();
         assert_eq!(parsed.len(), PROCESSES.len() + 1);
@@ -426,7 +430,8 @@ mod tests {
         let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
         let read = |name: &str| {
             let file = Path::new("/x/cluster").join(name).join("norn.yml");
-            config::parse(&plan.sections[&file], sources).unwrap_or_else(|error| panic!("{name}: {error}"))
+            discovery::Config::parse(&plan.sections[&file], sources)
+                .unwrap_or_else(|error| panic!("{name}: {error}"))
         };
         let global = read("global").norn.global;
         assert_eq!(global.clusters.len(), 4);
@@ -450,7 +455,8 @@ mod tests {
         let plan = plan("norn cluster --config.file=Cargo.toml").expect("a plan");
         let (path, text) = plan.files().find(|(path, _)| path.ends_with("jobs.yml")).expect("it is planned");
         let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let mut config = config::parse("scrape_configs: [{job_name: app}]", sources).expect("valid");
+        let mut config =
+            discovery::Config::parse("scrape_configs: [{job_name: app}]", sources).expect("valid");
         config.add_scrape_file(text, sources).expect("valid");
         assert_eq!(config.scrape_configs[1].job_name, JOB);
         for (name, scrapes) in [("scraper-1", true), ("querier", true), ("ruler", false)] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::{ShownConfig, UnappliedSetting};
 use cluster::{ClusterSettings, ControlState};
-use config::Config;
+use discovery::Config;
 use model::TimestampMs;
 use model::time::format_duration_ms;
 use parking_lot::{Mutex, RwLock};

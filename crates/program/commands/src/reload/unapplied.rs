@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use api::UnappliedSetting;
 use cluster::{ClusterLevel, ClusterSettings, ControlState, MemberRole};
-use config::{Config, RedactedConfig, SETTING_EFFECTS, SettingEffect};
+use config::{RedactedConfig, SETTING_EFFECTS, SettingEffect};
+use discovery::Config;
 use model::labels::quote;
 use model::time::format_duration_ms;
 
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Config {
-        config::parse(text, ValueSources { base_dir: Path::new("/"), variable: &|_| None }).expect(text)
+        Config::parse(text, ValueSources { base_dir: Path::new("/"), variable: &|_| None }).expect(text)
     }
 
     fn cluster(level: u32) -> ControlState {
@@ -253,7 +254,7 @@ mod tests {
                 key.rsplit('.').fold(value.to_owned(), |inner, name| format!("{{{name}: {inner}}}"))
             });
             let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-            let text = texts.iter().find(|text| config::parse(text, sources).is_ok()).expect(key);
+            let text = texts.iter().find(|text| Config::parse(text, sources).is_ok()).expect(key);
             let settings = reloaded(text, MemberRole::Ruler);
             assert_eq!(reasons(&settings, 4), [(*key, reason)]);
             let shown = reloaded(&settings.in_force(&cluster(4)).yaml, MemberRole::Ingester);

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
 use cluster::{ClusterSettings, MemberRole, SeriesLimits, WantedSettings};
+use config::ValueSources;
 use config::discovery::KubernetesServer;
-use config::{Config, ValueSources};
+use discovery::Config;
 use discovery::kubernetes::OwnSet;
 use proto::guard::KeylessCalls;
 use service::ServiceContext;
@@ -51,8 +52,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         objects: builder.objects(),
         bucket: settings.bucket,
         lease: IngesterConfig::LEASE,
-        replace_after: settings.cluster.replace_after,
-        raise_level_after: settings.cluster.raise_level_after,
+        norn: Arc::new(settings.config.norn.clone()),
         drain_on_stop: settings.cluster.drain_on_stop,
         own_set,
         series_max: IngesterConfig::SERIES_MAX,
@@ -63,7 +63,6 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             .storage
             .heads_memory_bytes
             .unwrap_or_else(memory::for_heads_bytes),
-        split_series: settings.cluster.split_series,
         future_ms_max: IngesterConfig::FUTURE_MS_MAX,
         publish_grace: IngesterConfig::PUBLISH_GRACE,
         pushes: PushConfig {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerConfig, RulerRole};
 use alerts::AlertTimes;
 use cluster::MemberRole;
-use config::Config;
-use discovery::OperatorFollower;
+use discovery::{Config, OperatorFollower};
 use remote_write::ForwardingAppender;
 
 use super::{BuiltRole, RoleBuilder};

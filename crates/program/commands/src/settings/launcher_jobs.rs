@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use config::{Config, ValueSources};
+use config::ValueSources;
+use discovery::Config;
 
 use crate::fault::FatalError;
 

@@ -2,7 +2,7 @@
 
 use block::ObjectStoreConfig;
 use compactor::plan::ConfiguredRetention;
-use config::Config;
+use discovery::Config;
 use tracing::warn;
 
 use super::ms;

@@ -156,9 +156,12 @@ fn documented_defaults_are_in_force() {
     let in_force = BTreeMap::from([
         ("cluster.name", cluster.name),
         ("cluster.shards", cluster.shards.to_string()),
-        ("cluster.split_series", cluster.split_series.to_string()),
-        ("cluster.replace_after", duration(cluster.replace_after.as_millis() as u64)),
-        ("cluster.raise_level_after", duration(cluster.raise_level_after.as_millis() as u64)),
+        ("cluster.split_series", ::cluster::split::SERIES_MAX.to_string()),
+        ("cluster.replace_after", duration(ingester::IngesterConfig::REPLACE_AFTER.as_millis() as u64)),
+        (
+            "cluster.raise_level_after",
+            duration(ingester::IngesterConfig::RAISE_LEVEL_AFTER.as_millis() as u64),
+        ),
         ("node.http_listen_address", node.http.address),
         ("node.grpc_listen_address", node.grpc.expect("an ingester is called").address),
         ("ha_pairs.pair_labels", format!("[{}]", ha_pairs.pair.join(", "))),

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use ::alertmanager::file::AlertmanagerConfig;
 use ::tests::kube_api::KubeApi;
-use config::ValueSources;
-use config::alertmanager::{AlertmanagerConfig, YamlTree};
 use config::operator::OperatorConfig;
+use config::{ValueSources, YamlTree};
 
 use super::*;
 use crate::kubernetes::KubernetesClusters;
@@ -39,7 +39,7 @@ async fn merged(
         matcher_strategy: strategy,
         ..operator_config(&api)
     };
-    let file = config::alertmanager::parse(FILE, sources()).expect("a valid file");
+    let file = ::alertmanager::file::parse(FILE, sources()).expect("a valid file");
     let (_keep, current) = watch::channel(file.clone());
     let check = |file: &AlertmanagerConfig, text: &str| {
         file.parse_part(text, sources()).map(|part| part.warnings).map_err(|error| error.to_string())
@@ -86,7 +86,7 @@ time_intervals:
   - name: shop/a/night
     time_intervals: [{times: [{start_time: '01:00', end_time: '05:00'}], weekdays: ['Monday:Friday'], days_of_month: ['1:-1']}]
 "#;
-    let expected = config::alertmanager::parse(expected, sources()).expect("a valid file");
+    let expected = ::alertmanager::file::parse(expected, sources()).expect("a valid file");
     for (intervals, pod) in [
         ("muteTimeIntervals", json!({"name": "pod", "value": r"web-\d+", "regex": true})),
         ("timeIntervals", json!({"name": "pod", "value": r"web-\d+", "matchType": "=~"})),
@@ -135,7 +135,7 @@ async fn receivers_get_their_secrets_and_the_file_s_defaults() {
     }));
     let expected = r#"
 receivers:
-  - name: r
+  - name: shop/a/r
     webhook_configs: [{url: URL, max_alerts: 3, http_config: {bearer_token: "URL\n"}}]
     email_configs: [{to: b@example.org, html: '', headers: {Log_file: b}, require_tls: false, threading: {enabled: true, thread_by_date: daily}}]
     pagerduty_configs: [{routing_key: URL, details: {Log_file: b}, links: [{href: h, text: t}]}]
@@ -145,13 +145,13 @@ receivers:
     discord_configs: [{webhook_url: URL}]
     msteams_configs: [{webhook_url: URL}]
     msteamsv2_configs: [{webhook_url: URL}]
-    sns_configs: [{topic_arn: t, attributes: {myTeam_file: a}, sigv4: {region: r, access_key: A, secret_key: URL, use_fips_sts_endpoint: true}}]
+    sns_configs: [{topic_arn: t, attributes: {myTeam_file: a}, sigv4: {region: r, access_key: A, secret_key: "URL\n", use_fips_sts_endpoint: true}}]
 "#;
     let (config, problems) = merged(MatcherStrategy::OnNamespace, vec![("shop", "a", spec)]).await;
     assert_eq!(problems, [""; 0]);
-    let expected =
-        config.parse_part(&expected.replace("URL", "http://hook/MARKER"), sources()).expect("valid");
-    assert_eq!(config.receivers[2].integrations, expected.receivers[0].integrations);
+    let file = ::alertmanager::file::parse(FILE, sources()).expect("a valid file");
+    let expected = file.parse_part(&expected.replace("URL", "http://hook/MARKER"), sources()).expect("valid");
+    assert_eq!(config.receivers[2].shown, expected.receivers[0].shown);
     assert!(config.shown.contains("sns_configs") && !config.shown.contains("MARKER"), "{}", config.shown);
 }
 

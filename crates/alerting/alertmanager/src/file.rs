@@ -1,0 +1,217 @@
+//! `alertmanager.yml`: receivers of notifications, routes, inhibition and mute times.
+//!
+//! It is read like `prometheus.yml`: all faults are collected and reported together, each with its key path and position.
+//! Routes keep only their own settings; the notification planner applies inheritance.
+//!
+//! Not here: the keys of receivers ([`receivers`]), and the templates, whose syntax is checked where they are rendered.
+
+mod inhibition;
+mod intervals;
+pub mod matchers;
+mod part;
+mod routes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::PathBuf;
+
+use config::schema::{
+    ConfigFaults, FileKind, KeyPath, Section, Show, ShownValue, SpannedText, YamlValue, patterns, read_file,
+};
+use config::{ConfigError, ValueSources, section};
+use model::labels::quote;
+use serde::Deserializer;
+
+use self::inhibition::InhibitKeys;
+pub use self::inhibition::InhibitRule;
+use self::intervals::NamedIntervalsKeys;
+pub use self::intervals::{DayRange, NumberRange, TimeInterval};
+pub use self::matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
+pub use self::part::AlertmanagerPart;
+use self::routes::RouteKeys;
+pub use self::routes::{AlertRoute, GroupBy};
+use crate::receivers::{self, GlobalKeys, ReceiverConfig, ReceiverDefaults, ReceiverKeys};
+
+/// The default time after which an alert that is not repeated ends.
+const RESOLVE_TIMEOUT_MS: u64 = 300_000;
+
+section! {
+    /// The whole file.
+    FileKeys {
+        read {
+            global: GlobalKeys,
+            route: RouteKeys,
+            inhibit_rules: Vec<Option<InhibitKeys>>,
+            receivers: Vec<Option<ReceiverKeys>>,
+            templates: Vec<SpannedText>,
+            time_intervals: Vec<Option<NamedIntervalsKeys>>,
+            mute_time_intervals: Vec<Option<NamedIntervalsKeys>>,
+        }
+        unsupported { tracing, event_recorder, }
+    }
+}
+
+/// The validated file.
+#[derive(Clone, Debug)]
+pub struct AlertmanagerConfig {
+    /// How long an alert lasts that names no end and is not repeated.
+    pub resolve_timeout_ms: u64,
+    /// The root of the routes; it matches every alert.
+    pub route: AlertRoute,
+    /// Which alerts hide which others.
+    pub inhibit_rules: Vec<InhibitRule>,
+    /// In the order of the file; names are unique.
+    pub receivers: Vec<ReceiverConfig>,
+    /// Keyed by name. A time is within an entry if any interval of its list contains it.
+    pub time_intervals: BTreeMap<String, Vec<TimeInterval>>,
+    /// Patterns of files with templates, made absolute.
+    pub templates: Vec<PathBuf>,
+    /// Warnings to log about settings that are accepted but should be changed.
+    pub warnings: Vec<String>,
+    /// The file with all defaults and without secrets, as YAML.
+    pub shown: String,
+    /// What `shown` is made of, beside the receivers.
+    values: ShownValue,
+    /// `global`, for the receivers of parts.
+    defaults: ReceiverDefaults,
+}
+
+/// Reads the text of an `alertmanager.yml`.
+///
+/// # Errors
+/// As for [`config::parse`].
+pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<AlertmanagerConfig, ConfigError> {
+    let (raw, mut faults) = read_file(text, FileKind::Alertmanager)?;
+    let config = build(raw, sources, &mut faults);
+    faults.into_result(config)
+}
+
+fn build(raw: FileKeys, sources: ValueSources<'_>, faults: &mut ConfigFaults) -> AlertmanagerConfig {
+    let root = KeyPath::root();
+    raw.report(&root, faults);
+    let mut values = raw.shown();
+    let global = raw.global.unwrap_or_default();
+    let timeout =
+        faults.duration(&root.key("global").key("resolve_timeout"), global.resolve_timeout.as_ref());
+    let defaults = ReceiverDefaults::new(global, sources, faults);
+    let receivers = receivers::build_all(raw.receivers, &defaults, sources, faults);
+    values.set("global", defaults.shown.clone());
+    values.set_default("global.resolve_timeout", model::time::format_duration_ms(RESOLVE_TIMEOUT_MS).shown());
+    values.set_default("templates", ShownValue::List(Vec::new()));
+    let time_intervals = intervals::build_all(raw.time_intervals, raw.mute_time_intervals, faults);
+    let place = root.key("route");
+    if raw.route.is_none() {
+        faults.add(&place, "missing: write a route with a receiver, which takes every alert");
+    }
+    let known = routes::KnownNames::of(&receivers, &time_intervals);
+    let route = routes::build_root(raw.route.unwrap_or_default(), &known, &place, faults);
+    AlertmanagerConfig {
+        resolve_timeout_ms: timeout.unwrap_or(RESOLVE_TIMEOUT_MS),
+        route,
+        inhibit_rules: inhibition::build_all(raw.inhibit_rules, faults),
+        shown: show(values.clone(), &receivers),
+        receivers,
+        time_intervals,
+        templates: patterns(raw.templates, sources.base_dir),
+        warnings: faults.take_warnings(),
+        values,
+        defaults,
+    }
+}
+
+/// Writes the configuration so that `amtool` can read it as a file.
+fn show(mut values: ShownValue, receivers: &[ReceiverConfig]) -> String {
+    values.set(
+        "receivers",
+        ShownValue::List(receivers.iter().map(|receiver| receiver.shown.clone()).collect()),
+    );
+    remove_blanks(&mut values);
+    // Go refuses angle brackets in the password of a URL.
+    values.to_yaml().replace(":<secret>@", ":xxxxx@")
+}
+
+fn remove_blanks(value: &mut ShownValue) {
+    match value {
+        ShownValue::Section(entries) => entries.retain_mut(|(_, value)| {
+            remove_blanks(value);
+            !value.is_blank()
+        }),
+        ShownValue::List(items) => items.iter_mut().for_each(remove_blanks),
+        _ => {}
+    }
+}
+
+/// Texts with matchers, which are shown sorted, one in each item.
+#[derive(Clone, Debug)]
+pub(crate) struct MatcherTexts(Vec<SpannedText>);
+
+impl YamlValue for MatcherTexts {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        Ok(Vec::read(deserializer)?.map(Self))
+    }
+}
+
+impl Show for MatcherTexts {
+    fn shown(&self) -> ShownValue {
+        let parsed = self.0.iter().filter_map(|text| parse_matchers(&text.value).ok());
+        let mut all: Vec<AlertMatcher> = parsed.flat_map(|parsed| parsed.matchers).collect();
+        all.sort();
+        ShownValue::List(all.iter().map(|matcher| matcher.to_string().shown()).collect())
+    }
+}
+
+/// The three forms of matchers: equal values by name, patterns by name, and texts.
+struct WrittenMatchers {
+    equal: Option<BTreeMap<String, SpannedText>>,
+    patterns: Option<BTreeMap<String, SpannedText>>,
+    texts: Option<MatcherTexts>,
+}
+
+impl WrittenMatchers {
+    /// Returns all matchers, in the order of a group's key; `prefix` is the prefix of the keys.
+    fn build(self, prefix: &str, place: &KeyPath, faults: &mut ConfigFaults) -> Vec<AlertMatcher> {
+        let mut matchers = Vec::new();
+        let by_name = [
+            (format!("{prefix}match"), model::MatchOp::Equal, self.equal),
+            (format!("{prefix}match_re"), model::MatchOp::Regex, self.patterns),
+        ];
+        for (key, op, labels) in by_name {
+            for (name, value) in labels.into_iter().flatten() {
+                let place = place.key(&key).key(&name);
+                if !model::labels::is_legacy_label_name(&name) {
+                    faults.at(&place, &value, format!("invalid label name {}", quote(&name)));
+                }
+                let made = |value: &str| AlertMatcher::new(op, name.as_str(), value);
+                matchers.extend(faults.convert(&place, Some(&value), made));
+            }
+        }
+        for (index, text) in self.texts.iter().flat_map(|texts| &texts.0).enumerate() {
+            let place = place.key(&format!("{prefix}matchers")).index(index);
+            let Some(parsed) = faults.convert(&place, Some(text), parse_matchers) else { continue };
+            if let Some(warning) = parsed.warning {
+                faults.warn(format!("{place}: {warning}"));
+            }
+            matchers.extend(parsed.matchers);
+        }
+        matchers.sort();
+        matchers
+    }
+}
+
+/// Returns the names of a list of labels, each once.
+fn label_names(raw: Option<&Vec<SpannedText>>, place: &KeyPath, faults: &mut ConfigFaults) -> Vec<String> {
+    let mut names = HashSet::new();
+    let mut kept = Vec::new();
+    for (index, name) in raw.into_iter().flatten().enumerate() {
+        let place = place.index(index);
+        if name.value.is_empty() {
+            faults.at(&place, name, "empty: write the name of a label");
+        } else if !names.insert(&name.value) {
+            faults.at(&place, name, format!("duplicated label {}", quote(&name.value)));
+        } else {
+            kept.push(name.value.clone());
+        }
+    }
+    kept
+}

@@ -1,0 +1,243 @@
+//! What the checks of all kinds of receivers share.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use config::schema::{
+    ConfigFaults, HttpKeys, KeyPath, SecretText, Section, Show, ShownValue, Spanned, SpannedText, given,
+};
+use config::{HttpClient, HttpUrl, Secret, SecretSource, ValueSources, http_client};
+use model::labels::quote;
+
+use super::{Integration, ReceiverDefaults, ReceiverKeys};
+
+/// A receiver of notifications, with any number of integrations.
+#[derive(Clone, Debug)]
+pub struct ReceiverConfig {
+    /// Unique; routes name it.
+    pub name: String,
+    /// Labels for finding the receiver; `name` is one of them.
+    pub labels: BTreeMap<String, String>,
+    /// Each integration is notified separately.
+    pub integrations: Vec<IntegrationConfig>,
+    /// Its keys, with defaults and inherited values.
+    pub shown: ShownValue,
+}
+
+/// One way to notify a receiver.
+#[derive(Clone, Debug)]
+pub struct IntegrationConfig {
+    /// The name that Alertmanager's log and metrics use, like `slack`.
+    pub kind: &'static str,
+    /// Which of the receiver's integrations of this kind it is, counted from 0.
+    pub index: u32,
+    /// Whether resolved alerts are notified.
+    pub sends_resolved: bool,
+    /// Settings of the HTTP client; not used for mail.
+    pub http: HttpClient,
+    /// How long one request may take, when that is limited.
+    pub timeout_ms: Option<u64>,
+    /// The destination and content of notifications.
+    pub target: Arc<dyn Integration>,
+}
+
+/// Checks the keys of one integration, or of `global`, and notes the values in force for display.
+pub(super) struct SectionCheck<'a> {
+    pub(super) kind: &'static str,
+    pub(super) place: &'a KeyPath,
+    pub(super) sources: ValueSources<'a>,
+    pub(super) faults: &'a mut ConfigFaults,
+    pub(super) shown: ShownValue,
+    timeout_ms: Option<u64>,
+}
+
+pub(crate) fn build_all(
+    raw: Option<Vec<Option<ReceiverKeys>>>,
+    defaults: &ReceiverDefaults,
+    sources: ValueSources<'_>,
+    faults: &mut ConfigFaults,
+) -> Vec<ReceiverConfig> {
+    let mut names = HashSet::new();
+    let mut receivers = Vec::new();
+    for (place, raw) in faults.items(&KeyPath::root().key("receivers"), raw, "receiver") {
+        raw.report(&place, faults);
+        let Some(name) = raw.name.clone().filter(|name| !name.value.is_empty()) else {
+            faults.add(&place.key("name"), "missing: routes name the receiver by it");
+            continue;
+        };
+        if !names.insert(name.value.clone()) {
+            let message = format!("notification config name {} is not unique", quote(&name.value));
+            faults.at(&place.key("name"), &name, message);
+        }
+        let mut labels: BTreeMap<String, String> =
+            raw.labels.iter().flatten().map(|(label, text)| (label.clone(), text.value.clone())).collect();
+        if let Some(other) = labels.insert("name".to_owned(), name.value.clone())
+            && other != name.value
+        {
+            let message =
+                format!("must match the receiver's name {}, got {}", quote(&name.value), quote(&other));
+            faults.add(&place.key("labels").key("name"), message);
+        }
+        let mut shown = raw.shown();
+        shown.set("labels", labels.shown());
+        let mut receiver = ReceiverConfig { name: name.value, labels, integrations: Vec::new(), shown };
+        receiver.add_integrations(raw, defaults, &place, sources, faults);
+        receivers.push(receiver);
+    }
+    receivers
+}
+
+impl<'a> SectionCheck<'a> {
+    pub(super) fn new(
+        kind: &'static str,
+        keys: &impl Section,
+        place: &'a KeyPath,
+        sources: ValueSources<'a>,
+        faults: &'a mut ConfigFaults,
+    ) -> Self {
+        keys.report(place, faults);
+        Self { kind, place, sources, faults, shown: keys.shown(), timeout_ms: None }
+    }
+
+    /// Notes a fault of the section as a whole.
+    pub(super) fn fault(&mut self, message: &str) {
+        self.faults.add(self.place, message);
+    }
+
+    pub(super) fn required<T>(&mut self, value: Option<T>, message: &str) -> Option<T> {
+        if value.is_none() {
+            self.fault(message);
+        }
+        value
+    }
+
+    /// Shows a value as that of a key, and returns it.
+    pub(super) fn show<T: Show>(&mut self, key: &'static str, value: T) -> T {
+        self.shown.set(key, value.shown());
+        value
+    }
+
+    /// Returns the HTTP client settings: the receiver's own section as a whole, or that of `global`.
+    pub(super) fn http(&mut self, own: Option<&HttpKeys>, global: &ReceiverDefaults) -> HttpClient {
+        self.shown.set("http_config", global.shown.at("http_config").cloned().unwrap_or_default());
+        own.map_or_else(|| global.http.clone(), |own| self.own_http(own.clone()))
+    }
+
+    pub(super) fn own_http(&mut self, keys: HttpKeys) -> HttpClient {
+        let place = self.place.key("http_config");
+        keys.report(&place, self.faults);
+        http_client::build(self.show("http_config", keys), &place, self.sources, self.faults)
+    }
+
+    /// Reads a secret that is given inline or in a file.
+    pub(super) fn secret(
+        &mut self,
+        key: &str,
+        text: Option<&SecretText>,
+        file: Option<&SpannedText>,
+    ) -> Option<SecretSource> {
+        let keys = [key, &format!("{key}_file")];
+        http_client::pair(text.cloned(), file.cloned(), keys, self.place, self.sources.base_dir, self.faults)
+    }
+
+    /// Reads a URL that holds a secret, inline or from a file.
+    pub(super) fn secret_url(
+        &mut self,
+        key: &str,
+        text: Option<&SecretText>,
+        file: Option<&SpannedText>,
+    ) -> Option<SecretSource> {
+        self.valid_url(key, text);
+        self.secret(key, text, file)
+    }
+
+    /// Takes a secret of `global` for a pair of keys.
+    pub(super) fn inherit(
+        &mut self,
+        [key, file_key]: [&'static str; 2],
+        global: Option<&SecretSource>,
+    ) -> Option<SecretSource> {
+        match global? {
+            SecretSource::Inline(secret) => self.shown.set(key, secret.shown()),
+            SecretSource::File(path) => self.shown.set(file_key, path.to_string_lossy().shown()),
+        }
+        global.cloned()
+    }
+
+    /// Returns a URL that is given, or its default.
+    pub(super) fn url(&mut self, key: &'static str, url: Option<&SpannedText>, default: &str) -> String {
+        self.valid_url(key, url);
+        self.show(key, given(url.cloned()).unwrap_or_else(|| default.to_owned()))
+    }
+
+    /// Checks a URL, unless it is blank.
+    pub(super) fn valid_url(&mut self, key: &str, url: Option<&Spanned<impl Clone + Into<Secret>>>) {
+        let Some(url) = url else { return };
+        let text: Secret = url.value.clone().into();
+        if !text.expose().is_empty()
+            && let Err(error) = HttpUrl::parse(text.expose())
+        {
+            self.faults.at(&self.place.key(key), url, error.to_string());
+        }
+    }
+
+    /// Limits the time of the integration's requests.
+    pub(super) fn timeout(&mut self, value: Option<&SpannedText>) {
+        self.shown.set_default("timeout", "0s".shown());
+        let timeout = self.faults.convert_given(&self.place.key("timeout"), value, parse_go_duration_ms);
+        self.timeout_ms = timeout.filter(|ms| *ms > 0);
+    }
+
+    /// Checks a list of sections, whose key is the plural of `what`.
+    pub(super) fn items<S: Section>(
+        &mut self,
+        what: &str,
+        list: Option<Vec<Option<S>>>,
+        check: fn(&mut S, &KeyPath, &mut ConfigFaults),
+    ) -> Vec<S> {
+        let mut items = Vec::new();
+        for (place, mut item) in self.faults.items(&self.place.key(&format!("{what}s")), list, what) {
+            item.report(&place, self.faults);
+            check(&mut item, &place, self.faults);
+            items.push(item);
+        }
+        items
+    }
+
+    pub(super) fn integration(
+        &mut self,
+        sends_resolved: bool,
+        http: HttpClient,
+        target: impl Integration + 'static,
+    ) -> IntegrationConfig {
+        IntegrationConfig {
+            kind: self.kind,
+            index: 0,
+            sends_resolved: self.show("send_resolved", sends_resolved),
+            http,
+            timeout_ms: self.timeout_ms,
+            target: Arc::new(target),
+        }
+    }
+}
+
+/// Reads a duration as Go does: `1m30s`, `1.5h`, `500ms`.
+fn parse_go_duration_ms(text: &str) -> Result<u64, String> {
+    let fault = || format!("{} is not a duration, expected a number with its unit like 10s", quote(text));
+    let units = [("ns", 1e-6), ("us", 1e-3), ("µs", 1e-3), ("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6)];
+    let mut total = 0.0;
+    let mut rest = text;
+    if text == "0" {
+        return Ok(0);
+    }
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(fault)?;
+        let (number, after) = rest.split_at(digits);
+        let unit_length = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
+        let (unit, after) = after.split_at(unit_length);
+        let (_, factor) = units.into_iter().find(|(name, _)| *name == unit).ok_or_else(fault)?;
+        total += number.parse::<f64>().map_err(|_| fault())? * factor;
+        rest = after;
+    }
+    Ok(total as u64)
+}
