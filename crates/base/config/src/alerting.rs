@@ -79,7 +79,7 @@ pub(crate) fn build<D: Discovery>(
 }
 
 fn build_one<D: Discovery>(
-    mut raw: raw::Alertmanagers<D::Keys>,
+    raw: raw::Alertmanagers<D::Keys>,
     place: &KeyPath,
     global: &ScrapeDefaults,
     sources: ValueSources<'_>,
@@ -88,7 +88,7 @@ fn build_one<D: Discovery>(
     raw.report(place, faults);
     let validation = global.name_validation;
     let http = http_client::build(raw.http, place, sources, faults);
-    let http = http_client::sigv4::add_to(http, raw.sigv4.take(), place, faults);
+    let http = http_client::sigv4::add_to(http, raw.sigv4, place, faults);
     let discoveries = D::build_all(raw.discoveries, place, sources, faults);
     faults.convert_given(&place.key("api_version"), raw.api_version.as_ref(), api_version);
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), |text| {

@@ -25,7 +25,8 @@ pub struct ShownFile {
 }
 
 impl ShownFile {
-    pub(crate) fn new(file: ShownValue) -> Self {
+    pub(crate) fn new(mut file: ShownValue) -> Self {
+        file.resolve_aliases();
         let jobs = file.at("scrape_configs").into_iter().flat_map(ShownValue::items);
         Self { jobs: jobs.filter_map(|job| Some((job_name(job)?.clone(), job.clone()))).collect(), file }
     }

@@ -1,6 +1,6 @@
 //! The values of a file as the API shows them. They are made from typed values, so a [`Secret`] is hidden wherever it stands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -24,6 +24,8 @@ pub enum ShownValue {
     Scalar(YamlTree),
     /// Written without the password of a URL in it.
     Text(String),
+    /// A text that was taken from a YAML anchor, which may be at a secret.
+    Alias(String),
     /// Written as `<secret>`.
     Secret(Secret),
     /// In the order of the file.
@@ -87,7 +89,7 @@ impl ShownValue {
 
     /// Returns whether it is an empty text.
     pub fn is_blank(&self) -> bool {
-        matches!(self, Self::Text(text) if text.is_empty())
+        matches!(self, Self::Text(text) | Self::Alias(text) if text.is_empty())
     }
 
     /// Returns the items of a list; none for any other value.
@@ -97,13 +99,34 @@ impl ShownValue {
 
     /// Makes a secret of every value in it.
     pub fn hide(&mut self) {
+        self.for_each_leaf(&mut |leaf| match leaf {
+            Self::Scalar(_) => *leaf = Self::Secret(Secret::new(leaf.to_yaml())),
+            Self::Text(text) | Self::Alias(text) => *leaf = Self::Secret(Secret::new(text.as_str())),
+            _ => {}
+        });
+    }
+
+    /// Makes a secret of each alias of a secret in this file, and a text of each other one.
+    pub(crate) fn resolve_aliases(&mut self) {
+        let mut secrets = HashSet::new();
+        self.for_each_leaf(&mut |leaf| {
+            if let Self::Secret(secret) = leaf {
+                secrets.insert(secret.clone());
+            }
+        });
+        self.for_each_leaf(&mut |leaf| {
+            if let Self::Alias(text) = leaf {
+                *leaf = secrets.get(&Secret::new(text.as_str())).map_or_else(|| text.shown(), Secret::shown);
+            }
+        });
+    }
+
+    fn for_each_leaf(&mut self, visit: &mut dyn FnMut(&mut Self)) {
         match self {
-            Self::Absent | Self::Secret(_) => {}
-            Self::Scalar(_) => *self = Self::Secret(Secret::new(self.to_yaml())),
-            Self::Text(text) => *self = Self::Secret(Secret::new(text.as_str())),
-            Self::List(items) => items.iter_mut().for_each(Self::hide),
-            Self::Mapping(entries) => entries.values_mut().for_each(Self::hide),
-            Self::Section(entries) => entries.iter_mut().for_each(|(_, value)| value.hide()),
+            Self::List(items) => items.iter_mut().for_each(|item| item.for_each_leaf(visit)),
+            Self::Mapping(entries) => entries.values_mut().for_each(|value| value.for_each_leaf(visit)),
+            Self::Section(entries) => entries.iter_mut().for_each(|(_, value)| value.for_each_leaf(visit)),
+            leaf => visit(leaf),
         }
     }
 }
@@ -113,7 +136,7 @@ impl Serialize for ShownValue {
         match self {
             Self::Absent => serializer.serialize_unit(),
             Self::Scalar(value) => value.serialize(serializer),
-            Self::Text(text) => serializer.serialize_str(&without_password(text)),
+            Self::Text(text) | Self::Alias(text) => serializer.serialize_str(&without_password(text)),
             Self::Secret(_) => serializer.serialize_str(HIDDEN),
             Self::List(items) => items.serialize(serializer),
             Self::Mapping(entries) => entries.serialize(serializer),
@@ -154,7 +177,10 @@ show! {
     u32 => |number| i64::from(*number).shown(),
     u16 => |number| i64::from(*number).shown(),
     S where S: Section => |section| ShownValue::Section(section.entries()),
-    Spanned<T> where T: Show => |spanned| spanned.value.shown(),
+    Spanned<T> where T: Show => |spanned| match spanned.value.shown() {
+        ShownValue::Text(text) if spanned.referenced != spanned.defined => ShownValue::Alias(text),
+        other => other,
+    },
     Option<T> where T: Show => |value| value.as_ref().map_or(ShownValue::Absent, T::shown),
     Vec<T> where T: Show => |items| ShownValue::List(items.iter().map(T::shown).collect()),
     BTreeMap<String, T> where T: Show =>

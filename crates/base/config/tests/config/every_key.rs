@@ -324,9 +324,9 @@ fn no_key_shows_a_secret() {
 }
 
 #[test]
-fn an_anchor_is_hidden_where_it_is_a_secret() {
+fn aliases_of_a_secret_are_hidden() {
     let config =
-        outcome("scrape_configs: [{job_name: a, bearer_token: &t MARKER}, {job_name: b, bearer_token: *t}]");
+        outcome("scrape_configs: [{job_name: a, bearer_token: &t MARKER}, {job_name: b, bearer_token: *t, params: {a: [*t]}}]");
     let shown = config.expect("a valid file").in_force();
     assert!(
         shown.jobs["b"].contains("bearer_token: <secret>") && !format!("{shown:?}").contains("MARKER"),
