@@ -51,7 +51,13 @@ const LAYERS: [&[&str]; 9] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 9] = [
+const EXCEPTIONS: [LayerException; 10] = [
+    LayerException {
+        from: "config",
+        to: "discovery",
+        kind: DependencyKind::Dev,
+        reason: "its tests read whole files, with the keys of all providers",
+    },
     LayerException {
         from: "norn",
         to: "tests",
@@ -178,7 +184,7 @@ const OWNERS: [DependencyOwner; 23] = [
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
+    DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
