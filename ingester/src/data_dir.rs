@@ -112,8 +112,8 @@ impl DataDir {
         let identity = match read_identity(path) {
             Ok(Some(identity)) => {
                 let DiskLevel { level, release } = identity.level.clone().unwrap_or_default();
-                let readable = ClusterLevel::NEWEST.check_reads(level, &release, "what lies there");
-                readable.map_err(|reason| fail(&reason, None))?;
+                let readable = ClusterLevel::NEWEST.check_reads(level, &release, "its content");
+                readable.map_err(|error| fail(&error.to_string(), None))?;
                 identity
             }
             Ok(None) => new_identity(path).map_err(|e| fail("cannot be written", Some(e)))?,
@@ -158,7 +158,7 @@ impl DataDir {
     pub(crate) fn note_caught_up(&self) {
         let note = |mut file: File| file.write_all(file.metadata()?.ino().to_string().as_bytes());
         if let Err(error) = File::create(self.path.join(INODE_FILE)).and_then(note) {
-            tracing::warn!(%error, "inode not noted; a copy of this data directory will not be detected");
+            tracing::warn!(%error, "cannot record the inode; a copy of this data directory will not be detected");
         }
     }
 
@@ -339,7 +339,7 @@ fn random_id() -> [u8; 16] {
     (u128::from(high) << 64 | u128::from(low)).to_be_bytes()
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

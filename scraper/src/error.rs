@@ -32,13 +32,13 @@ pub enum ScraperError {
     Encoding(String),
     /// The response has no supported format.
     #[error("{0}")]
-    ContentType(String),
+    ContentType(scrape::ContentTypeError),
     /// A malformed line.
     #[error(transparent)]
     Parse(#[from] ParseError),
     /// Compressed bodies of this and other targets became too large together.
     #[error(
-        "no memory to undo the body's compression: it and others take more than {BODIES_BYTES_MAX} bytes"
+        "no memory to decompress the body: all scrape bodies together take more than {BODIES_BYTES_MAX} bytes"
     )]
     NoRoomForBody,
     /// Reading the samples took too long.

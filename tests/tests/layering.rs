@@ -4,6 +4,8 @@
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
 //! new edge between crates is therefore a visible change of this file.
 
+#[path = "layering/errors.rs"]
+mod errors;
 #[path = "layering/fields.rs"]
 mod fields;
 #[path = "layering/graph.rs"]
@@ -24,9 +26,9 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 9] = [
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
     &[
         "head",
         "block",
@@ -41,14 +43,21 @@ const LAYERS: [&[&str]; 8] = [
         "alertmanager",
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
+    &["control"],
     &ROLES,
     &["commands"],
     &["norn"],
-    &["tests", "simulation", "fuzz"],
+    &["tests", "simulation", "fuzz", "promload"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 6] = [
+const EXCEPTIONS: [LayerException; 10] = [
+    LayerException {
+        from: "config",
+        to: "discovery",
+        kind: DependencyKind::Dev,
+        reason: "its tests read whole files, with the keys of all providers",
+    },
     LayerException {
         from: "norn",
         to: "tests",
@@ -74,6 +83,24 @@ const EXCEPTIONS: [LayerException; 6] = [
         reason: "its tests need a control group",
     },
     LayerException {
+        from: "ingester",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "querier",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "scraper",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
         from: "ruler",
         to: "tests",
         kind: DependencyKind::Dev,
@@ -88,7 +115,9 @@ const EXCEPTIONS: [LayerException; 6] = [
 ];
 
 /// Edges that the layers would allow and that must not be: what a crate must not know.
-const FORBIDDEN: [(&str, &str, &str); 11] = [
+const FORBIDDEN: [(&str, &str, &str); 13] = [
+    ("control", "head", "the control group keeps no samples"),
+    ("control", "block", "the control group keeps no samples"),
     ("api", "head", "the HTTP API sees data only through the storage ports"),
     ("api", "block", "the HTTP API sees data only through the storage ports"),
     ("api", "service", "the HTTP API does not know which process it runs in"),
@@ -103,7 +132,8 @@ const FORBIDDEN: [(&str, &str, &str); 11] = [
 ];
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
-const OWNERS: [DependencyOwner; 22] = [
+const OWNERS: [DependencyOwner; 23] = [
+    DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
     DependencyOwner { dependency: "parquet*", crates: &["block"], roles: false },
@@ -111,12 +141,33 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "http_client"],
+        crates: &[
+            "block",
+            "control",
+            "tests",
+            "ingester",
+            "gateway",
+            "compactor",
+            "commands",
+            "simulation",
+            "http_client",
+            "aws_identity",
+        ],
         roles: false,
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "commands", "tests", "simulation"],
+        crates: &[
+            "proto",
+            "otlp",
+            "session",
+            "peers",
+            "control",
+            "tracer",
+            "commands",
+            "tests",
+            "simulation",
+        ],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
@@ -128,13 +179,13 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
     DependencyOwner {
         dependency: "hyper*",
-        crates: &["http_client", "proto", "service", "tests"],
+        crates: &["http_client", "proto", "service", "tests", "promload"],
         roles: false,
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
+    DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
@@ -143,7 +194,7 @@ const OWNERS: [DependencyOwner; 22] = [
         crates: &["service", "session", "discovery", "remote_write", "commands"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["commands", "promload"], roles: false },
     DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
@@ -220,6 +271,26 @@ fn files_and_functions_keep_their_limits() {
     }
     println!("files of more than {} lines:\n{}", LIMITS.file_lines_noted, noted.join("\n"));
     faults.extend(sizes::check_long_functions(&long, &LONG_FUNCTIONS));
+    assert_none(&faults);
+}
+
+#[test]
+fn errors_that_cross_a_crate_are_typed() {
+    let metadata = metadata();
+    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
+    let mut faults = Vec::new();
+    for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
+        let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
+        let is_test_package =
+            ["tests/", "simulation/", "fuzz/", "bench/"].iter().any(|dir| name.starts_with(dir));
+        if !is_test_package && !sizes::is_test_file(&name) {
+            let lines =
+                errors::string_errors(&fs::read_to_string(&path).expect("a source file is readable text"));
+            faults.extend(
+                lines.iter().map(|line| format!("{name}:{line}: the error is a String: give it a type")),
+            );
+        }
+    }
     assert_none(&faults);
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cluster::{ClusterSettings, ControlState, GroupName, GroupPlacement};
 use consensus::{ConsensusError, GroupId, NewerFormat, RaftGroup, RaftHost};
+use control::ControlFeed;
 use head::HeadConfig;
 use model::{NodeId, ShardId};
 use object_store::ObjectStore;
@@ -27,7 +28,6 @@ use super::replica::ShardReplica;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
 use crate::bucket::ClusterBucket;
-use crate::control::feed::ControlFeed;
 use crate::limits::limiter;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
@@ -93,8 +93,7 @@ pub(crate) struct ShardHost {
     pub(crate) chunks_dir: PathBuf,
     pub(crate) metrics: IngesterMetrics,
     pub(crate) series_max: u64,
-    /// The number of series above which a shard is split; 0 for never.
-    pub(crate) split_series: u64,
+    pub(crate) norn: Arc<config::NornConfig>,
     pub(crate) future_ms_max: i64,
     pub(crate) publish_grace: Duration,
     pub(crate) late_budget: LateBudget,
@@ -133,7 +132,7 @@ impl ShardHost {
                 Ok(()) => recovery_gate.open(),
                 Err(_) if outcome == recovering => {}
                 Err(reason) => {
-                    tracing::error!(reason, "shard not recovered from the bucket; trying again");
+                    tracing::error!(reason, "cannot recover the shard from the bucket; retrying");
                     recovery_gate.close(reason.clone());
                 }
             }
@@ -183,7 +182,7 @@ impl ShardHost {
         for group in foreign {
             // Asked for each: a deletion can take long enough for the next shard to be placed here again.
             if let Err(error) = self.control.read_barrier().await {
-                debug!(%error, "replicas are placed elsewhere; they stay until the control group says so again");
+                debug!(%error, "replicas are placed elsewhere; keeping them until the control group confirms it");
                 return false;
             }
             if !is_foreign(&self.feed.state(), &group) {
@@ -194,9 +193,9 @@ impl ShardHost {
                 replica.end().await;
             }
             match self.host.destroy_group(group).await {
-                Ok(()) => info!(shard = group.0, "replica deleted: others hold the shard"),
+                Ok(()) => info!(shard = group.0, "replica deleted: the shard moved to other nodes"),
                 Err(error) => {
-                    tracing::warn!(shard = group.0, %error, "replica not deleted; trying again");
+                    tracing::warn!(shard = group.0, %error, "cannot delete the replica; retrying");
                     return false;
                 }
             }
@@ -257,7 +256,7 @@ impl ShardHost {
             replica: replica.clone(),
             session: self.session.clone(),
             settings: settings.clone(),
-            series_max: self.split_series,
+            series_max: self.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
         if !self.bucket.config.is_read_only {

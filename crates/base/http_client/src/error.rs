@@ -16,6 +16,12 @@ pub enum HttpClientError {
         /// Error of the file system.
         reason: std::io::Error,
     },
+    /// A stream could not be opened, for this reason.
+    #[error("{0}")]
+    Connect(String),
+    /// The AWS region is unknown.
+    #[error("the AWS region is unknown: set region in the configuration, or AWS_REGION")]
+    NoAwsRegion,
     /// No connection, or it broke.
     #[error("{method} {url:?}: {reason}")]
     Request {
@@ -27,7 +33,7 @@ pub enum HttpClientError {
         reason: String,
     },
     /// The response exceeds the caller's limit.
-    #[error("the answer of {url:?} is longer than {limit} bytes")]
+    #[error("the response from {url:?} is longer than {limit} bytes")]
     TooLong {
         /// URL of the request.
         url: String,

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedKind, EnforcedLimits, OperatorConfig, ResourceSelection};
-use config::{DiscoveryConfig, ScrapeConfig, ScrapeDefaults, ValueSources};
+use config::{ScrapeDefaults, ValueSources};
 use futures::future::BoxFuture;
 use futures::future::select_all;
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ use crate::kubernetes::{
     KubernetesCluster, KubernetesClusters, ObjectWatch, WatchScope, WatchState, state_of,
 };
 use crate::metrics::{DiscoveryMetrics, ResourceKind};
+use crate::{DiscoveryConfig, ScrapeConfig};
 pub use alertmanager::AlertmanagerResources;
 use enforce::NamespaceEnforcer;
 use resources::{

@@ -59,17 +59,22 @@ pub enum Compression {
     Deflate,
 }
 
+/// The name of a compression that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("unsupported compression: {0}, supported: [gzip, deflate]")]
+pub struct UnsupportedCompression(String);
+
 impl Compression {
     /// Reads the value of `Content-Encoding` or `grpc-encoding`, which is empty if there is none.
     ///
     /// # Errors
-    /// A message for the sender that lists the known names.
-    pub fn of_name(name: &str) -> Result<Self, String> {
+    /// For any other name.
+    pub fn of_name(name: &str) -> Result<Self, UnsupportedCompression> {
         match name {
             "" | "identity" => Ok(Self::Identity),
             "gzip" => Ok(Self::Gzip),
             "deflate" => Ok(Self::Deflate),
-            other => Err(format!("unsupported compression: {other}, supported: [gzip, deflate]")),
+            other => Err(UnsupportedCompression(other.to_owned())),
         }
     }
 
