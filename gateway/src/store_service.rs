@@ -282,6 +282,7 @@ fn add_labels(union: &Mutex<SortedUnion<String>>, labels: &BlockLabels) {
 type EvaluateStream = Pin<Box<dyn Stream<Item = Result<EvaluateFrame, Status>> + Send>>;
 type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Send>>;
 
+#[tonic::async_trait]
 impl Store for StoreService {
     type EvaluateStream = EvaluateStream;
     type SelectStream = SelectStream;

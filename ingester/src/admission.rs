@@ -151,6 +151,7 @@ fn starting() -> Status {
     status(ErrorKind::Unavailable, "this ingester is starting")
 }
 
+#[tonic::async_trait]
 impl Control for EarlyAnswer {
     type WatchStream = futures::stream::Empty<Result<proto::control::WatchEvent, Status>>;
 

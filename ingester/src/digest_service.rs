@@ -19,6 +19,7 @@ pub(crate) struct DigestService {
     pub(crate) addresses: Arc<PeerAddresses>,
 }
 
+#[tonic::async_trait]
 impl Digests for DigestService {
     async fn take(
         &self,

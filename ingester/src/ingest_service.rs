@@ -52,6 +52,7 @@ pub(crate) struct IngestService {
 
 type BatchAnswer = Result<Bytes, Failure>;
 
+#[tonic::async_trait]
 impl Ingest for IngestService {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 

@@ -15,7 +15,7 @@ use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
 use proto::alerts::alert_book_server::AlertBookServer;
-use proto::connect::{InProcessStore, MESSAGE_BYTES_MAX};
+use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::control_server::ControlServer;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
@@ -219,11 +219,6 @@ impl IngesterRole {
             .add_service(DigestsServer::new(digests))
             .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
-    }
-
-    /// Returns the service that reads the heads, for a querier in the same process.
-    pub fn store(&self) -> InProcessStore {
-        self.store.clone()
     }
 
     /// Reloads the series limits; they apply once this node leads the control group.

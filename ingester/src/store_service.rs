@@ -155,6 +155,7 @@ fn limit_of(limit: u64) -> Option<usize> {
     (limit > 0).then_some(limit as usize)
 }
 
+#[tonic::async_trait]
 impl Store for StoreService {
     type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Send>>;
     type EvaluateStream = Pin<Box<dyn Stream<Item = Result<EvaluateFrame, Status>> + Send>>;

@@ -53,7 +53,7 @@ impl<U: Message + Default + 'static> Decoder for WeighedDecoder<U> {
 }
 
 /// Reads one message, unless it would take too much memory.
-pub(crate) fn decode<M: Message + Default + 'static>(buffer: &mut DecodeBuf<'_>) -> Result<M, Status> {
+fn decode<M: Message + Default + 'static>(buffer: &mut DecodeBuf<'_>) -> Result<M, Status> {
     assert_eq!(buffer.chunk().len(), buffer.remaining(), "tonic keeps a message in one piece");
     check_list::<M>(buffer.chunk()).map_err(|error| match error {
         WeightError::TooLarge => status(ErrorKind::LimitExceeded, error.to_string()),

@@ -1,61 +1,34 @@
 //! Channels to other nodes: over TCP, or within the process if all roles run in one.
 //!
 //! A [`Connector`] returns one shared [`Channel`] per address. Services registered with [`Connector::serve_in_process`]
-//! are called directly, through the same generated clients and servers, without a socket. A store can also be called without
-//! encoding messages ([`Connector::store_in_process`]).
+//! are called directly, through the same generated clients and servers, without a socket.
 //!
 //! [`serve`] is the server side. Calls over sockets carry this process's [`CallCredentials`], which a [`CallGuard`] checks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use service::files::FollowedValue;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tonic::body::Body;
-use tonic::codegen::BoxStream;
 use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
-use tonic::{Response, Status};
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
-use crate::store::store_server::Store;
-use crate::store::{EvaluateFrame, EvaluateRequest};
 use crate::tls::{Acceptor, ClusterTls, Dialer};
 
 /// A connection for generated clients; cheap to clone, safe to share.
 pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, ChannelError>;
-
-/// A store of this process, to be called without a client.
-pub type InProcessStore = Arc<dyn DirectStore>;
-
-/// The one method of [`Store`] that is called directly, for trait objects.
-pub trait DirectStore: Send + Sync {
-    /// Calls [`Store::evaluate`].
-    fn evaluate_directly(
-        &self,
-        request: EvaluateRequest,
-    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>>;
-}
-
-impl<S: Store<EvaluateStream = BoxStream<EvaluateFrame>>> DirectStore for S {
-    fn evaluate_directly(
-        &self,
-        request: EvaluateRequest,
-    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>> {
-        Box::pin(self.evaluate(tonic::Request::new(request)))
-    }
-}
 
 /// A call that did not reach its peer, or was interrupted.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +103,6 @@ type DialChannel = dyn Fn(&str) -> Result<Channel, String> + Send + Sync;
 #[derive(Clone)]
 pub struct Connector {
     channels: Arc<Mutex<HashMap<String, Channel>>>,
-    stores: Arc<Mutex<BTreeMap<String, InProcessStore>>>,
     dial: Arc<DialChannel>,
     has_key: bool,
 }
@@ -151,7 +123,7 @@ impl Connector {
 
     /// Creates a connector that gets its channels from `dial` instead of TCP, once per address.
     pub fn dialing(dial: impl Fn(&str) -> Result<Channel, String> + Send + Sync + 'static) -> Self {
-        Self { channels: Arc::default(), stores: Arc::default(), dial: Arc::new(dial), has_key: false }
+        Self { channels: Arc::default(), dial: Arc::new(dial), has_key: false }
     }
 
     /// Returns whether calls carry a cluster key.
@@ -164,16 +136,6 @@ impl Connector {
         let service = ServiceExt::<http::Request<Body>>::map_err(routes.prepare(), ChannelError::new);
         let channel = BoxCloneSyncService::new(service);
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), channel);
-    }
-
-    /// Names the store among the routes that are served at `address` within this process.
-    pub fn serve_store_in_process(&self, address: &str, store: InProcessStore) {
-        self.stores.lock().expect("no code panics under this lock").insert(address.to_owned(), store);
-    }
-
-    /// Returns the store at `address`, if it is served within this process. Its messages have no limit on their size.
-    pub fn store_in_process(&self, address: &str) -> Option<InProcessStore> {
-        self.stores.lock().expect("no code panics under this lock").get(address).cloned()
     }
 
     /// Returns the channel to `host:port`; it connects when first used and reconnects by itself.

@@ -2,7 +2,6 @@
 //!
 //! Wire types are used only here and in the roles: no library crate has them in its public API.
 
-mod calls;
 mod codec;
 pub mod connect;
 pub mod convert;

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
-use futures::future::{BoxFuture, join_all, try_join_all};
-use futures::{FutureExt as _, TryFutureExt as _};
+use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX, noticing};
 use proto::error::kind_of_status;
@@ -20,7 +19,6 @@ use storage::{MemoryError, StorageError, admission};
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::answer::AnyAnswer;
 use crate::metrics::QuerierMetrics;
 use crate::owners::{BlockOwners, QueryTurn};
 use crate::plan::{ReadPlan, ShardBlock, assign};
@@ -78,11 +76,6 @@ pub(crate) struct ViewTerms<'a> {
 /// One peer's answer, and how it read the requested heads.
 pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
 
-/// A request to one ingester or gateway.
-type StoreCall<'a> = dyn Fn(StoreClient<Channel>, Scope) -> BoxFuture<'a, Result<ServedAnswer<AnyAnswer>, CallError>>
-    + Sync
-    + 'a;
-
 /// The answers to one request, and the missing parts if a partial response is allowed.
 pub(crate) struct PartAnswers<T> {
     /// Blocks first, then heads in the order of shards.
@@ -114,23 +107,10 @@ impl DataFleet {
         call: F,
     ) -> Result<PartAnswers<T>, StorageError>
     where
-        T: Send + 'static,
+        T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
     {
-        let call = |client, scope| {
-            call(client, scope).map_ok(|(answer, served)| (AnyAnswer::new(answer), served)).boxed()
-        };
-        let PartAnswers { parts, warnings } = self.ask_for_any(terms, plan, &call).await?;
-        Ok(PartAnswers { parts: parts.into_iter().map(AnyAnswer::into_inner).collect(), warnings })
-    }
-
-    async fn ask_for_any(
-        &self,
-        terms: ViewTerms<'_>,
-        plan: &ReadPlan,
-        call: &StoreCall<'_>,
-    ) -> Result<PartAnswers<AnyAnswer>, StorageError> {
         let partial = terms.partial;
         let heads = plan.heads.iter().map(|head| async {
             let answer = self.ask_head(terms, *head, &call).await.map(|part| vec![part]);

@@ -22,6 +22,7 @@ pub(crate) struct InstantService {
     pub(crate) scope_warning: Once,
 }
 
+#[tonic::async_trait]
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let request = request.into_inner();

@@ -24,7 +24,6 @@
 //!
 //! Not here: parsing and evaluating PromQL (`promql`), HTTP and JSON (`api`).
 
-mod answer;
 mod callers;
 mod changes;
 mod clusters;

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{Stream, TryStreamExt as _};
+use futures::TryStreamExt as _;
 use model::{ErrorKind, NodeId, TimeRange, TimestampMs};
-use proto::connect::{Channel, InProcessStore};
+use proto::connect::Channel;
 use proto::error::kind_of_status;
 use proto::store::store_client::StoreClient;
-use proto::store::{EvaluateFrame, EvaluateRequest, FormerLabel, Scope};
+use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
     FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory, Seam, SeriesPartition,
     StorageError,
@@ -237,17 +237,11 @@ async fn from_heads(
     let call = |client: StoreClient<Channel>, scope| {
         evaluate(client, group.request(fragment.clone(), scope), memory.clone())
     };
-    let in_process =
-        leader.as_ref().and_then(|leader| view.fleet.session.connector().store_in_process(leader));
-    let together = match (in_process, leader) {
-        (Some(store), _) => {
-            let call = |scope| evaluate_in_process(store, group.request(fragment.clone(), scope), memory);
-            view.fleet.ask_as_leader(view.terms(), heads, call).await
-        }
-        (None, Some(leader)) if heads.len() > 1 => {
+    let together = match leader {
+        Some(leader) if heads.len() > 1 => {
             Box::pin(view.fleet.ask_together(view.terms(), leader, heads, &call)).await
         }
-        (None, _) => Ok(None),
+        _ => Ok(None),
     };
     if let Some(answer) = view.settle(together).await? {
         return Ok(answer);
@@ -304,29 +298,13 @@ fn joined(answers: impl IntoIterator<Item = PeerFrames>) -> PeerFrames {
     all
 }
 
-/// Evaluates a fragment on one peer.
+/// Evaluates a fragment on one peer. The engine's deadline bounds the total time; the silence timeout applies between frames.
 async fn evaluate(
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
     memory: QueryMemory,
 ) -> Result<ServedAnswer<PeerFrames>, CallError> {
-    receive(&mut client.evaluate(request).await.map_err(own_fault)?.into_inner(), &memory).await
-}
-
-/// Evaluates a fragment at a store of this process (`docs/decisions/0005-in-process-channels.md`).
-async fn evaluate_in_process(
-    store: InProcessStore,
-    request: EvaluateRequest,
-    memory: &QueryMemory,
-) -> Result<ServedAnswer<PeerFrames>, CallError> {
-    receive(&mut store.evaluate_directly(request).await.map_err(own_fault)?.into_inner(), memory).await
-}
-
-/// Collects the frames of an evaluation. The engine's deadline bounds the total time; the silence timeout applies between frames.
-async fn receive(
-    stream: &mut (dyn Stream<Item = Result<EvaluateFrame, Status>> + Send + Unpin),
-    memory: &QueryMemory,
-) -> Result<ServedAnswer<PeerFrames>, CallError> {
+    let mut stream = client.evaluate(request).await.map_err(own_fault)?.into_inner();
     let mut frames = Vec::new();
     let mut served = Vec::new();
     let mut held = memory.empty();

@@ -176,30 +176,18 @@ impl DataFleet {
     {
         let begun = Arc::new(Notify::new());
         let client = store_client(noticing(self.channel(leader)?, Some(&begun)));
-        tokio::select! {
-            // An answer within the process is ready at once, and then needs no timer.
-            biased;
-            answer = self.ask_as_leader(terms, heads, |scope| call(client, scope)) => answer,
-            () = late(Some(&begun)) => {
-                self.replicas.note_silent(leader);
-                Ok(None)
-            }
-        }
-    }
-
-    /// Like [`DataFleet::ask_together`], for a caller that knows how to reach the leader and waits as long as it takes.
-    pub(crate) async fn ask_as_leader<T, Fut>(
-        &self,
-        terms: ViewTerms<'_>,
-        heads: &[HeadScope],
-        call: impl FnOnce(Scope) -> Fut,
-    ) -> Result<Option<T>, StorageError>
-    where
-        Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
-    {
         let shards = heads.iter().map(|head| shard_scope(terms, *head, Consistency::Leader, Duration::ZERO));
         let of = Of::Shards(ShardsScope { shards: shards.collect() });
-        match call(request_scope(terms.version, of)).await {
+        let answer = tokio::select! {
+            // An answer within the process is ready at once, and then needs no timer.
+            biased;
+            answer = call(client, request_scope(terms.version, of)) => answer,
+            () = late(Some(&begun)) => {
+                self.replicas.note_silent(leader);
+                return Ok(None);
+            }
+        };
+        match answer {
             Ok((answer, served)) => {
                 self.note_served(terms.reads, &served);
                 Ok(Some(answer))

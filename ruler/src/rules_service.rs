@@ -22,6 +22,7 @@ pub(crate) struct RulesService {
     pub(crate) senders: Arc<AlertSenders>,
 }
 
+#[tonic::async_trait]
 impl Rules for RulesService {
     async fn groups(&self, request: Request<GroupsRequest>) -> Result<Response<GroupsResponse>, Status> {
         let mut groups: Vec<WireGroup> = self.groups.status().into_iter().map(group_to_wire).collect();

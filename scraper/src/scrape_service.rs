@@ -32,6 +32,7 @@ pub(crate) struct ScrapeService {
     pub(crate) name: String,
 }
 
+#[tonic::async_trait]
 impl Scrape for ScrapeService {
     async fn targets(&self, _request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
         let shown = self.board.shown();

@@ -36,6 +36,7 @@ pub(crate) fn burns_throughout(seed: u64, alert: &LabelSet, from_ms: i64, until_
     phases.into_iter().all(|phase| burns(seed, alert, phase * PHASE_MS))
 }
 
+#[tonic::async_trait]
 impl Query for SignalService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { time_ms, .. } = request.into_inner();

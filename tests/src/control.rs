@@ -150,6 +150,7 @@ impl MemControl {
     }
 }
 
+#[tonic::async_trait]
 impl Control for MemControl {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let request = request.into_inner();
@@ -214,6 +215,7 @@ impl Control for MemControl {
     }
 }
 
+#[tonic::async_trait]
 impl AlertBook for MemControl {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let command = BookCommand::decode(&request.into_inner().command);
@@ -245,6 +247,7 @@ impl AlertBook for MemControl {
     }
 }
 
+#[tonic::async_trait]
 impl Notifications for MemControl {
     async fn change(
         &self,

@@ -71,6 +71,7 @@ pub(crate) struct AlertBookService {
     pub(crate) alerts: Arc<AlertFeed>,
 }
 
+#[tonic::async_trait]
 impl AlertBook for AlertBookService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let command = request.into_inner().command;

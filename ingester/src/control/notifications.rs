@@ -34,6 +34,7 @@ pub(crate) struct NotificationsService {
     pub(crate) shutdown: CancellationToken,
 }
 
+#[tonic::async_trait]
 impl Notifications for NotificationsService {
     async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
         let caller = GrpcCaller::of(&request);

@@ -110,6 +110,7 @@ pub(crate) fn consensus_status(error: &ConsensusError, address: impl Fn(NodeId) 
     }
 }
 
+#[tonic::async_trait]
 impl Control for ControlService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let caller = GrpcCaller::of(&request);

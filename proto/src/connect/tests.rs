@@ -6,7 +6,7 @@ use model::ErrorKind;
 use service::ServiceContext;
 use service::http::{HttpSite, base_router};
 use tokio::io::AsyncReadExt as _;
-use tonic::Code;
+use tonic::{Code, Response, Status};
 
 use super::*;
 use crate::error::kind_of_status;
@@ -18,6 +18,7 @@ use crate::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse}
 /// Answers everything with nothing.
 struct Empty;
 
+#[tonic::async_trait]
 impl Query for Empty {
     async fn instant(&self, _: tonic::Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         Ok(Response::new(InstantResponse::default()))

@@ -12,7 +12,6 @@ use std::time::Duration;
 use api::{Completeness, OtherCluster, ReadCluster};
 use cluster::RELEASE;
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, TryFutureExt as _};
 use model::labels::quote;
 use model::{ErrorKind, TimestampMs};
 use parking_lot::Mutex;
@@ -37,7 +36,6 @@ use super::hedge::{HedgePolicy, hedged};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus};
-use crate::answer::AnyAnswer;
 use crate::fleet::{CallError, is_unreachable, kind_of};
 use crate::select::{convert, in_time, size_bytes};
 use crate::sources::SourceTerms;
@@ -48,9 +46,6 @@ const SAMPLES_BYTES_MAX: u64 = 256 << 20;
 
 /// How long an entry has to say what has changed: without its answer a query is evaluated in full.
 const CHANGES_PATIENCE: Duration = Duration::from_secs(2);
-
-/// A request to one remote querier.
-type RemoteCall<'a> = dyn Fn(RemoteClient) -> BoxFuture<'a, Result<AnyAnswer, CallError>> + Sync + 'a;
 
 /// The gRPC client for one remote querier.
 pub(crate) type RemoteClient = ClustersClient<Channel>;
@@ -215,12 +210,12 @@ impl RemoteQuerier {
     }
 
     /// Tries queriers in order until one is reachable.
-    async fn in_turn(
+    async fn in_turn<T, Fut: Future<Output = Result<T, CallError>>>(
         &self,
         addresses: &[String],
         begun: &Arc<Notify>,
-        call: &RemoteCall<'_>,
-    ) -> Result<AnyAnswer, StorageError> {
+        call: &impl Fn(RemoteClient) -> Fut,
+    ) -> Result<T, StorageError> {
         let mut last = "none of its queriers is known yet".to_owned();
         for address in addresses {
             let client =
@@ -242,19 +237,10 @@ impl RemoteQuerier {
     /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
     async fn ask<T, F, Fut>(&self, hedge: HedgePolicy, call: F) -> Result<T, StorageError>
     where
-        T: Send + 'static,
+        T: Send,
         F: Fn(RemoteClient) -> Fut + Sync,
         Fut: Future<Output = Result<T, CallError>> + Send,
     {
-        let call = |client| call(client).map_ok(AnyAnswer::new).boxed();
-        self.ask_for_any(hedge, &call).await.map(AnyAnswer::into_inner)
-    }
-
-    async fn ask_for_any(
-        &self,
-        hedge: HedgePolicy,
-        call: &RemoteCall<'_>,
-    ) -> Result<AnyAnswer, StorageError> {
         if let Some((kind, message)) = self.failed.get() {
             return Err(StorageError::new(*kind, message.clone()));
         }
@@ -265,11 +251,11 @@ impl RemoteQuerier {
         let begun = Arc::new(Notify::new());
         let ask = async {
             // Boxed, because the future is large.
-            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, call));
+            let first = Box::pin(self.in_turn(&self.status.addresses, &begun, &call));
             match self.status.addresses.as_slice() {
                 [_, others @ ..] if !others.is_empty() => {
                     let unheard = Arc::new(Notify::new());
-                    let second = Box::pin(self.in_turn(others, &unheard, call));
+                    let second = Box::pin(self.in_turn(others, &unheard, &call));
                     hedged((&self.entry.pace, hedge), &begun, self.entry.lost(), first, second).await
                 }
                 _ => first.await,

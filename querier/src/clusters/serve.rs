@@ -219,6 +219,7 @@ fn listed(list: &impl PackableMessage, warnings: Vec<String>) -> Response<ListRe
     Response::new(ListResponse { list: Some(pack(list)), warnings })
 }
 
+#[tonic::async_trait]
 impl ClustersApi for ClustersService {
     type WatchStream = AnswerStream<Announcement>;
     type SelectStream = AnswerStream<SelectPart>;

@@ -18,6 +18,7 @@ use crate::clusters::KnownCluster;
 /// The maximum number of label sets announced per cluster.
 const LABEL_SETS_MAX: usize = 100;
 
+#[tonic::async_trait]
 impl Info for ThanosServices {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let max_time = i64::MAX;

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::{MessageStream, ThanosServices, completeness, matchers, refuse, series};
 
+#[tonic::async_trait]
 impl Store for ThanosServices {
     type SeriesStream = MessageStream<SeriesResponse>;
 

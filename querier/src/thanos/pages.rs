@@ -51,6 +51,7 @@ fn timestamp(time_ms: TimestampMs) -> Option<Timestamp> {
     Some(Timestamp { seconds: time_ms.whole_seconds(), nanos })
 }
 
+#[tonic::async_trait]
 impl Rules for ThanosServices {
     type RulesStream = MessageStream<RulesResponse>;
 
@@ -138,6 +139,7 @@ fn wire_alert(alert: &ActiveAlert, external: &ExternalLabels) -> wire::AlertInst
     }
 }
 
+#[tonic::async_trait]
 impl Targets for ThanosServices {
     type TargetsStream = MessageStream<TargetsResponse>;
 
@@ -186,6 +188,7 @@ fn wire_dropped(target: &api::DroppedTarget) -> wire::DroppedTarget {
     wire::DroppedTarget { discovered_labels: Some(text_labels(&target.discovered_labels)) }
 }
 
+#[tonic::async_trait]
 impl Exemplars for ThanosServices {
     type ExemplarsStream = MessageStream<ExemplarsResponse>;
 
@@ -224,6 +227,7 @@ fn wire_exemplars(series: &SeriesExemplars) -> ExemplarData {
     }
 }
 
+#[tonic::async_trait]
 impl Metadata for ThanosServices {
     type MetricMetadataStream = MessageStream<MetricMetadataResponse>;
 
@@ -257,6 +261,7 @@ fn wire_meta(entry: Entry) -> Meta {
     Meta { r#type: entry.metric_type.as_str().to_owned(), help: entry.help, unit: entry.unit }
 }
 
+#[tonic::async_trait]
 impl Statistics for ThanosServices {
     type TSDBStatisticsStream = MessageStream<TsdbStatisticsResponse>;
 

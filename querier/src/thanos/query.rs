@@ -56,6 +56,7 @@ enum AnswerPart {
     Stats(QueryStats),
 }
 
+#[tonic::async_trait]
 impl Query for ThanosServices {
     type QueryStream = MessageStream<QueryResponse>;
     type QueryRangeStream = MessageStream<QueryRangeResponse>;

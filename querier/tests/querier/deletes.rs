@@ -25,6 +25,7 @@ struct TestIngester {
     leader: Option<&'static str>,
 }
 
+#[tonic::async_trait]
 impl Ingest for TestIngester {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 
@@ -52,6 +53,7 @@ struct OtherQuerier {
     lets_go: watch::Receiver<bool>,
 }
 
+#[tonic::async_trait]
 impl Query for OtherQuerier {
     async fn instant(&self, _: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         Err(Status::unimplemented("nobody asks"))

@@ -380,6 +380,7 @@ async fn other_roles_query_over_grpc() {
 
 struct OneTarget(&'static str);
 
+#[tonic::async_trait]
 impl Scrape for OneTarget {
     async fn targets(&self, _: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
         if self.0.is_empty() {

@@ -44,6 +44,7 @@ struct TestQuerier {
     events: mpsc::UnboundedSender<RulerEvent>,
 }
 
+#[tonic::async_trait]
 impl Query for TestQuerier {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms, .. } = request.into_inner();

@@ -21,6 +21,7 @@ pub struct RaftService {
     shutdown: CancellationToken,
 }
 
+#[tonic::async_trait]
 impl Raft for RaftService {
     type StreamStream = BoxStream<'static, Result<CallResponse, Status>>;
 

@@ -196,8 +196,7 @@ pub(crate) async fn build(
                 if let Some(routes) = &part.grpc {
                     builder.connector.serve_in_process(&in_process_address(role), routes.clone());
                 }
-                if let Some(ingester) = &part.ingester {
-                    builder.connector.serve_store_in_process(&in_process_address(role), ingester.store());
+                if part.ingester.is_some() {
                     // Command-line tools call the ingester's services.
                     built.grpc = part.grpc.clone();
                 }

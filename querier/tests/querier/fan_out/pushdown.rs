@@ -91,28 +91,6 @@ async fn samples_that_a_head_kept_are_not_read_from_blocks() {
 }
 
 #[tokio::test]
-async fn a_store_of_the_same_process_is_called_directly_and_by_its_channel_after_a_failure() {
-    let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
-    let part = |of| PeerPart::of(&[(of, &[(1000, 1.0)])]);
-    // Two peers stand for one ingester, to tell which way a call took.
-    let [direct, by_channel] =
-        [(); 2].map(|()| Arc::new(TestPeer::default().with_shard(1, part(UP_A)).with_shard(2, part(UP_B))));
-    cluster.serve("ingester-1", &direct);
-    cluster.serve("ingester-1", &by_channel);
-    cluster.connector.serve_store_in_process("ingester-1", direct.clone());
-    cluster.settle().await;
-    let evaluations = async || {
-        let data = cluster.data("query?query=count(up)&time=1").await;
-        assert_eq!(data["result"][0]["value"], json!([1, "2"]));
-        [&direct, &by_channel].map(|peer| peer.evaluations.swap(0, Ordering::Relaxed))
-    };
-    assert_eq!(evaluations().await, [1, 0]);
-    direct.fail_once(Status::unavailable("it is starting"));
-    assert_eq!(evaluations().await, [0, 2], "each shard is asked by itself");
-    assert_eq!(evaluations().await, [1, 0]);
-}
-
-#[tokio::test]
 async fn shards_of_one_leader_are_asked_together() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
     let part = |of| PeerPart::of(&[(of, &[(1000, 1.0)])]);

@@ -78,6 +78,7 @@ impl TestControl {
     }
 }
 
+#[tonic::async_trait]
 impl Service for TestControl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 

@@ -293,6 +293,7 @@ impl SeriesSelector for PartsOfRequest {
     }
 }
 
+#[tonic::async_trait]
 impl Store for TestPeer {
     type EvaluateStream = Pin<Box<dyn Stream<Item = Result<EvaluateFrame, Status>> + Send>>;
     type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectFrame, Status>> + Send>>;

@@ -37,6 +37,7 @@ impl FakeControl {
     }
 }
 
+#[tonic::async_trait]
 impl Control for FakeControl {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
 

@@ -56,6 +56,7 @@ impl FakeIngest {
     }
 }
 
+#[tonic::async_trait]
 impl Ingest for FakeIngest {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 
