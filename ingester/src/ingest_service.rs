@@ -11,10 +11,11 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use model::{Epoch, ErrorKind, NodeId, ShardId};
+use proto::append::AppendError;
 use proto::error::{not_leader, status};
 use proto::ingest::append_response::Result as Answer;
 use proto::ingest::ingest_server::Ingest;
-use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse, Failure};
+use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +30,6 @@ use crate::shard::command::ShardCommand;
 use crate::shard::delete_copies::{CopyError, DeleteCopier};
 use crate::shard::deletes::{TakenDelete, decode_answer};
 use crate::shard::late_budget::LateBudget;
-use crate::shard::replica::failure;
 use peers::PeerAddresses;
 
 /// The maximum number of batches in flight per stream; at the limit, the stream is not read.
@@ -50,7 +50,7 @@ pub(crate) struct IngestService {
     pub(crate) shutdown: CancellationToken,
 }
 
-type BatchAnswer = Result<Bytes, Failure>;
+type BatchAnswer = Result<Bytes, AppendError>;
 
 #[tonic::async_trait]
 impl Ingest for IngestService {
@@ -76,11 +76,11 @@ impl Ingest for IngestService {
 }
 
 /// Replaces a packed batch by the batch itself.
-fn unpack(request: &mut AppendRequest) -> Result<(), Failure> {
+fn unpack(request: &mut AppendRequest) -> Result<(), AppendError> {
     if std::mem::take(&mut request.is_packed) {
         let batch = batch::unpack(&request.batch);
-        request.batch =
-            batch.map_err(|error| failure(ErrorKind::Invalid, format!("packed batch: {error}")))?;
+        request.batch = batch
+            .map_err(|error| AppendError::failed(ErrorKind::Invalid, format!("packed batch: {error}")))?;
     }
     Ok(())
 }
@@ -156,32 +156,32 @@ impl IngestService {
     }
 
     /// Checks a request and queues its batch, in the order of the stream.
-    async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<BatchAnswer>, Failure> {
+    async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<BatchAnswer>, AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
         if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
             let text = "the batch was made before the cluster was restored from its bucket".to_owned();
-            return Err(failure(ErrorKind::Unavailable, text));
+            return Err(AppendError::failed(ErrorKind::Unavailable, text));
         }
         if let Some(reason) = self.shards.refusal() {
-            return Err(failure(ErrorKind::Unavailable, reason));
+            return Err(AppendError::failed(ErrorKind::Unavailable, reason));
         }
         let node = NodeId(request.node);
         let epoch = Epoch(request.epoch);
         if self.is_deposed(node, epoch) {
-            return Err(failure(
+            return Err(AppendError::failed(
                 ErrorKind::Conflict,
                 format!("membership of node {node} with epoch {epoch} has ended"),
             ));
         }
         let shard = ShardId(request.shard);
         let Some(replica) = self.shards.get(shard) else {
-            return Err(failure(ErrorKind::NotLeader, format!("shard {shard} has no replica here")));
+            let message = format!("shard {shard} has no replica here");
+            return Err(AppendError::NotLeader { message, leader_address: None });
         };
         if !replica.group.is_leader() {
-            let leader_address =
-                replica.group.leader().and_then(|node| self.addresses.get(node)).unwrap_or_default();
-            let refusal = failure(ErrorKind::NotLeader, format!("shard {shard} is not led here"));
-            return Err(Failure { leader_address, ..refusal });
+            let leader_address = replica.group.leader().and_then(|node| self.addresses.get(node));
+            let message = format!("shard {shard} is not led here");
+            return Err(AppendError::NotLeader { message, leader_address });
         }
         let late_budget = (!request.is_scraped).then_some(&self.late_budget);
         replica.submit(request.batch, ShardId(request.newest_shard), late_budget).await
@@ -198,10 +198,11 @@ impl IngestService {
         self,
         sequence: u64,
         (shard, batch): (ShardId, Bytes),
-        submitted: Result<oneshot::Receiver<BatchAnswer>, Failure>,
+        submitted: Result<oneshot::Receiver<BatchAnswer>, AppendError>,
     ) -> AppendResponse {
-        let unknown =
-            || failure(ErrorKind::Unavailable, "this node is stopping; the batch's fate is unknown");
+        let unknown = || {
+            AppendError::failed(ErrorKind::Unavailable, "this node is stopping; the batch's fate is unknown")
+        };
         let outcome = match submitted {
             Ok(outcome) => outcome.await.unwrap_or_else(|_| Err(unknown())),
             Err(refusal) => Err(refusal),
@@ -215,7 +216,7 @@ impl IngestService {
         }
         let result = match outcome {
             Ok(bytes) => Answer::Outcome(bytes),
-            Err(refusal) => Answer::Failure(refusal),
+            Err(refusal) => Answer::Failure(refusal.into()),
         };
         AppendResponse { sequence, result: Some(result), refusals }
     }

@@ -30,6 +30,21 @@ use crate::tls::{Acceptor, ClusterTls, Dialer};
 /// A connection for generated clients; cheap to clone, safe to share.
 pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, ChannelError>;
 
+/// The address of a peer cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{address:?} is not an address of the form host:port")]
+pub struct AddressError {
+    address: String,
+    source: tonic::transport::Error,
+}
+
+/// For callers that show why a peer cannot be reached.
+impl From<AddressError> for String {
+    fn from(error: AddressError) -> Self {
+        service::chain(&error)
+    }
+}
+
 /// A call that did not reach its peer, or was interrupted.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
@@ -97,7 +112,7 @@ impl fmt::Debug for CallCredentials {
 }
 
 /// Creates the channel to an address that is not served in this process.
-type DialChannel = dyn Fn(&str) -> Result<Channel, String> + Send + Sync;
+type DialChannel = dyn Fn(&str) -> Result<Channel, AddressError> + Send + Sync;
 
 /// Returns channels by address. Clones share the channels.
 #[derive(Clone)]
@@ -122,7 +137,7 @@ impl Connector {
     }
 
     /// Creates a connector that gets its channels from `dial` instead of TCP, once per address.
-    pub fn dialing(dial: impl Fn(&str) -> Result<Channel, String> + Send + Sync + 'static) -> Self {
+    pub fn dialing(dial: impl Fn(&str) -> Result<Channel, AddressError> + Send + Sync + 'static) -> Self {
         Self { channels: Arc::default(), dial: Arc::new(dial), has_key: false }
     }
 
@@ -141,8 +156,8 @@ impl Connector {
     /// Returns the channel to `host:port`; it connects when first used and reconnects by itself.
     ///
     /// # Errors
-    /// A message when the address is not `host:port`.
-    pub fn channel(&self, address: &str) -> Result<Channel, String> {
+    /// When the address is not `host:port`.
+    pub fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         let mut channels = self.channels.lock().expect("no code panics under this lock");
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
@@ -223,7 +238,7 @@ async fn begun(stream: TcpStream) -> io::Result<TcpStream> {
     }
 }
 
-fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, String> {
+fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressError> {
     let endpoint = endpoint(address)?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
@@ -259,9 +274,9 @@ pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response
     Err(ChannelError::new(format!("it answered with HTTP status {status} instead of gRPC: {advice}")))
 }
 
-pub(crate) fn endpoint(address: &str) -> Result<Endpoint, String> {
+pub(crate) fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|e| format!("{address:?} is not an address of the form host:port: {e}"))?
+        .map_err(|source| AddressError { address: address.to_owned(), source })?
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

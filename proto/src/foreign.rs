@@ -9,7 +9,9 @@ use service::files::FollowedValue;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
-use crate::connect::{Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc};
+use crate::connect::{
+    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc,
+};
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
 
@@ -46,12 +48,12 @@ impl Fault {
 /// Returns the channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
 ///
 /// # Errors
-/// A message when the address is not `host:port`.
+/// When the address is not `host:port`.
 pub fn channel(
     address: &str,
     tls: Option<Arc<FollowedValue<Dialer>>>,
     pings: Pings,
-) -> Result<Channel, String> {
+) -> Result<Channel, AddressError> {
     let mut endpoint = endpoint(address)?;
     if pings == Pings::Sent {
         endpoint =

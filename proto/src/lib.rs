@@ -2,6 +2,7 @@
 //!
 //! Wire types are used only here and in the roles: no library crate has them in its public API.
 
+pub mod append;
 mod codec;
 pub mod connect;
 pub mod convert;

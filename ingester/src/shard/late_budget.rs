@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use batch::AppendBatch;
-use model::{ErrorKind, TimestampMs};
+use model::TimestampMs;
 use prometheus_client::metrics::counter::Counter;
-use proto::ingest::Failure;
+use proto::append::AppendError;
 
 use super::HostedShards;
-use super::replica::{ShardReplica, failure};
+use super::replica::ShardReplica;
 
 /// The late heads of a node may take one in this many bytes of what its main heads may.
 const HEADS_PART: u64 = 2;
@@ -38,8 +38,8 @@ impl LateBudget {
     /// Checks that a shard has room for the late samples of a batch.
     ///
     /// # Errors
-    /// A [`Failure`] that asks the sender of the samples to retry.
-    pub(crate) fn admit(&self, replica: &ShardReplica, batch: &AppendBatch) -> Result<(), Failure> {
+    /// An [`AppendError`] that asks the sender of the samples to retry.
+    pub(crate) fn admit(&self, replica: &ShardReplica, batch: &AppendBatch) -> Result<(), AppendError> {
         let late = replica.late();
         let Some(window_ms) = late.window_ms.filter(|_| late.heads().next().is_some()) else { return Ok(()) };
         let times = batch.samples().iter().map(|sample| sample.time_ms);
@@ -55,7 +55,7 @@ impl LateBudget {
             "shard {} has no room for late samples until it has written {bytes} bytes of them to blocks: retry later",
             replica.shard
         );
-        Err(Failure { is_late_full: true, ..failure(ErrorKind::Unavailable, text) })
+        Err(AppendError::LateFull(text))
     }
 }
 

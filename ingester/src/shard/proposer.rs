@@ -11,13 +11,13 @@ use consensus::{AppliedCommand, ConsensusError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use model::{ErrorKind, ShardId, TimestampMs};
-use proto::ingest::Failure;
+use model::{ShardId, TimestampMs};
+use proto::append::AppendError;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::command::{BATCHES_MAX, ShardCommand, decode_misplaced, decode_outcomes};
-use super::replica::{BatchSubmission, ShardReplica, failure};
+use super::replica::{BatchSubmission, ShardReplica};
 use crate::control::feed::ControlFeed;
 use peers::PeerAddresses;
 
@@ -92,7 +92,7 @@ impl PendingProposal {
         match proposed {
             Ok(applied) => answer_all(self.gathered, decode_outcomes(applied.response)),
             Err(error) => {
-                let refusal = consensus_failure(&error, &addresses);
+                let refusal = append_error(&error, &addresses);
                 for submission in self.gathered {
                     // The receiver is gone if the client's stream broke.
                     drop(submission.answer.send(Err(refusal.clone())));
@@ -128,21 +128,19 @@ fn answer_all(gathered: Vec<BatchSubmission>, outcomes: Option<Vec<Bytes>>) {
     for (submission, outcome) in gathered.into_iter().zip(outcomes) {
         let answer = match decode_misplaced(&outcome) {
             None => Ok(outcome),
-            Some(shard) => {
-                let text = format!("samples have gone over to shard {shard}");
-                Err(Failure { newest_shard: shard.0, ..failure(ErrorKind::Unavailable, text) })
-            }
+            Some(shard) => Err(AppendError::Misplaced(shard)),
         };
         drop(submission.answer.send(answer));
     }
 }
 
-/// Turns a consensus error into a wire failure that names the leader when it is known.
-pub(crate) fn consensus_failure(error: &ConsensusError, addresses: &PeerAddresses) -> Failure {
-    let mut refusal = failure(error.kind(), error.to_string());
-    if let ConsensusError::NotLeader { leader, .. } = error {
-        refusal.kind = proto::error::row_of(ErrorKind::NotLeader).name.to_owned();
-        refusal.leader_address = leader.and_then(|node| addresses.get(node)).unwrap_or_default();
+/// Converts a consensus error, and names the leader when it is known.
+fn append_error(error: &ConsensusError, addresses: &PeerAddresses) -> AppendError {
+    let message = error.to_string();
+    match error {
+        ConsensusError::NotLeader { leader, .. } => {
+            AppendError::NotLeader { message, leader_address: leader.and_then(|node| addresses.get(node)) }
+        }
+        _ => AppendError::Failed { kind: error.kind(), message },
     }
-    refusal
 }

@@ -9,7 +9,7 @@ use cluster::ShardLimits;
 use consensus::RaftGroup;
 use head::Head;
 use model::{ErrorKind, ShardId};
-use proto::ingest::Failure;
+use proto::append::AppendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,7 @@ pub(crate) struct BatchSubmission {
     pub(crate) batch: Bytes,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
-    pub(crate) answer: oneshot::Sender<Result<Bytes, Failure>>,
+    pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
     /// Releases the batch's bytes from the queue limit when it is answered.
     pub(crate) _room: OwnedSemaphorePermit,
 }
@@ -115,20 +115,20 @@ impl ShardReplica {
     /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.
     ///
     /// # Errors
-    /// A [`Failure`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
+    /// An [`AppendError`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
     pub(crate) async fn submit(
         &self,
         batch: Bytes,
         newest: ShardId,
         late_budget: Option<&LateBudget>,
-    ) -> Result<oneshot::Receiver<Result<Bytes, Failure>>, Failure> {
+    ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         match (AppendBatch::decode(&batch), late_budget) {
-            (Err(fault), _) => return Err(failure(ErrorKind::Invalid, fault.to_string())),
+            (Err(fault), _) => return Err(AppendError::failed(ErrorKind::Invalid, fault.to_string())),
             (Ok(decoded), Some(budget)) => budget.admit(self, &decoded)?,
             (Ok(_), None) => {}
         }
         let full = || {
-            failure(
+            AppendError::failed(
                 ErrorKind::LimitExceeded,
                 format!("{QUEUE_BYTES_MAX} bytes wait for shard {}", self.shard),
             )
@@ -140,13 +140,7 @@ impl ShardReplica {
         self.queue
             .send(submission)
             .await
-            .map_err(|_| failure(ErrorKind::Unavailable, "this node is stopping"))?;
+            .map_err(|_| AppendError::failed(ErrorKind::Unavailable, "this node is stopping"))?;
         Ok(outcome)
     }
-}
-
-/// Makes a wire failure without a leader.
-pub(crate) fn failure(kind: ErrorKind, message: impl Into<String>) -> Failure {
-    let name = proto::error::row_of(kind).name;
-    Failure { kind: name.to_owned(), message: message.into(), ..Failure::default() }
 }

@@ -225,7 +225,7 @@ impl EntryFollower {
     async fn listen(&self, address: &str) -> (bool, String) {
         let mut client = match self.connector.channel(address) {
             Ok(channel) => client(channel),
-            Err(reason) => return (false, reason),
+            Err(error) => return (false, error.into()),
         };
         let late = |_| "no answer in time".to_owned();
         let reported = |status: tonic::Status| status.message().to_owned();

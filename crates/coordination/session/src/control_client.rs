@@ -199,7 +199,7 @@ impl ControlClient {
             async move {
                 match answer {
                     Ok(answer) => judge(tokio::time::timeout(ATTEMPT_TIMEOUT, answer).await),
-                    Err(invalid) => LeaderAnswer::Final(SessionError::Malformed(invalid)),
+                    Err(invalid) => LeaderAnswer::Final(SessionError::Malformed(invalid.into())),
                 }
             }
         };

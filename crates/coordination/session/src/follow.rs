@@ -56,7 +56,7 @@ async fn follow_one(
     level: ClusterLevel,
     state: &watch::Sender<Arc<ControlState>>,
 ) -> Result<(), StreamEnd> {
-    let channel = connector.channel(address).map_err(StreamEnd::Broken)?;
+    let channel = connector.channel(address).map_err(|error| StreamEnd::Broken(error.into()))?;
     let from_version = state.borrow().version;
     let request = WatchRequest { from_version };
     let mut client = Generated::new(channel).max_decoding_message_size(proto::connect::MESSAGE_BYTES_MAX);

@@ -11,9 +11,9 @@ use model::{ErrorKind, MetricMetadata, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use proto::error::kind_of_name;
+use proto::append::AppendError;
+use proto::ingest::AppendRequest;
 use proto::ingest::append_response::Result as Answer;
-use proto::ingest::{AppendRequest, Failure};
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -379,7 +379,7 @@ impl ShardWriter {
                     LeaderAnswer::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
                 }
             },
-            Some(Answer::Failure(failure)) => judge(shard, failure),
+            Some(Answer::Failure(failure)) => judge(shard, failure.into()),
             None => LeaderAnswer::Retry("empty response".to_owned()),
         }
     }
@@ -425,7 +425,7 @@ impl ShardWriter {
         if let Some(append_stream) = streams.get(address).filter(|append_stream| !append_stream.is_dead()) {
             return Ok(append_stream.clone());
         }
-        let invalid = |message| StorageError::new(ErrorKind::Internal, message);
+        let invalid = |error| StorageError::new(ErrorKind::Internal, error);
         let channel = self.session.connector().channel(address).map_err(invalid)?;
         let (append_stream, drive) = AppendStream::new(address.to_owned(), channel);
         self.drives
@@ -451,23 +451,20 @@ impl Appender for ShardWriter {
 }
 
 /// Decides what follows from a shard's refusal of a whole batch.
-fn judge(shard: ShardId, failure: Failure) -> SendAttempt {
-    if failure.newest_shard != 0 {
-        return LeaderAnswer::Done(BatchAnswer::Misplaced(ShardId(failure.newest_shard)));
-    }
-    // Retrying here would hold the buffers that up-to-date senders need.
-    if failure.is_late_full {
-        return LeaderAnswer::Final(StorageError::new(ErrorKind::Unavailable, failure.message));
-    }
-    match kind_of_name(&failure.kind) {
-        ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::LimitExceeded => {
-            if failure.leader_address.is_empty() {
-                LeaderAnswer::Retry(failure.message)
-            } else {
-                LeaderAnswer::Redirect(failure.leader_address)
-            }
+fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
+    use ErrorKind::{LimitExceeded, Timeout, Unavailable};
+    match error {
+        AppendError::Misplaced(newest) => LeaderAnswer::Done(BatchAnswer::Misplaced(newest)),
+        // Retrying here would hold the buffers that up-to-date senders need.
+        AppendError::LateFull(message) => LeaderAnswer::Final(StorageError::new(Unavailable, message)),
+        AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAnswer::Redirect(leader),
+        AppendError::NotLeader { message, .. }
+        | AppendError::Failed { kind: Unavailable | Timeout | LimitExceeded, message } => {
+            LeaderAnswer::Retry(message)
         }
-        kind => LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {}", failure.message))),
+        AppendError::Failed { kind, message } => {
+            LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {message}")))
+        }
     }
 }
 
