@@ -64,6 +64,9 @@ const CONNECTIONS_MAX: usize = 1024;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent calls per connection; more wait at the caller.
 const STREAMS_MAX: u32 = 4096;
+/// How many calls a peer may cancel before the server has seen them; one more closes the connection. During a stall every Raft
+/// group's heartbeats time out, and h2's default of 20 is reached within two seconds.
+const CANCELLED_STREAMS_MAX: usize = 1024;
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 512;
 /// Timeout of connecting, after which the peer counts as unreachable.
@@ -175,6 +178,7 @@ pub fn server() -> Server {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS_MAX))
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
 }
 

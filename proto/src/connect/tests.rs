@@ -5,7 +5,7 @@ use http::Request;
 use model::ErrorKind;
 use service::ServiceContext;
 use service::http::{HttpSite, base_router};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::{Code, Response, Status};
 
 use super::*;
@@ -83,6 +83,39 @@ async fn thousands_of_calls_without_end_keep_nobody_waiting() {
                 is_answered(&address).await;
             }
         } => {}
+    }
+}
+
+/// Encodes a short HTTP/2 frame (RFC 9113, 4.1).
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0, 0, payload.len() as u8, kind, flags][..], &stream.to_be_bytes(), payload].concat()
+}
+
+#[tokio::test]
+async fn calls_that_timed_out_during_a_stall_do_not_close_the_connection() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    const LAST_STREAM: u32 = 1001;
+    // `POST /` without a body, from HPACK's static table.
+    let call = |stream| frame(HEADERS, 5, stream, b"\x83\x86\x84");
+    // A server that was paused finds all of this in its socket at once.
+    let mut backlog = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    backlog.extend(frame(SETTINGS, 0, 0, &[]));
+    for stream in (1..LAST_STREAM).step_by(2) {
+        backlog.extend(call(stream));
+        backlog.extend(frame(RESET, 0, stream, &[0, 0, 0, 8]));
+    }
+    backlog.extend(call(LAST_STREAM));
+    let mut socket = TcpStream::connect(start().await).await.expect("it listens");
+    socket.write_all(&backlog).await.expect("it is open");
+    let mut head = [0; 9];
+    while head[3] != HEADERS || head[5..] != LAST_STREAM.to_be_bytes() {
+        socket.read_exact(&mut head).await.expect("it stays open");
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        socket.read_exact(&mut payload).await.expect("a whole frame");
+        assert_ne!(head[3], GO_AWAY, "{}", String::from_utf8_lossy(&payload));
     }
 }
 
