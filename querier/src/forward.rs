@@ -1,10 +1,11 @@
 //! Forwards requests that other roles serve, so that one address serves everything: pushed samples to ingesters, and
 //! Alertmanager's API to notifiers.
 //!
-//! A request is read in full and sent to one member, in this querier's zone if there is one. If that member does not answer in
-//! time, or is unavailable, another is asked as well, and the first good answer wins: sending the same samples, alerts or
-//! silence twice changes nothing. A write carries the sender's credentials, so that a user who may only read cannot write through
-//! a querier; a read carries the querier's, if it has any. Not here: parsing and handling the requests.
+//! A request is read in full and sent to one member, in this querier's zone if there is one. `copies` decides when another member is
+//! asked too. A write carries the sender's credentials, so that a user who may only read cannot write through a querier; a read
+//! carries the querier's, if it has any. Not here: parsing and handling the requests.
+
+mod copies;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,8 +20,6 @@ use axum::{Json, Router};
 use cluster::{ControlState, MemberRole};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderName,
     RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
@@ -33,6 +32,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
 use service::ServiceContext;
 use session::{ClusterSession, LossLog, NOTIFIER_LEASE};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -42,8 +42,6 @@ use crate::config::{QuerierConfig, WriteCredentials};
 const BODY_BYTES_MAX: usize = 32 << 20;
 /// The maximum answer size; an ingester answers with a line or a list of pushed groups.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long one member may take before another is asked too.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// The timeout for all attempts together: longer than an ingester waits for its shards.
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a member that did not answer is asked last.
@@ -122,6 +120,7 @@ struct PushForwarder {
 }
 
 /// A request, read whole.
+#[derive(Default)]
 struct ForwardedRequest {
     method: Method,
     path_and_query: String,
@@ -186,29 +185,6 @@ impl PushForwarder {
         }
     }
 
-    /// Tries members in order, starting the next when one fails or is late. If all fail, a member's own reason says more than
-    /// a broken connection.
-    async fn send(&self, addresses: &[String], push: &ForwardedRequest) -> Response {
-        let mut others = addresses.iter();
-        let mut refusal = None;
-        let mut failure = format!("no {} is live", self.role);
-        let mut running = FuturesUnordered::new();
-        loop {
-            running.extend(others.next().map(|address| self.ask(address, push)));
-            let is_last = others.as_slice().is_empty();
-            tokio::select! {
-                answer = running.next() => match answer {
-                    // Another member may be available.
-                    Some(Ok(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => refusal = Some(answer),
-                    Some(Ok(answer)) => return answer,
-                    Some(Err(reason)) => failure = reason,
-                    None => return refusal.unwrap_or_else(|| later(&failure)),
-                },
-                () = tokio::time::sleep(PATIENCE), if !is_last => {}
-            }
-        }
-    }
-
     /// Returns the members' addresses in the order in which to try them. Ingesters take turns. Among notifiers the active one
     /// answers, so that a client sees its new silence at once.
     fn order(&self, state: &ControlState) -> Vec<String> {
@@ -228,10 +204,15 @@ impl PushForwarder {
         members.into_iter().map(|member| member.http_address.clone()).collect()
     }
 
-    /// Sends a request to one member.
-    async fn ask(&self, address: &str, push: &ForwardedRequest) -> Result<Response, String> {
-        let late = LatenessGuard { forward: self, address, since: Instant::now() };
+    /// Sends a request to one member, and sets `receipt` when that begins to read it.
+    async fn ask(
+        &self,
+        address: &str,
+        push: &ForwardedRequest,
+        receipt: watch::Sender<bool>,
+    ) -> Result<Response, String> {
         let mut connection = self.connection(address);
+        connection.report_receipt(receipt);
         let url = HttpUrl {
             scheme: self.scheme,
             address: address.to_owned(),
@@ -264,7 +245,6 @@ impl PushForwarder {
             return Err(format!("{address} expects HTTPS: {advice}"));
         }
         self.keep(address, connection);
-        drop(late);
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = status;
         *response.headers_mut() = reported;
@@ -272,8 +252,12 @@ impl PushForwarder {
     }
 
     fn failed(&self, address: &str, reason: String) -> String {
-        self.silent.lock().insert(address.to_owned(), Instant::now());
+        self.note_silent(address);
         reason
+    }
+
+    fn note_silent(&self, address: &str) {
+        self.silent.lock().insert(address.to_owned(), Instant::now());
     }
 
     fn connection(&self, address: &str) -> Connection {
@@ -292,160 +276,10 @@ impl PushForwarder {
     }
 }
 
-/// Records whether an attempt was late, however it ends: an attempt that another one overtakes is dropped.
-struct LatenessGuard<'a> {
-    forward: &'a PushForwarder,
-    address: &'a str,
-    since: Instant,
-}
-
-impl Drop for LatenessGuard<'_> {
-    fn drop(&mut self) {
-        if self.since.elapsed() >= PATIENCE {
-            self.forward.silent.lock().insert(self.address.to_owned(), Instant::now());
-        }
-    }
-}
-
 /// Asks the sender to retry later.
 fn later(reason: &str) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], format!("{reason}\n")).into_response()
 }
 
 #[cfg(test)]
-mod tests {
-    use cluster::{ClusterSettings, ControlCommand};
-    use proto::connect::Connector;
-    use session::SessionConfig;
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    fn forward(zone: &str) -> PushForwarder {
-        let config = SessionConfig {
-            cluster: String::new(),
-            seeds: Vec::new(),
-            role: MemberRole::Querier,
-            name: "querier".to_owned(),
-            zone: zone.to_owned(),
-            grpc_address: String::new(),
-            http_address: String::new(),
-            disk_id: None,
-            claimed: None,
-            software: cluster::MemberRelease::own(),
-        };
-        PushForwarder::new(
-            ClusterSession::new(config, Connector::default()),
-            MemberRole::Ingester,
-            &QuerierConfig::default(),
-        )
-    }
-
-    /// Starts an ingester that answers every push with this status and the request that it received.
-    async fn ingester(status: StatusCode) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("bound").to_string();
-        let echo = move |request: Request| async move {
-            let (parts, body) = request.into_parts();
-            let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.expect("a body");
-            let kind = parts.headers[CONTENT_TYPE].to_str().expect("text").to_owned();
-            let text = format!("{} {} {kind} {}", parts.method, parts.uri, String::from_utf8_lossy(&body));
-            (status, [("x-prometheus-remote-write-samples-written", "3")], text)
-        };
-        let server = axum::serve(listener, Router::new().fallback(echo));
-        tokio::spawn(async move { server.await.expect("it serves") });
-        address
-    }
-
-    /// Accepts connections and never responds.
-    async fn mute() -> (TcpListener, String) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("bound").to_string();
-        (listener, address)
-    }
-
-    fn a_push() -> ForwardedRequest {
-        let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
-        let path_and_query = "/metrics/job/a%2Fb?x=1".to_owned();
-        ForwardedRequest { method: Method::PUT, path_and_query, headers, body: Bytes::from_static(b"up 1\n") }
-    }
-
-    async fn text(response: Response) -> (u16, String) {
-        let status = response.status().as_u16();
-        let body = axum::body::to_bytes(response.into_body(), BODY_BYTES_MAX).await.expect("a body");
-        (status, String::from_utf8_lossy(&body).into_owned())
-    }
-
-    #[tokio::test]
-    async fn the_first_good_answer_counts() {
-        let good = ingester(StatusCode::ACCEPTED).await;
-        let busy = ingester(StatusCode::SERVICE_UNAVAILABLE).await;
-        let bad = ingester(StatusCode::BAD_REQUEST).await;
-        let (_held, mute) = mute().await;
-        let gone = "127.0.0.1:1".to_owned();
-        let sent = "PUT /metrics/job/a%2Fb?x=1 text/plain up 1\n";
-        for (order, status, why) in [
-            (vec![&good], 202, "it is there"),
-            (vec![&gone, &good], 202, "the first one refuses connections"),
-            (vec![&busy, &good], 202, "the first one cannot take it now"),
-            (vec![&mute, &good], 202, "the first one says nothing"),
-            (vec![&bad, &good], 400, "what is wrong is wrong for all"),
-            (vec![&busy, &busy], 503, "nobody can take it now"),
-            (vec![&busy, &gone], 503, "the one that lives knows why"),
-        ] {
-            let order: Vec<String> = order.into_iter().cloned().collect();
-            let answer = forward("").send(&order, &a_push()).await;
-            assert_eq!(answer.headers()["x-prometheus-remote-write-samples-written"], "3", "{why}");
-            assert_eq!(text(answer).await, (status, sent.to_owned()), "{why}");
-        }
-        let nobody = forward("").send(&[], &a_push()).await;
-        assert_eq!(nobody.headers()[RETRY_AFTER], "1");
-        assert_eq!(text(nobody).await, (503, "no ingester is live\n".to_owned()));
-    }
-
-    #[tokio::test]
-    async fn a_server_that_wants_tls_is_no_fault_of_the_sender() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("bound").to_string();
-        let refuse = || async { (StatusCode::BAD_REQUEST, TLS_WANTED) };
-        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(refuse)).await });
-        let advice = "expects HTTPS: give this querier an --http.config.file with tls_config";
-        let answer = forward("").send(std::slice::from_ref(&address), &a_push()).await;
-        assert_eq!(text(answer).await, (503, format!("{address} {advice}\n")));
-    }
-
-    #[tokio::test]
-    async fn ingesters_of_the_own_zone_take_turns_and_silent_ones_come_last() {
-        let mut state = ControlState::default();
-        let settings = ClusterSettings {
-            name: "test".to_owned(),
-            uuid: String::new(),
-            external_labels: Default::default(),
-            block_duration_ms: 1,
-            out_of_order_window_ms: 0,
-            shards: 1,
-            replicas: 1,
-            exemplars_max: 0,
-            founder_level: cluster::ClusterLevel::NEWEST,
-            out_of_order_is_set: false,
-            earlier_labels: None,
-        };
-        state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
-        for (name, zone) in [("a1", "a"), ("b1", "b"), ("a2", "a")] {
-            state.apply(ControlCommand::Join {
-                name: name.to_owned(),
-                role: MemberRole::Ingester,
-                zone: zone.to_owned(),
-                grpc_address: String::new(),
-                http_address: name.to_owned(),
-                disk_id: String::new(),
-                claimed: None,
-            });
-        }
-        let forward = forward("a");
-        let orders: Vec<String> = (0..3).map(|_| forward.order(&state).join(" ")).collect();
-        assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1", "a2 a1 b1"]);
-        forward.failed("a2", String::new());
-        assert_eq!(forward.order(&state).join(" "), "a1 b1 a2");
-    }
-}
+mod tests;

@@ -10,12 +10,14 @@ use config::HttpUrl;
 use flate2::read::MultiGzDecoder;
 use futures::future::BoxFuture;
 use http::header::{
-    AUTHORIZATION, CONTENT_ENCODING, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, PROXY_AUTHORIZATION,
+    AUTHORIZATION, CONTENT_ENCODING, EXPECT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION,
+    PROXY_AUTHORIZATION,
 };
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use service::chain;
+use tokio::sync::watch;
 
 use crate::aws::AwsSigner;
 use crate::client::HttpClientSettings;
@@ -52,12 +54,29 @@ pub struct HttpResponse {
 pub struct HttpSession {
     client: Arc<HttpClientSettings>,
     kept: Option<ClientConnection>,
+    receipt: Option<watch::Sender<bool>>,
 }
 
 impl HttpSession {
     /// Makes a session without a connection.
     pub fn new(client: Arc<HttpClientSettings>) -> Self {
-        Self { client, kept: None }
+        Self { client, kept: None, receipt: None }
+    }
+
+    /// Sets `receipt` to true when a server begins to read the body of a later request (`100 Continue`). The body is sent
+    /// without waiting for that.
+    pub fn report_receipt(&mut self, receipt: watch::Sender<bool>) {
+        self.receipt = Some(receipt);
+    }
+
+    fn with_receipt<B>(&self, mut request: Request<B>, body: &Bytes) -> Request<B> {
+        if let Some(receipt) = self.receipt.clone().filter(|_| !body.is_empty()) {
+            request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
+            hyper::ext::on_informational(&mut request, move |_| {
+                receipt.send_replace(true);
+            });
+        }
+        request
     }
 
     /// Sends a request, and follows redirects if the configuration allows it. Cancel-safe: the next call opens a new connection.
@@ -131,7 +150,7 @@ impl HttpSession {
         let method = asked.method.clone();
         let url = asked.url.clone();
         if let Some(mut kept) = self.kept.take().filter(|kept| kept.serves(&url)) {
-            let request = asked.request(&kept)?;
+            let request = self.with_receipt(asked.request(&kept)?, asked.body);
             // The server may have closed it at this moment: that is no failure of the server.
             if kept.sender.ready().await.is_ok()
                 && let Ok(response) = kept.sender.send_request(request).await
@@ -141,7 +160,7 @@ impl HttpSession {
         }
         let opened = ClientConnection::open(&self.client, &url).await;
         let mut connection = opened.map_err(|reason| failed(&method, &url, reason))?;
-        let request = asked.request(&connection)?;
+        let request = self.with_receipt(asked.request(&connection)?, asked.body);
         let response = connection.sender.send_request(request).await;
         let response = response.map_err(|error| failed(&method, &url, chain(&error)))?;
         Ok(HttpResponse { response, connection, method, url })

@@ -16,6 +16,7 @@
 mod alarms;
 mod alert_states;
 mod append_stream;
+mod budget;
 mod causes;
 mod control_client;
 mod error;

@@ -15,12 +15,13 @@ use proto::append::AppendError;
 use proto::ingest::AppendRequest;
 use proto::ingest::append_response::Result as Answer;
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::append_stream::AppendStream;
+use crate::budget::WriterBudget;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::identity::StoredForm;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
@@ -41,7 +42,7 @@ const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 pub struct WriterConfig {
     /// How long [`Appender::append`] is retried, including elections, before it fails with kind `Unavailable`.
     pub deadline: Duration,
-    /// Maximum bytes of batches in flight; further appends wait, and fail with `LimitExceeded` at the deadline.
+    /// Maximum bytes of batches in flight, of which each shard has a share; further appends wait, and fail with `LimitExceeded` at the deadline.
     pub in_flight_bytes_max: usize,
 }
 
@@ -76,7 +77,7 @@ pub struct ShardWriter {
     drives: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
     pending_drives: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
     leaders: GroupLeaders<ShardId>,
-    in_flight: Semaphore,
+    budget: WriterBudget,
     pushes: PushedSeriesPlaces,
 }
 
@@ -115,7 +116,7 @@ impl ShardWriter {
         let (drives, pending) = mpsc::unbounded_channel();
         Arc::new(Self {
             session,
-            in_flight: Semaphore::new(config.in_flight_bytes_max),
+            budget: WriterBudget::new(config.in_flight_bytes_max, metrics.in_flight_bytes.clone()),
             config,
             metrics,
             streams: Mutex::default(),
@@ -297,10 +298,9 @@ impl ShardWriter {
         origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<BatchAnswer, StorageError> {
-        let size = batch.len().clamp(1, self.config.in_flight_bytes_max);
-        let permit = timeout_at(deadline, self.in_flight.acquire_many(size as u32)).await;
-        let _permit = permit.map_err(|_| buffers_full(shard))?.expect("the semaphore is never closed");
-        self.metrics.in_flight_bytes.inc_by(size as i64);
+        let shards = self.session.state().shard_map.shards.len();
+        let room = timeout_at(deadline, self.budget.take(shard, shards, batch.len())).await;
+        let _room = room.map_err(|_| buffers_full(shard))?;
         let attempt = |address: String| {
             let batch = batch.clone();
             async move {
@@ -318,7 +318,6 @@ impl ShardWriter {
             }
         };
         let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
-        self.metrics.in_flight_bytes.dec_by(size as i64);
         sent.map_err(|error| match error {
             LeaderError::Final(error) => error,
             LeaderError::NoLeader(last) => StorageError::new(
@@ -478,7 +477,7 @@ fn set_places(shard: ShardId, declared: &[SeriesHandle], outcome: &BatchOutcome)
 fn buffers_full(shard: ShardId) -> StorageError {
     StorageError::new(
         ErrorKind::LimitExceeded,
-        format!("too many bytes in flight to shard {shard} and others"),
+        format!("too many bytes in flight to shard {shard}: retry later"),
     )
 }
 

@@ -1,0 +1,187 @@
+//! Forwarding to members that answer, refuse, stall or are gone, over real sockets.
+
+use std::future::pending;
+
+use cluster::{ClusterSettings, ControlCommand};
+use proto::connect::Connector;
+use session::SessionConfig;
+use tokio::net::TcpListener;
+
+use super::*;
+
+fn forward(zone: &str) -> PushForwarder {
+    let config = SessionConfig {
+        cluster: String::new(),
+        seeds: Vec::new(),
+        role: MemberRole::Querier,
+        name: "querier".to_owned(),
+        zone: zone.to_owned(),
+        grpc_address: String::new(),
+        http_address: String::new(),
+        disk_id: None,
+        claimed: None,
+        software: cluster::MemberRelease::own(),
+    };
+    PushForwarder::new(
+        ClusterSession::new(config, Connector::default()),
+        MemberRole::Ingester,
+        &QuerierConfig::default(),
+    )
+}
+
+/// Starts an ingester that answers every push with this status and the request that it received.
+async fn ingester(status: StatusCode) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let echo = move |request: Request| async move {
+        let (parts, body) = request.into_parts();
+        let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.expect("a body");
+        let kind = parts.headers[CONTENT_TYPE].to_str().expect("text").to_owned();
+        let text = format!("{} {} {kind} {}", parts.method, parts.uri, String::from_utf8_lossy(&body));
+        (status, [("x-prometheus-remote-write-samples-written", "3")], text)
+    };
+    let server = axum::serve(listener, Router::new().fallback(echo));
+    tokio::spawn(async move { server.await.expect("it serves") });
+    address
+}
+
+/// Accepts connections and never responds.
+async fn mute() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    (listener, address)
+}
+
+fn a_push() -> ForwardedRequest {
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
+    let path_and_query = "/metrics/job/a%2Fb?x=1".to_owned();
+    ForwardedRequest { method: Method::PUT, path_and_query, headers, body: Bytes::from_static(b"up 1\n") }
+}
+
+async fn text(response: Response) -> (u16, String) {
+    let status = response.status().as_u16();
+    let body = axum::body::to_bytes(response.into_body(), BODY_BYTES_MAX).await.expect("a body");
+    (status, String::from_utf8_lossy(&body).into_owned())
+}
+
+#[tokio::test]
+async fn the_first_good_answer_counts() {
+    let good = ingester(StatusCode::ACCEPTED).await;
+    let busy = ingester(StatusCode::SERVICE_UNAVAILABLE).await;
+    let bad = ingester(StatusCode::BAD_REQUEST).await;
+    let (_held, mute) = mute().await;
+    let starting = serve(Router::new().fallback(async || StatusCode::SERVICE_UNAVAILABLE)).await;
+    let gone = "127.0.0.1:1".to_owned();
+    let sent = "PUT /metrics/job/a%2Fb?x=1 text/plain up 1\n";
+    for (order, status, why) in [
+        (vec![&good], 202, "it is there"),
+        (vec![&gone, &gone, &good], 202, "a refused connection is no copy"),
+        (vec![&starting, &starting, &good], 202, "a request that was not read is no copy"),
+        (vec![&busy, &good], 503, "the shard is the same for all"),
+        (vec![&mute, &good], 202, "the first one says nothing"),
+        (vec![&bad, &good], 400, "what is wrong is wrong for all"),
+        (vec![&busy, &busy], 503, "nobody can take it now"),
+        (vec![&busy, &gone], 503, "the one that lives knows why"),
+    ] {
+        let order: Vec<String> = order.into_iter().cloned().collect();
+        let answer = forward("").send(&order, &a_push()).await;
+        assert_eq!(answer.headers()["x-prometheus-remote-write-samples-written"], "3", "{why}");
+        assert_eq!(text(answer).await, (status, sent.to_owned()), "{why}");
+    }
+    let nobody = forward("").send(&[], &a_push()).await;
+    assert_eq!(nobody.headers()[RETRY_AFTER], "1");
+    assert_eq!(text(nobody).await, (503, "no ingester is live\n".to_owned()));
+}
+
+#[tokio::test]
+async fn a_server_that_wants_tls_is_no_fault_of_the_sender() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let refuse = || async { (StatusCode::BAD_REQUEST, TLS_WANTED) };
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(refuse)).await });
+    let advice = "expects HTTPS: give this querier an --http.config.file with tls_config";
+    let answer = forward("").send(std::slice::from_ref(&address), &a_push()).await;
+    assert_eq!(text(answer).await, (503, format!("{address} {advice}\n")));
+}
+
+#[tokio::test]
+async fn ingesters_of_the_own_zone_take_turns_and_silent_ones_come_last() {
+    let mut state = ControlState::default();
+    let settings = ClusterSettings {
+        name: "test".to_owned(),
+        uuid: String::new(),
+        external_labels: Default::default(),
+        block_duration_ms: 1,
+        out_of_order_window_ms: 0,
+        shards: 1,
+        replicas: 1,
+        exemplars_max: 0,
+        founder_level: cluster::ClusterLevel::NEWEST,
+        out_of_order_is_set: false,
+        earlier_labels: None,
+    };
+    state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+    for (name, zone) in [("a1", "a"), ("b1", "b"), ("a2", "a")] {
+        state.apply(ControlCommand::Join {
+            name: name.to_owned(),
+            role: MemberRole::Ingester,
+            zone: zone.to_owned(),
+            grpc_address: String::new(),
+            http_address: name.to_owned(),
+            disk_id: String::new(),
+            claimed: None,
+        });
+    }
+    let forward = forward("a");
+    let orders: Vec<String> = (0..3).map(|_| forward.order(&state).join(" ")).collect();
+    assert_eq!(orders, ["a1 a2 b1", "a2 a1 b1", "a2 a1 b1"]);
+    forward.failed("a2", String::new());
+    assert_eq!(forward.order(&state).join(" "), "a1 b1 a2");
+}
+
+/// Starts an ingester that reads a push, answers this many probes, and then answers the push, or nothing any more.
+async fn slow_ingester(probes: usize, then: Option<StatusCode>) -> String {
+    let count = watch::Sender::new(0);
+    let mut counted = count.subscribe();
+    let probe = move || async move {
+        count.send_modify(|count| *count += 1);
+        if *count.borrow() > probes {
+            pending::<()>().await;
+        }
+    };
+    let push = move |_: Bytes| async move {
+        drop(counted.wait_for(|count| *count >= probes).await);
+        let Some(status) = then else { return pending().await };
+        status
+    };
+    serve(Router::new().route(copies::PROBE_PATH, get(probe)).fallback(push)).await
+}
+
+async fn serve(router: Router) -> String {
+    let (listener, address) = mute().await;
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    address
+}
+
+#[tokio::test]
+async fn an_ingester_that_has_the_write_is_waited_for_while_it_runs() {
+    for (then, status) in [(Some(StatusCode::NO_CONTENT), 204), (None, 202)] {
+        let order = [slow_ingester(4, then).await, ingester(StatusCode::ACCEPTED).await];
+        assert_eq!(forward("").send(&order, &a_push()).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn no_third_member_gets_a_copy() {
+    let good = ingester(StatusCode::ACCEPTED).await;
+    let (_held, mute) = mute().await;
+    let order = [mute, slow_ingester(4, Some(StatusCode::NO_CONTENT)).await, good.clone()];
+    assert_eq!(forward("").send(&order, &a_push()).await.status(), 204);
+    let busy = ingester(StatusCode::SERVICE_UNAVAILABLE).await;
+    let order = [busy.clone(), busy, good];
+    let to_notifiers = PushForwarder { role: MemberRole::Alertmanager, ..forward("") };
+    for push in [a_push(), ForwardedRequest { body: Bytes::new(), ..a_push() }] {
+        assert_eq!(to_notifiers.send(&order, &push).await.status(), 503);
+        assert_eq!(to_notifiers.send(&order[1..], &push).await.status(), 202);
+    }
+}
