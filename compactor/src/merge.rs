@@ -27,7 +27,7 @@ use cluster::{
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, SortRange, TimestampMs};
 use session::{ClusterSession, LiveMembership, SessionError};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{Instrument as _, debug, field, info, info_span, warn};
 
 use crate::deletes::JobErase;
 use crate::metrics::MergeMetrics;
@@ -176,7 +176,14 @@ impl MergeWorker {
     /// Runs a job until it is committed or aborted.
     async fn run_job(&self, claim: &JobClaim) -> Result<(), CompactorError> {
         let began = std::time::Instant::now();
-        let done = self.do_job(claim).await;
+        let span = info_span!(
+            target: "spans",
+            "compaction",
+            otel.status_description = field::Empty,
+            job = %claim.job,
+            inputs = claim.order.inputs.len() as i64,
+        );
+        let done = self.do_job(claim).instrument(span.clone()).await;
         match done {
             Ok(metas) => {
                 self.metrics.merged(claim.order.inputs.len(), &metas, began.elapsed());
@@ -190,7 +197,10 @@ impl MergeWorker {
                 }
                 Ok(())
             }
-            Err(error) => self.give_up(claim, error).await,
+            Err(error) => {
+                span.record("otel.status_description", field::display(&error));
+                self.give_up(claim, error).await
+            }
         }
     }
 
@@ -244,6 +254,7 @@ impl MergeWorker {
     }
 
     /// Merges the inputs of one part into a local file.
+    #[tracing::instrument(target = "spans", skip_all)]
     pub(crate) async fn merge(
         &self,
         claim: &JobClaim,
@@ -267,6 +278,7 @@ impl MergeWorker {
     }
 
     /// Uploads one output, unless the membership of the claim has ended.
+    #[tracing::instrument(target = "spans", skip_all)]
     pub(crate) async fn upload(&self, claim: &JobClaim, merged: &MergedBlock) -> Result<(), CompactorError> {
         if self.session.membership().is_none() {
             return Err(CompactorError::Commit { step: "uploading", source: SessionError::NoMembership });

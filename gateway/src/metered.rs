@@ -31,6 +31,7 @@ impl<R> MeteredReader<R> {
 
 #[async_trait]
 impl<R: RangeReader> RangeReader for MeteredReader<R> {
+    #[tracing::instrument(target = "spans", name = "read object", skip(self))]
     async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError> {
         let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
         let started = Instant::now();

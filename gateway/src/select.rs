@@ -148,6 +148,7 @@ impl SelectQuery {
         chosen.into_iter().map(part).collect()
     }
 
+    #[tracing::instrument(target = "spans", name = "read block", skip_all, fields(block = %part.meta.id))]
     async fn one(
         &self,
         blocks: &OpenBlocks,

@@ -16,10 +16,12 @@ use proto::error::{not_leader, status};
 use proto::ingest::append_response::Result as Answer;
 use proto::ingest::ingest_server::Ingest;
 use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse};
+use service::spans;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+use tracing::{Span, field, info_span};
 
 use crate::control::feed::ControlFeed;
 use crate::control::service::consensus_status;
@@ -73,6 +75,22 @@ impl Ingest for IngestService {
             .map_err(|error| status(ErrorKind::Internal, format!("the delete was aborted: {error}")))??;
         Ok(Response::new(DeleteResponse { index, frozen_until_ms: frozen_until_ms.map(|time| time.0) }))
     }
+}
+
+/// Continues the writer's trace, if it has one. The span is never entered: it lasts until it is dropped.
+fn append_span(request: &AppendRequest) -> Span {
+    if request.trace_context.is_empty() {
+        return Span::none();
+    }
+    let span = info_span!(
+        target: spans::TARGET,
+        "shard append",
+        otel.kind = "server",
+        otel.status_description = field::Empty,
+        shard = i64::from(request.shard),
+    );
+    spans::continue_trace(&span, &request.trace_context);
+    span
 }
 
 /// Replaces a packed batch by the batch itself.
@@ -143,20 +161,25 @@ impl IngestService {
                     // A broken stream and an ended one are the same: its writer is gone.
                     let Ok(Some(mut request)) = request else { return };
                     let sequence = request.sequence;
+                    let span = append_span(&request);
                     let unpacked = unpack(&mut request);
                     let sent = (ShardId(request.shard), request.batch.clone());
                     let submitted = match unpacked {
-                        Ok(()) => self.submit(request).await,
+                        Ok(()) => self.submit(request, span.clone()).await,
                         Err(refusal) => Err(refusal),
                     };
-                    in_progress.push(Box::pin(self.clone().answer(sequence, sent, submitted)));
+                    in_progress.push(Box::pin(self.clone().answer(sequence, sent, submitted, span)));
                 }
             }
         }
     }
 
     /// Checks a request and queues its batch, in the order of the stream.
-    async fn submit(&self, request: AppendRequest) -> Result<oneshot::Receiver<BatchAnswer>, AppendError> {
+    async fn submit(
+        &self,
+        request: AppendRequest,
+        span: Span,
+    ) -> Result<oneshot::Receiver<BatchAnswer>, AppendError> {
         // Its series references would name other series here. The writer encodes the batch again once it has caught up.
         if request.recoveries.is_some_and(|known| known < self.feed.state().recoveries()) {
             let text = "the batch was made before the cluster was restored from its bucket".to_owned();
@@ -184,7 +207,7 @@ impl IngestService {
             return Err(AppendError::NotLeader { message, leader_address });
         }
         let late_budget = (!request.is_scraped).then_some(&self.late_budget);
-        replica.submit(request.batch, ShardId(request.newest_shard), late_budget).await
+        replica.submit(request.batch, ShardId(request.newest_shard), late_budget, span).await
     }
 
     /// Returns whether a member's rights have surely ended. A membership that this node has not heard of yet is a newer one.
@@ -199,6 +222,7 @@ impl IngestService {
         sequence: u64,
         (shard, batch): (ShardId, Bytes),
         submitted: Result<oneshot::Receiver<BatchAnswer>, AppendError>,
+        span: Span,
     ) -> AppendResponse {
         let unknown = || {
             AppendError::failed(ErrorKind::Unavailable, "this node is stopping; the batch's fate is unknown")
@@ -216,7 +240,10 @@ impl IngestService {
         }
         let result = match outcome {
             Ok(bytes) => Answer::Outcome(bytes),
-            Err(refusal) => Answer::Failure(refusal.into()),
+            Err(refusal) => {
+                span.record("otel.status_description", field::display(&refusal));
+                Answer::Failure(refusal.into())
+            }
         };
         AppendResponse { sequence, result: Some(result), refusals }
     }

@@ -20,12 +20,14 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
 use tower::ServiceExt;
+use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
 
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
 use crate::tls::{Acceptor, ClusterTls, Dialer};
+use crate::traced::CallEnd;
 
 /// A connection for generated clients; cheap to clone, safe to share.
 pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, ChannelError>;
@@ -152,7 +154,7 @@ impl Connector {
     /// Serves calls to `address` with `routes` within this process from now on.
     pub fn serve_in_process(&self, address: &str, routes: Routes) {
         let service = ServiceExt::<http::Request<Body>>::map_err(routes.prepare(), ChannelError::new);
-        let channel = BoxCloneSyncService::new(service);
+        let channel = BoxCloneSyncService::new(CallEnd::Client.traced(service));
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), channel);
     }
 
@@ -193,7 +195,8 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let incoming = incoming(listener, guard.credentials().tls.clone());
-    let router = server().layer(GuardLayer(guard)).add_routes(routes);
+    let traced = layer_fn(|routes: Routes| CallEnd::Server.traced(routes));
+    let router = server().layer(GuardLayer(guard)).layer(traced).add_routes(routes);
     router.serve_with_incoming_shutdown(incoming, shutdown).await
 }
 
@@ -207,7 +210,9 @@ pub async fn serve_public(
     tls: Option<Arc<FollowedValue<Acceptor>>>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    server().add_routes(routes).serve_with_incoming_shutdown(incoming(listener, tls), shutdown).await
+    let traced = layer_fn(|routes: Routes| CallEnd::PublicServer.traced(routes));
+    let router = server().layer(traced).add_routes(routes);
+    router.serve_with_incoming_shutdown(incoming(listener, tls), shutdown).await
 }
 
 /// Accepts connections while there are permits, and yields those that send data.
@@ -258,6 +263,7 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressE
         })),
     };
     let channel = channel.map_err(ChannelError::new).map_result(|answer| only_grpc(answer?));
+    let channel = CallEnd::Client.traced(channel);
     let Some(keys) = credentials.keys.clone() else { return Ok(BoxCloneSyncService::new(channel)) };
     Ok(BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {
         request.headers_mut().insert(KEY, keys.get().first());

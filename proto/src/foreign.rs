@@ -14,6 +14,7 @@ use crate::connect::{
 };
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
+use crate::traced::CallEnd;
 
 /// The first byte of a TLS alert record; no initial HTTP/2 frame begins with it.
 const ALERT_RECORD: u8 = 0x15;
@@ -71,7 +72,7 @@ pub fn channel(
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
     let channel = channel.map_err(move |error| fault.explain(error)).map_result(|answer| only_grpc(answer?));
-    Ok(BoxCloneSyncService::new(channel))
+    Ok(BoxCloneSyncService::new(CallEnd::Client.traced(channel)))
 }
 
 async fn connect(address: &str, tls: Option<&Dialer>, fault: Fault) -> io::Result<PeerConnection> {

@@ -17,6 +17,7 @@ pub mod pack;
 mod rights;
 pub mod selectors;
 pub mod tls;
+mod traced;
 pub mod weight;
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));

@@ -56,6 +56,7 @@ impl LiveQueriers {
     ///
     /// # Errors
     /// [`RulerError::Query`]: a querier's refusal, or the last querier's error when none could answer.
+    #[tracing::instrument(target = "spans", name = "rule query", skip(self, time_ms))]
     pub(crate) async fn instant(
         &self,
         query: &str,

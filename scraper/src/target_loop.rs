@@ -135,7 +135,7 @@ impl TargetLoop {
         if let Err(error) = result {
             self.shared.metrics.count_failure(&error);
             reason = error.to_string();
-            Span::current().record("error", &reason);
+            Span::current().record("otel.status_description", &reason);
             debug!(job = target.job.job_name, url = %target.url, reason, "scrape failed");
             self.shared.failures.note(target, &reason).await;
         } else if counts.left_out > 0 {
@@ -207,7 +207,7 @@ impl TargetLoop {
 fn span_of(target: &ScrapeTarget) -> Span {
     let job = &target.job.job_name;
     let url = &target.url;
-    info_span!(target: "spans", "scrape", otel.kind = "client", job, url = %url, error = field::Empty)
+    info_span!(target: "spans", "scrape", otel.kind = "client", job, url = %url, otel.status_description = field::Empty)
 }
 
 /// Requests the metrics, unless the job has too many targets.

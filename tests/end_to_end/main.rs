@@ -78,5 +78,6 @@ mod surface;
 mod terminal;
 mod thanos;
 mod thanos_bucket;
+mod traces;
 mod undo;
 mod upgrades;

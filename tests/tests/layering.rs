@@ -140,7 +140,7 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "commands"],
+        crates: &["service", "session", "discovery", "remote_write", "tracer", "commands"],
         roles: true,
     },
     DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },

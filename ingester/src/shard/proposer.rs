@@ -15,6 +15,7 @@ use model::{ShardId, TimestampMs};
 use proto::append::AppendError;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tracing::{Span, info_span};
 
 use super::command::{BATCHES_MAX, ShardCommand, decode_misplaced, decode_outcomes};
 use super::replica::{BatchSubmission, ShardReplica};
@@ -88,7 +89,9 @@ struct PendingProposal {
 impl PendingProposal {
     /// Proposes it at this time, ms, and answers its writers.
     async fn run(self, now_ms: Result<TimestampMs, ConsensusError>, addresses: Arc<PeerAddresses>) {
+        let spans = self.commit_spans();
         let proposed = async { self.propose(now_ms?).await }.await;
+        drop(spans);
         match proposed {
             Ok(applied) => answer_all(self.gathered, decode_outcomes(applied.response)),
             Err(error) => {
@@ -99,6 +102,13 @@ impl PendingProposal {
                 }
             }
         }
+    }
+
+    /// Begins a span in the trace of each batch that has one.
+    fn commit_spans(&self) -> Vec<Span> {
+        let batches = self.gathered.len() as i64;
+        let traced = self.gathered.iter().filter(|submission| !submission.span.is_disabled());
+        traced.map(|one| info_span!(target: "spans", parent: &one.span, "commit", batches)).collect()
     }
 
     async fn propose(&self, stamp_ms: TimestampMs) -> Result<AppliedCommand, ConsensusError> {

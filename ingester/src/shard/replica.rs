@@ -12,6 +12,7 @@ use model::{ErrorKind, ShardId};
 use proto::append::AppendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use super::changes::ChangeLog;
 use super::digests::HeadDigests;
@@ -30,6 +31,8 @@ pub(crate) struct BatchSubmission {
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
     pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
+    /// The append's span; disabled outside a trace.
+    pub(crate) span: Span,
     /// Releases the batch's bytes from the queue limit when it is answered.
     pub(crate) _room: OwnedSemaphorePermit,
 }
@@ -121,6 +124,7 @@ impl ShardReplica {
         batch: Bytes,
         newest: ShardId,
         late_budget: Option<&LateBudget>,
+        span: Span,
     ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         match (AppendBatch::decode(&batch), late_budget) {
             (Err(fault), _) => return Err(AppendError::failed(ErrorKind::Invalid, fault.to_string())),
@@ -136,7 +140,7 @@ impl ShardReplica {
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
         let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, newest, answer, _room: room };
+        let submission = BatchSubmission { batch, newest, answer, span, _room: room };
         self.queue
             .send(submission)
             .await

@@ -10,8 +10,7 @@ use config::HttpUrl;
 use flate2::read::MultiGzDecoder;
 use futures::future::BoxFuture;
 use http::header::{
-    AUTHORIZATION, CONTENT_ENCODING, EXPECT, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION,
-    PROXY_AUTHORIZATION,
+    AUTHORIZATION, CONTENT_ENCODING, EXPECT, HOST, HeaderMap, HeaderValue, LOCATION, PROXY_AUTHORIZATION,
 };
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -274,10 +273,7 @@ impl PendingRequest<'_> {
         if let Some(user) = connection.proxy_user.as_ref() {
             headers.insert(PROXY_AUTHORIZATION, credentials::of_user(user));
         }
-        if let Some(parent) = service::spans::current_traceparent() {
-            let parent = HeaderValue::from_str(&parent).expect("made of digits and dashes");
-            headers.insert(HeaderName::from_static("traceparent"), parent);
-        }
+        service::spans::propagate(headers);
         Ok(request)
     }
 }

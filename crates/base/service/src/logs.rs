@@ -1,12 +1,14 @@
 //! Logs on standard error, one line per event, as logfmt or JSON with Prometheus's keys (`time`, `level`, `source`, `msg`).
 //!
 //! An event has its own fields and those of the spans around it, outermost first. Noisy dependencies are logged from
-//! level WARN on, a repetitive one from ERROR on.
+//! level WARN on, a repetitive one from ERROR on. `dependencies` limits those that write through the `log` crate.
 
+mod dependencies;
 mod line;
 
 use std::io::Write as _;
 use std::sync::OnceLock;
+use std::time::Instant;
 
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -15,9 +17,11 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context as LayerContext, Layer, SubscriberExt};
 use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::reload;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::ServiceError;
-use crate::spans::{self, SpanLayer};
+use crate::spans;
+use dependencies::DependencyWarnings;
 use line::{LineFormat, LogFields};
 
 /// Dependencies whose INFO messages do not help operators.
@@ -81,10 +85,9 @@ pub fn init(level: &str, format: &str) -> Result<(), ServiceError> {
         "json" => LineFormat::Json,
         _ => return Err(ServiceError::LogFormat { format: format.to_owned() }),
     };
-    let subscriber = Registry::default()
-        .with(LineLayer { format }.with_filter(filter))
-        .with(SpanLayer.with_filter(spans::filter()));
-    tracing::subscriber::set_global_default(subscriber).map_err(|_| ServiceError::LogsTwice)?;
+    let lines = LineLayer { format, dependencies: DependencyWarnings::default() };
+    let subscriber = Registry::default().with(lines.with_filter(filter)).with(spans::layer());
+    subscriber.try_init().map_err(|_| ServiceError::LogsTwice)?;
     let _ = FILTER.set(handle);
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(ToString::to_string).unwrap_or_default();
@@ -101,6 +104,7 @@ pub fn init(level: &str, format: &str) -> Result<(), ServiceError> {
 
 struct LineLayer {
     format: LineFormat,
+    dependencies: DependencyWarnings,
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
@@ -123,6 +127,16 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
     fn on_event(&self, event: &Event<'_>, context: LayerContext<'_, S>) {
         let mut fields = LogFields::default();
         event.record(&mut fields);
+        let metadata = event.metadata();
+        let origin = fields.log_origin.take();
+        if let Some(origin) = &origin {
+            match self.dependencies.admit(origin, *metadata.level(), Instant::now()) {
+                None => return,
+                Some(0) => {}
+                Some(count) => fields.push_count("suppressed", count),
+            }
+        }
+        let source = origin.as_ref().map_or(metadata.target(), |origin| &origin.target);
         for span in context.event_scope(event).into_iter().flat_map(|scope| scope.from_root()) {
             if let Some(outer) = span.extensions().get::<LogFields>() {
                 fields.extend(outer);
@@ -133,8 +147,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
             reason = "this crate may not import model; only log lines show this time"
         )]
         let time = format!("{:.3}", jiff::Timestamp::now());
-        let metadata = event.metadata();
-        let line = self.format.line(&time, metadata.level().as_str(), metadata.target(), &fields);
+        let line = self.format.line(&time, metadata.level().as_str(), source, &fields);
         // If standard error is closed, the message is lost.
         let _ = std::io::stderr().lock().write_all(line.as_bytes());
     }
@@ -143,6 +156,29 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_of_the_log_crate_is_logged_once() {
+        // Logging is set up once per process, so the test starts itself again.
+        if std::env::var_os("NORN_LOGGING_CHILD").is_some() {
+            init("info", "logfmt").unwrap();
+            (0..100).for_each(|number| log::warn!(target: "library", "fault {number}"));
+            log::info!(target: "library", "chatter");
+            log::error!(target: "library", "worse");
+            tracing::info!("ours");
+            return;
+        }
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.arg("a_warning_of_the_log_crate").env("NORN_LOGGING_CHILD", "1");
+        let text = String::from_utf8(child.output().unwrap().stderr).unwrap();
+        let lines: Vec<&str> = text.lines().map(|line| line.split_once(' ').unwrap().1).collect();
+        let expected = [
+            r#"level=WARN source=library msg="fault 0""#,
+            "level=ERROR source=library msg=worse",
+            "level=INFO source=service::logs::tests msg=ours",
+        ];
+        assert_eq!(lines, expected);
+    }
 
     #[test]
     fn unknown_settings_are_refused_with_what_is_known() {

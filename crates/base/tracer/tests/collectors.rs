@@ -42,24 +42,33 @@ async fn start(protocol: &str) -> (String, Received) {
 #[tokio::test]
 async fn spans_reach_collectors() {
     service::logs::init("error", "logfmt").expect("nobody else did");
-    for (protocol, expected) in
-        [("http", "/v1/traces"), ("grpc", "/opentelemetry.proto.collector.trace.v1.TraceService/Export")]
-    {
-        let (address, mut received) = start(protocol).await;
-        let text = format!(
-            "tracing: {{client_type: {protocol}, endpoint: '{address}', insecure: true, sampling_fraction: 1, headers: {{x-key: k}}}}"
-        );
-        let sources = config::ValueSources { base_dir: Path::new("/"), variable: &|_| None };
-        let config = config::parse(&text, sources).expect("a configuration");
-        let context = ServiceContext::new("test");
-        let tracer = SpanExporter::default();
-        tracer.set(&context, config.tracing.as_ref());
-        drop(info_span!(target: "spans", "a scrape of the test"));
-        // What waits is sent at the end.
-        assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
-        let (path, key, body) = received.recv().await.expect("a request");
-        assert_eq!((path.as_str(), key.as_str()), (expected, "k"));
-        let has = |text: &str| body.windows(text.len()).any(|part| part == text.as_bytes());
-        assert!(has("a scrape of the test") && has("service.name"), "{protocol}: {body:?}");
+    let context = ServiceContext::new("test");
+    let tracer = SpanExporter::new(&context, "eu", "node-7");
+    let scrape = || info_span!(target: "spans", "a scrape of the test", url = "é".repeat(50_000));
+    let grpc_path = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+    for (protocol, expected) in [("http", "/v1/traces"), ("grpc", grpc_path)] {
+        for compression in ["", "gzip"] {
+            let (address, mut received) = start(protocol).await;
+            let text = format!(
+                "tracing: {{client_type: {protocol}, endpoint: '{address}', insecure: true, sampling_fraction: 1, \
+                 compression: '{compression}', headers: {{x-key: k%41}}}}"
+            );
+            let sources = config::ValueSources { base_dir: Path::new("/"), variable: &|_| None };
+            let config = config::parse(&text, sources).expect("a configuration");
+            assert!(scrape().is_disabled());
+            tracer.set(&context, config.tracing.as_ref());
+            drop(scrape());
+            // What waits is sent at the end.
+            tracer.set(&context, None);
+            let (path, key, body) = received.recv().await.expect("a request");
+            assert_eq!((path.as_str(), key.as_str()), (expected, "k%41"));
+            let has = |bytes: &[u8]| body.windows(bytes.len()).any(|part| part == bytes);
+            match compression {
+                "gzip" => assert!(has(b"\x1f\x8b\x08"), "{protocol}: {body:?}"),
+                _ => assert!(has(b"a scrape of the test") && has(b"node-7"), "{protocol}: {body:?}"),
+            }
+            assert!(body.len() < 5000, "long texts are cut");
+        }
     }
+    assert_eq!(context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
 }

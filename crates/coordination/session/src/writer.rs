@@ -14,11 +14,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use proto::append::AppendError;
 use proto::ingest::AppendRequest;
 use proto::ingest::append_response::Result as Answer;
+use service::spans;
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, field, info_span};
 
 use crate::append_stream::AppendStream;
 use crate::budget::WriterBudget;
@@ -298,9 +300,20 @@ impl ShardWriter {
         origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<BatchAnswer, StorageError> {
+        let span = info_span!(
+            target: spans::TARGET,
+            "append",
+            otel.kind = "client",
+            otel.status_description = field::Empty,
+            shard = i64::from(shard.0),
+            bytes = batch.len() as i64,
+        );
+        let fail = |error: &StorageError| {
+            span.record("otel.status_description", &error.message);
+        };
         let shards = self.session.state().shard_map.shards.len();
         let room = timeout_at(deadline, self.budget.take(shard, shards, batch.len())).await;
-        let _room = room.map_err(|_| buffers_full(shard))?;
+        let _room = room.map_err(|_| buffers_full(shard)).inspect_err(fail)?;
         let attempt = |address: String| {
             let batch = batch.clone();
             async move {
@@ -317,14 +330,15 @@ impl ShardWriter {
                 answer
             }
         };
-        let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
-        sent.map_err(|error| match error {
+        let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt);
+        let sent = sent.instrument(span.clone()).await.map_err(|error| match error {
             LeaderError::Final(error) => error,
             LeaderError::NoLeader(last) => StorageError::new(
                 ErrorKind::Unavailable,
                 format!("shard {shard} has no leader that answers (last: {last})"),
             ),
-        })
+        });
+        sent.inspect_err(fail)
     }
 
     /// Makes one attempt to send a batch to one replica.
@@ -352,6 +366,7 @@ impl ShardWriter {
             is_packed,
             recoveries: Some(recoveries),
             is_scraped: origin == SampleOrigin::Scraped,
+            trace_context: spans::trace_context(),
         };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,

@@ -1,9 +1,8 @@
-//! OpenTelemetry's protocol (OTLP): the metrics that others send, in Prometheus's terms, and the spans that Norn sends.
+//! OpenTelemetry's protocol (OTLP): the metrics that others send, in Prometheus's terms.
 //!
 //! 1. [`wire`] has the messages and a gRPC client; the same messages are read from JSON (`json`).
 //! 2. [`translate()`] turns a request into a write: names and units (`names`), attributes as labels (`labels`),
 //!    points as samples (`points`, `histograms`), and one `target_info` series per resource.
-//! 3. [`TraceRequest`] goes in the other direction: spans of this process for a collector.
 //!
 //! Names, labels and refusals match Prometheus's receiver, so that the same sender makes the same series at
 //! both. Not here: sockets, compression, and adding up deltas, which shards do.
@@ -16,7 +15,6 @@ mod json;
 mod labels;
 mod names;
 mod points;
-mod spans;
 mod translate;
 mod weight;
 
@@ -26,7 +24,6 @@ use tonic::body::Body;
 use tonic::codec::{BufferSettings, EncodeBody};
 use tonic_prost::ProstEncoder;
 
-pub use spans::TraceRequest;
 pub use translate::{TranslatedRequest, translate};
 
 /// Generated from `proto/metrics.proto`.

@@ -114,7 +114,7 @@ pub(crate) fn prepare(
     context: &service::ServiceContext,
 ) -> (ConfigReloader, Router) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-    let tracer = SpanExporter::default();
+    let tracer = SpanExporter::new(context, &settings.cluster.name, &settings.node.name);
     tracer.set(context, settings.config.tracing.as_ref());
     let report = SettingsReport::start(settings, roles.session.clone(), context);
     let alertmanager = roles.notifier.clone().zip(settings.alertmanager_file());

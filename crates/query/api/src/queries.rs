@@ -106,7 +106,7 @@ fn span_of(asked: Asked<'_>) -> Span {
         start = steps.start_ms.0,
         end = steps.end_ms.0,
         step = steps.step_ms,
-        error = field::Empty,
+        otel.status_description = field::Empty,
     )
 }
 
@@ -214,7 +214,7 @@ impl Queries {
             let answer = self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await;
             if let Err(error) = &answer {
                 let reason = error.to_string();
-                Span::current().record("error", &reason);
+                Span::current().record("otel.status_description", &reason);
                 tracked.report.error = Some(reason);
             }
             answer

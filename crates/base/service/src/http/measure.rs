@@ -76,15 +76,15 @@ pub(super) async fn measure(State(metrics): State<HttpMetrics>, request: Request
         "request",
         otel.name = format!("{} {}", request.method(), request.uri().path()),
         otel.kind = "server",
-        traceparent = request.headers().get("traceparent").and_then(|parent| parent.to_str().ok()),
         http.response.status_code = field::Empty,
     );
+    spans::continue_trace(&span, &spans::HeaderExtractor(request.headers()));
     // A panic fails one request; the panic hook has logged it.
     let response = AssertUnwindSafe(next.run(request)).catch_unwind().instrument(span.clone()).await;
     let response = response.unwrap_or_else(|_| {
         (StatusCode::INTERNAL_SERVER_ERROR, "the request failed unexpectedly, see the log\n").into_response()
     });
-    span.record("http.response.status_code", response.status().as_u16());
+    span.record("http.response.status_code", i64::from(response.status().as_u16()));
     let labels = HandlerLabels { handler };
     metrics.durations.get_or_create(&labels).observe(started.elapsed().as_secs_f64());
     let labels = RequestLabels { handler: labels.handler, code: response.status().as_u16() };

@@ -4,6 +4,8 @@ use std::fmt::{Debug, Write as _};
 
 use tracing::field::{Field, Visit};
 
+use super::dependencies::LogOrigin;
+
 #[derive(Clone, Copy)]
 pub(super) enum LineFormat {
     Logfmt,
@@ -22,6 +24,8 @@ enum LogValue {
 pub(super) struct LogFields {
     message: String,
     pairs: Vec<(&'static str, LogValue)>,
+    /// Set for a record of the `log` crate.
+    pub(super) log_origin: Option<LogOrigin>,
 }
 
 impl LogFields {
@@ -30,10 +34,17 @@ impl LogFields {
         self.pairs.extend(other.pairs.iter().cloned());
     }
 
+    pub(super) fn push_count(&mut self, name: &'static str, count: u64) {
+        self.pairs.push((name, LogValue::Bare(count.to_string())));
+    }
+
     fn push(&mut self, field: &Field, value: LogValue) {
-        match value {
-            LogValue::Text(text) if field.name() == "message" => self.message = text,
-            value => self.pairs.push((field.name(), value)),
+        match (field.name(), value) {
+            ("message", LogValue::Text(text)) => self.message = text,
+            ("log.target", LogValue::Text(target)) => self.log_origin.get_or_insert_default().target = target,
+            ("log.line", LogValue::Bare(line)) => self.log_origin.get_or_insert_default().line = line,
+            ("log.module_path" | "log.file", _) => {}
+            pair => self.pairs.push(pair),
         }
     }
 }
@@ -156,6 +167,7 @@ mod tests {
                 ("error", LogValue::Text("a=\"b\"\nc\u{1}".into())),
                 ("empty", LogValue::Text(String::new())),
             ],
+            log_origin: None,
         };
         let line = |format: LineFormat| format.line("2026-01-02T03:04:05.678Z", "INFO", "head::cut", &fields);
         assert_eq!(
