@@ -10,6 +10,8 @@ use http::HeaderValue;
 use service::files::FollowedValue;
 use subtle::{Choice, ConstantTimeEq};
 
+use crate::credentials::{CredentialsError, in_file};
+
 /// Minimum length of a key. Shorter ones can be guessed.
 const KEY_LENGTH_MIN: usize = 16;
 /// Maximum number of keys in a file: replacing one needs two.
@@ -23,12 +25,12 @@ impl ClusterKeys {
     ///
     /// # Errors
     /// An explanation that names the file but no key.
-    pub fn open(file: &Path) -> Result<FollowedValue<Self>, String> {
+    pub fn open(file: &Path) -> Result<FollowedValue<Self>, CredentialsError> {
         let path = file.to_owned();
         FollowedValue::new("cluster key", move |files| {
             let keys =
                 files.read(&path).map_err(|error| error.to_string()).and_then(|text| Self::read(&text));
-            keys.map_err(|reason| format!("{}: {reason}", path.display()))
+            keys.map_err(|reason| in_file(&path, &reason))
         })
     }
 

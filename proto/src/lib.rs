@@ -6,6 +6,7 @@ pub mod append;
 mod codec;
 pub mod connect;
 pub mod convert;
+pub mod credentials;
 pub mod error;
 pub mod foreign;
 pub mod frame;

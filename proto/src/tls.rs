@@ -21,6 +21,7 @@ pub use self::acceptor::{Acceptor, ListenerFiles};
 pub(crate) use self::dialer::dial;
 pub use self::dialer::{Dialer, ServerFiles};
 pub(crate) use self::faults::explain;
+use crate::credentials::{CredentialsError, in_file};
 
 /// Suffix of all names in certificates.
 const DOMAIN: &str = "norn";
@@ -64,23 +65,19 @@ impl AsRef<Dialer> for ClusterTls {
 struct PemReader<'a>(&'a mut FollowedFiles);
 
 impl PemReader<'_> {
-    fn read(&mut self, path: &Path) -> Result<Vec<u8>, String> {
+    fn read(&mut self, path: &Path) -> Result<Vec<u8>, CredentialsError> {
         self.0.read(path).map_err(|error| in_file(path, &error))
     }
 
-    fn identity(&mut self, certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, String> {
+    fn identity(&mut self, certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, CredentialsError> {
         let chain = self.read(certificate)?;
         let key = self.read(key)?;
         identity(&chain, &key).map_err(|error| in_file(certificate, &error))
     }
 
-    fn authorities(&mut self, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    fn authorities(&mut self, path: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
         certificates(&self.read(path)?).map_err(|error| in_file(path, &error))
     }
-}
-
-fn in_file(path: &Path, fault: &dyn std::fmt::Display) -> String {
-    format!("{}: {fault}", path.display())
 }
 
 impl ClusterTls {
@@ -88,11 +85,11 @@ impl ClusterTls {
     ///
     /// # Errors
     /// A message that names the file.
-    pub fn open(files: TlsFiles) -> Result<FollowedValue<Self>, String> {
+    pub fn open(files: TlsFiles) -> Result<FollowedValue<Self>, CredentialsError> {
         FollowedValue::new("cluster certificate", move |followed| Self::read(&files, followed))
     }
 
-    fn read(files: &TlsFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
+    fn read(files: &TlsFiles, followed: &mut FollowedFiles) -> Result<Self, CredentialsError> {
         let mut reader = PemReader(followed);
         let identity = reader.identity(&files.certificate, &files.key)?;
         let authorities = reader.authorities(&files.authorities)?;
@@ -113,12 +110,8 @@ impl ClusterTls {
         }
         let dialer = Dialer::new(roots, Some(identity)).map_err(|error| fault(&error))?;
         let roles = Some(format!(".{name}"));
-        let name = ServerName::try_from(name).map_err(|_| {
-            let cluster = &files.cluster;
-            format!(
-                "the cluster's name {cluster:?} cannot be used in a certificate: use letters, digits and -"
-            )
-        })?;
+        let name =
+            ServerName::try_from(name).map_err(|_| CredentialsError::ClusterName(files.cluster.clone()))?;
         let is_optional = files.is_optional;
         Ok(Self {
             acceptor: Acceptor { roles, is_optional, ..acceptor },

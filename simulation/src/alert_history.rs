@@ -47,10 +47,10 @@ impl AlertHistory {
     /// Applies a command to a replica's copy; returns how the command breaks a promise.
     fn apply(&mut self, seed: u64, copy: &mut AlertStates, command: &[u8]) -> Result<(), String> {
         let Ok(BookCommand::Change { right, rules }) = BookCommand::decode(command) else {
-            return copy.apply(command);
+            return copy.apply(command).map_err(|error| error.to_string());
         };
         let before = copy.book.group(&right.group);
-        copy.apply(command)?;
+        copy.apply(command).map_err(|error| error.to_string())?;
         let after = copy.book.group(&right.group);
         let before = before.as_deref().map(active).unwrap_or_default();
         let after = after.as_deref().inspect(|group| self.commit(group)).map(active).unwrap_or_default();

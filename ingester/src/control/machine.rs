@@ -61,7 +61,9 @@ impl ControlMachine {
             self.alerts.pass(index);
             Ok(())
         } else {
-            self.alerts.change(index, command, |states| states.apply(command))
+            self.alerts
+                .change(index, command, |states| states.apply(command))
+                .map_err(|error| error.to_string())
         };
         let refused = |reason| ControlResponse::Refused(cluster::StateError::Conflict(reason));
         Ok(done.map_or_else(refused, |()| ControlResponse::Done).encode().into())

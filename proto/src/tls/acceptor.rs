@@ -12,7 +12,8 @@ use service::tls::{ClientCertificates, ServerTls, TlsError, alternative_names, b
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::{PROTOCOL, PemReader, in_file};
+use super::{PROTOCOL, PemReader};
+use crate::credentials::{CredentialsError, in_file};
 use crate::link::PeerConnection;
 use crate::rights::ROLES;
 
@@ -52,11 +53,11 @@ impl Acceptor {
     ///
     /// # Errors
     /// A message that names the file.
-    pub fn open(files: ListenerFiles) -> Result<FollowedValue<Self>, String> {
+    pub fn open(files: ListenerFiles) -> Result<FollowedValue<Self>, CredentialsError> {
         FollowedValue::new("certificate for other clusters", move |followed| Self::read(&files, followed))
     }
 
-    fn read(files: &ListenerFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
+    fn read(files: &ListenerFiles, followed: &mut FollowedFiles) -> Result<Self, CredentialsError> {
         let mut reader = PemReader(followed);
         let identity = reader.identity(&files.certificate, &files.key)?;
         let mut clients = None;

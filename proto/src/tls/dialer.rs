@@ -12,7 +12,8 @@ use service::tls::{buffered, enlarge_writes, system_authorities};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::{PROTOCOL, PemReader, in_file};
+use super::{PROTOCOL, PemReader};
+use crate::credentials::{CredentialsError, in_file};
 use crate::link::PeerConnection;
 
 /// The TLS settings for calling a server outside the cluster; files are in PEM.
@@ -46,11 +47,11 @@ impl Dialer {
     ///
     /// # Errors
     /// A message that names the file.
-    pub fn open(files: ServerFiles) -> Result<FollowedValue<Self>, String> {
+    pub fn open(files: ServerFiles) -> Result<FollowedValue<Self>, CredentialsError> {
         FollowedValue::new("certificates of another cluster", move |followed| Self::read(&files, followed))
     }
 
-    fn read(files: &ServerFiles, followed: &mut FollowedFiles) -> Result<Self, String> {
+    fn read(files: &ServerFiles, followed: &mut FollowedFiles) -> Result<Self, CredentialsError> {
         let mut reader = PemReader(followed);
         let mut roots = RootCertStore::empty();
         match &files.authorities {
@@ -64,10 +65,12 @@ impl Dialer {
             }
         }
         let identity = files.identity.as_ref().map(|(certificate, key)| reader.identity(certificate, key));
-        let dialer = Self::new(roots, identity.transpose()?).map_err(|error| error.to_string())?;
-        let name = files.name.clone().map(|name| {
-            ServerName::try_from(name.clone()).map_err(|_| format!("{name:?} is not a valid server name"))
-        });
+        let dialer =
+            Self::new(roots, identity.transpose()?).map_err(|error| CredentialsError::Tls(error.into()))?;
+        let name = files
+            .name
+            .clone()
+            .map(|name| ServerName::try_from(name.clone()).map_err(|_| CredentialsError::ServerName(name)));
         Ok(Self { name: name.transpose()?, ..dialer })
     }
 

@@ -2,6 +2,8 @@
 
 use std::future::pending;
 
+use axum::Router;
+use axum::routing::get;
 use cluster::{ClusterSettings, ControlCommand};
 use proto::connect::Connector;
 use session::SessionConfig;
@@ -159,7 +161,7 @@ async fn slow_ingester(probes: usize, then: Option<StatusCode>) -> String {
 
 async fn serve(router: Router) -> String {
     let (listener, address) = mute().await;
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    tokio::spawn(service::http::serve(&ServiceContext::new("test"), listener, router, Default::default()));
     address
 }
 

@@ -88,7 +88,7 @@ async fn members_are_answered_by_their_roles() {
         assert_eq!(call(who, &address, RAFT).await, raft);
     }
     let fault = ClusterTls::open(files(&ours, "other", "a")).err().expect("it is of another cluster");
-    assert!(fault.ends_with("other.pem: it does not have the name a.norn"), "{fault}");
+    assert!(fault.to_string().ends_with("other.pem: it does not have the name a.norn"), "{fault}");
 }
 
 #[tokio::test]

@@ -105,5 +105,5 @@ async fn each_fault_says_what_helps() {
         assert_eq!(told, expected, "{files:?}");
     }
     let missing = Dialer::open(files("none.pem", None, "querier.eu").expect("some")).err();
-    assert!(missing.is_some_and(|fault| fault.contains("none.pem: No such file")));
+    assert!(missing.is_some_and(|fault| fault.to_string().contains("none.pem: No such file")));
 }

@@ -17,6 +17,17 @@ pub struct AlertStates {
     pub alertmanager: Arc<AlertmanagerState>,
 }
 
+/// Why a command was not applied, with the error of the state that it is for.
+#[derive(Debug, thiserror::Error)]
+pub enum AlertCommandError {
+    /// The bytes are no command that this release knows.
+    #[error(transparent)]
+    Malformed(Box<dyn std::error::Error + Send + Sync>),
+    /// The command does not fit the state.
+    #[error(transparent)]
+    Refused(Box<dyn std::error::Error + Send + Sync>),
+}
+
 impl AlertStates {
     /// Returns whether both states are empty.
     pub fn is_empty(&self) -> bool {
@@ -26,15 +37,17 @@ impl AlertStates {
     /// Applies a command that was already applied to an equal state.
     ///
     /// # Errors
-    /// An explanation if the bytes are malformed, or the command does not fit these states.
-    pub fn apply(&mut self, command: &[u8]) -> Result<(), String> {
+    /// If the bytes are malformed, or the command does not fit these states.
+    pub fn apply(&mut self, command: &[u8]) -> Result<(), AlertCommandError> {
+        use AlertCommandError::{Malformed, Refused};
         if command.first() == Some(&alertmanager::VERSION) {
-            let command =
-                alertmanager::AlertmanagerCommand::decode(command).map_err(|fault| fault.to_string())?;
+            let command = alertmanager::AlertmanagerCommand::decode(command)
+                .map_err(|fault| Malformed(fault.into()))?;
             let applied = Arc::make_mut(&mut self.alertmanager).apply(command);
-            return applied.map(drop).map_err(|fault| fault.to_string());
+            return applied.map(drop).map_err(|fault| Refused(fault.into()));
         }
-        self.book.apply(BookCommand::decode(command)?).map_err(|fault| fault.to_string())
+        let command = BookCommand::decode(command).map_err(|fault| Malformed(fault.into()))?;
+        self.book.apply(command).map_err(|fault| Refused(fault.into()))
     }
 
     /// Returns commands that build an equal state from an empty one, generated lazily.

@@ -38,7 +38,7 @@ mod successor;
 mod writer;
 
 pub use alarms::ClusterAlarms;
-pub use alert_states::AlertStates;
+pub use alert_states::{AlertCommandError, AlertStates};
 pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;

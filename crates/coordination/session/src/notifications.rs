@@ -87,7 +87,11 @@ async fn follow_one(
         let next = tokio::time::timeout(SILENCE_MAX, stream.message()).await;
         let next = next.map_err(|_| "no message in time".to_owned())?.map_err(said)?;
         let Some(event) = next else { return Ok(()) };
-        event.commands.iter().try_for_each(|command| states.apply(command))?;
+        event
+            .commands
+            .iter()
+            .try_for_each(|command| states.apply(command))
+            .map_err(|error| error.to_string())?;
         let index = known.borrow().index;
         if event.index == 0 || (event.index == index && event.commands.is_empty()) {
             continue;

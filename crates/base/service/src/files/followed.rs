@@ -1,6 +1,7 @@
 //! A value that is built from files, and rebuilt when one of them changes.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,12 +50,13 @@ impl<T> FollowedValue<T> {
     ///
     /// # Errors
     /// The error of `make`.
-    pub fn new(
+    pub fn new<E: Display>(
         what: &'static str,
-        make: impl Fn(&mut FollowedFiles) -> Result<T, String> + Send + Sync + 'static,
-    ) -> Result<Self, String> {
+        make: impl Fn(&mut FollowedFiles) -> Result<T, E> + Send + Sync + 'static,
+    ) -> Result<Self, E> {
         let mut files = FollowedFiles::default();
         let current = RwLock::new(Arc::new(make(&mut files)?));
+        let make = move |files: &mut FollowedFiles| make(files).map_err(|error| error.to_string());
         Ok(Self { what, make: Box::new(make), current, files: Mutex::new(files) })
     }
 
