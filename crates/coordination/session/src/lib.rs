@@ -34,6 +34,7 @@ mod parts;
 mod pins;
 mod push;
 mod refusals;
+mod state_stream;
 mod successor;
 mod writer;
 
@@ -51,4 +52,5 @@ pub use membership::{ClusterSession, LiveMembership, SessionConfig};
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
 pub use pins::VersionPin;
+pub use state_stream::{StateStream, StateStreamError, StateUpdate};
 pub use writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};

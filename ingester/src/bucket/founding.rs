@@ -1,0 +1,225 @@
+//! Checks the bucket before a cluster is founded on it.
+//!
+//! A bucket belongs to a cluster once the cluster has written its mark there, before its first manifest. If every disk is
+//! empty, either that cluster is lost or the wrong bucket is configured. Only an operator knows which, and confirms a loss with
+//! `norn recover bucket`, which writes a note next to the manifests. The note names one version and the owner's last heartbeat, so
+//! it is void once that cluster shows any sign of life.
+
+use bytes::Bytes;
+use cluster::{ControlState, FormatError};
+use futures::TryStreamExt;
+use model::TimestampMs;
+use object_store::path::Path;
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+
+use crate::bucket::owner::{self, BucketOwner, TakeoverError};
+
+/// The prefix of manifests; each is named after the version of its control state.
+pub(crate) const MANIFESTS: &str = "manifest";
+/// The name of the mark, which saves listing an empty bucket.
+const MARK: &str = "cluster/founded";
+/// The name of the note.
+const APPROVAL: &str = "recovery/approved";
+/// The prefix of manifests and logs that an operator gave up.
+const ABANDONED: &str = "abandoned";
+
+/// What a bucket holds.
+#[derive(Debug)]
+pub enum BucketState {
+    /// No cluster's manifest.
+    Nothing,
+    /// The last manifest of a cluster.
+    Lost {
+        /// Control state from the manifest.
+        state: Box<ControlState>,
+        /// Whether an operator approved that a new cluster takes it over.
+        approved: bool,
+    },
+}
+
+/// Returns the name of the manifest of a version.
+pub(crate) fn manifest_path(version: u64) -> Path {
+    Path::from(format!("{MANIFESTS}/{version:020}.json"))
+}
+
+/// Lists the manifests, oldest first.
+pub(crate) async fn list_manifests(objects: &dyn ObjectStore) -> object_store::Result<Vec<ObjectMeta>> {
+    let mut listed: Vec<ObjectMeta> = objects.list(Some(&Path::from(MANIFESTS))).try_collect().await?;
+    listed.sort_by(|one, other| one.location.cmp(&other.location));
+    Ok(listed)
+}
+
+/// Encodes on another thread: a large state takes longer than Raft waits for a heartbeat.
+pub(crate) async fn encode_manifest(state: ControlState) -> PutPayload {
+    service::blocking(move || state.encode()).await.expect("encoding does not panic").into()
+}
+
+/// Decodes on another thread, for the same reason.
+pub(crate) async fn decode_manifest(bytes: Bytes) -> Result<ControlState, FormatError> {
+    service::blocking(move || ControlState::decode(&bytes)).await.expect("decoding does not panic")
+}
+
+pub(crate) async fn read_manifest(
+    objects: &dyn ObjectStore,
+    path: &Path,
+) -> object_store::Result<ControlState> {
+    let decoded = decode_manifest(objects.get(path).await?.bytes().await?).await;
+    decoded.map_err(|reason| object_store::Error::Generic {
+        store: "manifest",
+        source: format!("{path}: {reason}").into(),
+    })
+}
+
+/// Writes the mark. Idempotent.
+///
+/// # Errors
+/// Any error from the object store.
+pub(crate) async fn mark(objects: &dyn ObjectStore, cluster: &str) -> object_store::Result<()> {
+    objects.put(&Path::from(MARK), PutPayload::from(cluster.as_bytes().to_vec())).await.map(drop)
+}
+
+/// Reads the newest manifest of a bucket.
+///
+/// # Errors
+/// Any error from the object store; [`object_store::Error::Generic`] when the newest manifest is damaged.
+pub async fn look(objects: &dyn ObjectStore) -> object_store::Result<BucketState> {
+    match objects.head(&Path::from(MARK)).await {
+        Err(object_store::Error::NotFound { .. }) => return Ok(BucketState::Nothing),
+        marked => drop(marked?),
+    }
+    let Some(newest) = list_manifests(objects).await?.pop().map(|object| object.location) else {
+        return Ok(BucketState::Nothing);
+    };
+    let state = read_manifest(objects, &newest).await?;
+    let approved = is_approved(objects, state.version, BucketOwner::read(objects).await?.as_ref()).await?;
+    Ok(BucketState::Lost { state: Box::new(state), approved })
+}
+
+fn approval(version: u64, owner: Option<&BucketOwner>) -> String {
+    match owner {
+        Some(owner) => format!("{version} {} {}", owner.generation, owner.heartbeat_ms.0),
+        None => version.to_string(),
+    }
+}
+
+/// Returns whether an operator approved a takeover of this manifest from this owner.
+pub(crate) async fn is_approved(
+    objects: &dyn ObjectStore,
+    version: u64,
+    owner: Option<&BucketOwner>,
+) -> object_store::Result<bool> {
+    match objects.get(&Path::from(APPROVAL)).await {
+        Ok(note) => Ok(note.bytes().await? == approval(version, owner)),
+        Err(object_store::Error::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
+/// [`BucketOwner::patience`] first.
+///
+/// # Errors
+/// [`TakeoverError::Alive`] if the owner sends a heartbeat meanwhile; any error from the object store.
+pub async fn approve(objects: &dyn ObjectStore, version: u64) -> Result<(), TakeoverError> {
+    let owner = owner::wait_until_dead(objects).await?;
+    objects.put(&Path::from(APPROVAL), PutPayload::from(approval(version, owner.as_ref()))).await?;
+    Ok(())
+}
+
+/// Gives the bucket to the next cluster that starts on disks of its own, whatever they hold: moves all manifests and shipped logs
+/// to a prefix, which it returns. Blocks stay. Waits like [`approve`], and may be repeated.
+///
+/// # Errors
+/// As for [`approve`].
+pub async fn release(objects: &dyn ObjectStore) -> Result<String, TakeoverError> {
+    let owner = owner::wait_until_dead(objects).await?;
+    let prefix = format!("{ABANDONED}/{}", TimestampMs::now().0);
+    let logs: Vec<ObjectMeta> = objects.list(Some(&Path::from(crate::shipping::LOGS))).try_collect().await?;
+    for object in logs.into_iter().chain(list_manifests(objects).await?) {
+        objects.rename(&object.location, &Path::from(format!("{prefix}/{}", object.location))).await?;
+    }
+    let Some(owner) = owner else { return Ok(prefix) };
+    let nobody =
+        BucketOwner { generation: owner.generation + 1, uuid: None, heartbeat_interval_ms: 0, ..owner };
+    if nobody.claim(objects).await? { Ok(prefix) } else { Err(TakeoverError::Alive(nobody.name)) }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::time::Duration;
+
+    use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    pub(crate) fn founded(uuid: &str) -> ControlState {
+        let settings = ClusterSettings {
+            name: "test".to_owned(),
+            uuid: uuid.to_owned(),
+            external_labels: Default::default(),
+            block_duration_ms: 1,
+            out_of_order_window_ms: 0,
+            shards: 1,
+            replicas: 1,
+            exemplars_max: 0,
+            founder_level: ClusterLevel::NEWEST,
+            out_of_order_is_set: false,
+            earlier_labels: None,
+        };
+        let mut state = ControlState::default();
+        state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        state
+    }
+
+    pub(crate) fn owner(generation: u64, uuid: &str, heartbeat_ms: TimestampMs) -> BucketOwner {
+        let uuid = Some(uuid.to_owned());
+        BucketOwner { generation, uuid, name: "test".to_owned(), heartbeat_ms, heartbeat_interval_ms: 10_000 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_refuses_a_takeover_and_voids_an_approval() {
+        let objects = InMemory::new();
+        let interval = Duration::from_secs(10);
+        // Its clock is behind, so the age of its heartbeat proves nothing.
+        let living = owner(1, "living", TimestampMs::now().saturating_sub(120_000));
+        assert!(living.claim(&objects).await.expect("memory"));
+        assert!(!owner(1, "second", TimestampMs(0)).claim(&objects).await.expect("memory"));
+        let late_heartbeat = async {
+            tokio::time::sleep(interval * 2).await;
+            living.send_heartbeat(&objects, interval).await.expect("memory");
+        };
+        let (refused, ()) = tokio::join!(approve(&objects, 7), late_heartbeat);
+        assert!(matches!(refused, Err(TakeoverError::Alive(_))), "{refused:?}");
+        approve(&objects, 7).await.expect("it is silent now");
+        let silent = BucketOwner::read(&objects).await.expect("memory");
+        assert!(is_approved(&objects, 7, silent.as_ref()).await.expect("memory"));
+        assert!(!is_approved(&objects, 7, Some(&living)).await.expect("memory"), "another heartbeat");
+    }
+
+    #[tokio::test]
+    async fn the_newest_manifest_is_found_and_approved_once() {
+        let objects = InMemory::new();
+        assert!(matches!(look(&objects).await, Ok(BucketState::Nothing)));
+        let put = async |version| {
+            let mut state = ControlState::default();
+            state.version = version;
+            objects.put(&manifest_path(version), PutPayload::from(state.encode())).await.expect("memory");
+        };
+        put(9).await;
+        assert!(matches!(look(&objects).await, Ok(BucketState::Nothing)), "the mark comes first");
+        mark(&objects, "c").await.expect("memory");
+        put(10).await;
+        let found = async || match look(&objects).await {
+            Ok(BucketState::Lost { state, approved }) => (state.version, approved),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(found().await, (10, false));
+        approve(&objects, 10).await.expect("memory");
+        assert_eq!(found().await, (10, true));
+        put(11).await;
+        assert_eq!(found().await, (11, false), "what came since was not approved");
+        objects.put(&manifest_path(12), PutPayload::from_static(b"{")).await.expect("memory");
+        assert!(look(&objects).await.is_err(), "a damaged manifest is no empty bucket");
+    }
+}
