@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Intake, OtlpReceiver};
-use axum::Router;
 use cluster::ClusterLevel;
 use config::OtlpConfig;
 use config::norn::HaPairLabels;
 use consensus::{ConsensusError, RaftGroup};
 use model::TimestampMs;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use storage::{RequestPool, StorageError};
@@ -112,7 +112,7 @@ impl PushReceivers {
     }
 
     /// Returns the HTTP write APIs.
-    pub(crate) fn http_routes(&self) -> Router {
+    pub(crate) fn http_routes(&self) -> RouteTable {
         let groups = PushedGroupsPort {
             control: self.control.clone(),
             feed: self.feed.clone(),

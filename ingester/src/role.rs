@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use axum::Router;
 use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
 use consensus::{GroupId, GroupState, HostConfig, RaftGroup, RaftHost, WalHealth};
 use head::SelectionCache;
@@ -22,6 +21,7 @@ use proto::ingest::ingest_server::IngestServer;
 use proto::notifications::notifications_server::NotificationsServer;
 use proto::raft::raft_server::RaftServer;
 use proto::store::store_server::StoreServer;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use tokio::sync::watch;
@@ -250,7 +250,7 @@ impl IngesterRole {
     }
 
     /// Returns the HTTP write APIs.
-    pub fn http_routes(&self) -> Router {
+    pub fn http_routes(&self) -> RouteTable {
         self.pushes.http_routes()
     }
 

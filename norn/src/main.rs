@@ -1,8 +1,10 @@
-//! The program: its allocator, and the entry to `crates/program/commands`.
-//!
-//! It is a package of its own because its optimisation level is that of the whole link (`docs/decisions/0034-release-profile.md`).
+//! The `norn` binary: its allocator and its command line. The commands are in the crates `server` and `tools`.
+
+mod cli;
 
 use std::process::ExitCode;
+
+use crate::cli::CliCommand;
 
 /// Fragmentation over weeks is what makes a time series database large; jemalloc keeps it low.
 #[global_allocator]
@@ -17,5 +19,13 @@ pub(crate) static MALLOC_CONF: &[u8; 76] =
     b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576\0";
 
 fn main() -> ExitCode {
-    norn::main()
+    let line = match cli::parse(std::env::args_os()) {
+        Ok(line) => line,
+        Err(exit) => return exit.print(),
+    };
+    let done = match line.command {
+        CliCommand::Server(command) => server::run(&command, line.shown, &line.ignored),
+        CliCommand::Tool(command) => tools::run(&command),
+    };
+    done.map_or_else(|fault| fault.print(), |()| ExitCode::SUCCESS)
 }

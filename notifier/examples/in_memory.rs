@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use notifier::{MemoryBook, NotifierConfig, NotifierRole, NotifierSetup};
 use service::ServiceContext;
-use service::http::{HttpSite, base_router, serve};
+use service::http::{HttpSite, base_routes, serve};
 use tokio::net::TcpListener;
 
 #[tokio::main]
@@ -25,7 +25,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let config =
         NotifierConfig { external_url: format!("http://127.0.0.1:{port}"), version: "example".to_owned() };
     let notifier = NotifierRole::new(config, &context, Arc::new(MemoryBook::default()), setup);
-    let router = base_router(&context).merge(notifier.http_routes()).merge(notifier.retired_routes());
+    let router =
+        base_routes(&context).merge(notifier.http_routes()).merge(notifier.retired_routes()).into_router();
     notifier.start();
     Ok(serve(&context, listener, router, HttpSite::default()).await?)
 }

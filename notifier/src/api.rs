@@ -17,15 +17,16 @@ mod tests;
 use std::sync::Arc;
 
 use alertmanager::{AlertFingerprint, InhibitionIndex, PostedAlert, SilenceIndex, message};
+use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;
+use route_table::Access::{Read, Write};
+use route_table::{Endpoint, RouteTable, any, get};
 use serde::Serialize;
 use serde_json::{Value, json};
 use service::BlockingLimit;
@@ -88,7 +89,7 @@ impl AlertmanagerApi {
 }
 
 /// Returns the routes.
-pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> Router {
+pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> RouteTable {
     let not_allowed = |allowed: &'static str| {
         move |method: Method| async move {
             let message = format!("method {method} is not allowed, but [{allowed}] are");
@@ -101,18 +102,26 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> Router {
     let unknown = async |uri: Uri| {
         ApiFault::coded(StatusCode::NOT_FOUND, 404, format!("path {} was not found", uri.path()))
     };
-    Router::new()
-        .route("/api/v2/status", get(status::status).fallback(read))
-        .route("/api/v2/receivers", get(status::receivers).fallback(read))
-        .route("/api/v2/alerts", get(alerts::list).post(alerts::post).fallback(both))
-        .route("/api/v2/alerts/groups", get(groups::list).fallback(read))
-        .route("/api/v2/alerts/plan", get(plan::show).fallback(read))
-        .route("/api/v2/silences", get(silences::list).post(silences::post).fallback(both))
-        .route("/api/v2/silence/{id}", get(silences::show).delete(silences::expire).fallback(one))
-        .route("/api/v2/", axum::routing::any(unknown))
-        .route("/api/v2/{*rest}", axum::routing::any(unknown))
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), refuse_unknown))
-        .with_state(api)
+    let routes = [
+        Endpoint::new(Read, "/api/v2/status", "Show Alertmanager status and configuration")
+            .serve(get(status::status).fallback(read)),
+        Endpoint::new(Read, "/api/v2/receivers", "List receivers")
+            .serve(get(status::receivers).fallback(read)),
+        Endpoint::new(Write, "/api/v2/alerts", "List or post alerts")
+            .serve(get(alerts::list).on(&[Method::POST], alerts::post).fallback(both)),
+        Endpoint::new(Read, "/api/v2/alerts/groups", "List alert groups")
+            .serve(get(groups::list).fallback(read)),
+        Endpoint::new(Read, "/api/v2/alerts/plan", "Show planned notifications")
+            .serve(get(plan::show).fallback(read)),
+        Endpoint::new(Write, "/api/v2/silences", "List, create or update silences")
+            .serve(get(silences::list).on(&[Method::POST], silences::post).fallback(both)),
+        Endpoint::new(Write, "/api/v2/silence/{id}", "Show or expire a silence")
+            .serve(get(silences::show).on(&[Method::DELETE], silences::expire).fallback(one)),
+        Endpoint::new(Write, "/api/v2/", "Not found").serve(any(unknown)),
+        Endpoint::new(Write, "/api/v2/{*rest}", "Not found").serve(any(unknown)),
+    ];
+    let loaded = middleware::from_fn_with_state(Arc::clone(&api), refuse_unknown);
+    RouteTable::with_state(api, routes).wrap(|_, route| route.layer(loaded.clone()))
 }
 
 /// Refuses requests until the book is loaded: otherwise a resolved alert would look like one that never fired.
@@ -125,12 +134,14 @@ async fn refuse_unknown(State(api): State<Arc<AlertmanagerApi>>, request: Reques
 }
 
 /// Returns the routes of API version 1, which only say what to use instead.
-pub(crate) fn retired_routes() -> Router {
+pub(crate) fn retired_routes() -> RouteTable {
     let retired = async || {
         let error = "The Alertmanager v1 API was removed: use the same route of the v2 API";
         (StatusCode::GONE, Json(json!({ "status": "deprecated", "error": error })))
     };
-    Router::new().route("/api/v1/{*rest}", axum::routing::any(retired))
+    RouteTable::new([
+        Endpoint::new(Read, "/api/v1/{*rest}", "Alertmanager API v1: removed").serve(any(retired))
+    ])
 }
 
 /// Answers with JSON as Go writes it.

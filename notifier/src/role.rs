@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alertmanager::{LastSteps, SilenceIndex};
-use axum::Router;
 use discovery::OperatorFollower;
 use model::TimestampMs;
+use route_table::RouteTable;
 use service::{BlockingLimit, ServiceContext};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -70,7 +70,7 @@ impl NotifierRole {
     }
 
     /// Returns `/api/v2`, to be mounted beside the routes of others.
-    pub fn http_routes(&self) -> Router {
+    pub fn http_routes(&self) -> RouteTable {
         api::routes(Arc::new(AlertmanagerApi {
             book: Arc::clone(&self.book),
             view: self.book.follow(),
@@ -86,7 +86,7 @@ impl NotifierRole {
     }
 
     /// Returns the routes that answer clients of the old API; only for a process in which no other role serves `/api/v1`.
-    pub fn retired_routes(&self) -> Router {
+    pub fn retired_routes(&self) -> RouteTable {
         api::retired_routes()
     }
 

@@ -72,7 +72,7 @@ async fn a_receiver_that_fails_is_told_once_when_it_works() {
     let context = ServiceContext::new("test");
     let notifier =
         NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup(&url));
-    let router = notifier.http_routes();
+    let router = notifier.http_routes().into_router();
     notifier.start();
     post_alert(&router, "2100-01-01T00:00:00Z").await;
     let first = next(&mut got).await;

@@ -62,7 +62,7 @@ impl TestedNotifier {
         let role =
             NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup);
         role.start();
-        Self { context, api: role.http_routes(), got, _role: role }
+        Self { context, api: role.http_routes().into_router(), got, _role: role }
     }
 
     async fn post(&self, alerts: impl IntoIterator<Item = Value>) {

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get, post, put};
-use axum::{Json, Router};
 use cluster::{ControlState, MemberRole};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
@@ -30,6 +29,7 @@ use http_client::{HttpClientSettings, HttpRequestHead, HttpSession as Connection
 use model::ErrorKind;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use route_table::{Access, Endpoint, RouteTable, any, get, on, post};
 use serde_json::json;
 use service::ServiceContext;
 use session::{ClusterSession, LossLog, NOTIFIER_LEASE};
@@ -83,23 +83,24 @@ pub(crate) fn routes(
     session: Arc<ClusterSession>,
     config: &QuerierConfig,
     context: &ServiceContext,
-) -> Router {
+) -> RouteTable {
     let forwarder = PushForwarder::new(session, MemberRole::Ingester, config);
     context.metrics().register(|registry| forwarder.metrics.register(registry));
-    let paths = api::REMOTE_WRITE_PATHS.iter().chain(&api::OTLP_PATHS);
-    paths
-        .fold(Router::new(), |routes, path| routes.route(path, post(push)))
-        .route("/api/v1/metrics", get(push))
-        .route("/metrics/{*group}", put(push).post(push).delete(push))
-        .with_state(Arc::new(forwarder))
+    let samples = api::REMOTE_WRITE_ENDPOINTS.into_iter().chain(api::OTLP_ENDPOINTS);
+    let routes = samples.map(|endpoint| endpoint.serve(post(push))).chain([
+        api::PUSHED_GROUPS_ENDPOINT.serve(get(push)),
+        api::PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], push)),
+    ]);
+    RouteTable::with_state(Arc::new(forwarder), routes)
 }
 
 /// Returns the routes of Alertmanager's API, which notifiers answer.
-pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> Router {
-    Router::new()
-        .route("/api/v2/", any(ask_alertmanager))
-        .route("/api/v2/{*rest}", any(ask_alertmanager))
-        .with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, config)))
+pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> RouteTable {
+    let routes = ["/api/v2/", "/api/v2/{*rest}"].map(|path| {
+        Endpoint::new(Access::Write, path, "Forward to the built-in Alertmanager")
+            .serve(any(ask_alertmanager))
+    });
+    RouteTable::with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, config)), routes)
 }
 
 struct PushForwarder {
@@ -352,7 +353,7 @@ mod tests {
             let text = format!("{} {} {kind} {}", parts.method, parts.uri, String::from_utf8_lossy(&body));
             (status, [("x-prometheus-remote-write-samples-written", "3")], text)
         };
-        let server = axum::serve(listener, Router::new().fallback(echo));
+        let server = axum::serve(listener, axum::Router::new().fallback(echo));
         tokio::spawn(async move { server.await.expect("it serves") });
         address
     }
@@ -408,7 +409,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let refuse = || async { (StatusCode::BAD_REQUEST, TLS_WANTED) };
-        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(refuse)).await });
+        tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(refuse)).await });
         let advice = "expects HTTPS: give this querier an --http.config.file with tls_config";
         let answer = forward("").send(std::slice::from_ref(&address), &a_push()).await;
         assert_eq!(text(answer).await, (503, format!("{address} {advice}\n")));

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use alerts::Alarm;
 use api::{Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
-use axum::Router;
 use model::TimestampMs;
 use proto::clusters::clusters_server::ClustersServer;
 use proto::query::query_server::QueryServer;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::ClusterSession;
 use tonic::service::Routes;
@@ -125,7 +125,7 @@ impl QuerierRole {
     }
 
     /// Returns Prometheus's query API, and the page.
-    pub fn http_routes(&self) -> Router {
+    pub fn http_routes(&self) -> RouteTable {
         let metrics = self.context.metrics().clone();
         api::query_routes(QueryApi {
             queries: Arc::clone(&self.queries),
@@ -145,12 +145,12 @@ impl QuerierRole {
     }
 
     /// Returns the routes that forward pushes to ingesters. Not for a process that runs an ingester.
-    pub fn push_routes(&self) -> Router {
+    pub fn push_routes(&self) -> RouteTable {
         forward::routes(Arc::clone(&self.session), &self.config, &self.context)
     }
 
     /// Returns the routes that forward Alertmanager's API to notifiers. Not for a process that runs a notifier.
-    pub fn alertmanager_routes(&self) -> Router {
+    pub fn alertmanager_routes(&self) -> RouteTable {
         forward::alertmanager_routes(Arc::clone(&self.session), &self.config)
     }
 

@@ -152,7 +152,4 @@ async fn a_browser_can_use_every_page() {
     let victim = ("INGESTER_PID", cluster.node("ingester-1").pid.to_string());
     run("tests/oncall.mjs", std::slice::from_ref(&url));
     run("tests/use.mjs", &[url, victim]);
-    let log = fs::read_to_string(dir.path().join("data/cluster/querier/norn.log")).expect("a log");
-    let refused: Vec<&str> = log.lines().filter(|line| line.contains("a route without a rule")).collect();
-    assert!(refused.is_empty(), "crates/program/commands/src/guard/routes.rs lacks them: {refused:#?}");
 }

@@ -81,7 +81,7 @@ pub(crate) async fn start_global_with(
         "querier".to_owned(),
         format!("--config.file={}", file.display()),
         format!("--web.listen-address={address}"),
-        "--query.cluster-patience=2s".to_owned(),
+        "--query.cluster-timeout=2s".to_owned(),
         FEATURES.to_owned(),
     ];
     arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));

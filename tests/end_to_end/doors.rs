@@ -1,9 +1,5 @@
 //! Closed doors: `--web.config.file` with TLS and users, and everybody who must still come in.
 
-#[path = "../../crates/program/commands/src/guard/routes.rs"]
-mod routes;
-
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -22,7 +18,6 @@ use crate::harness::{
 };
 use crate::notifications::AmtoolClient;
 use crate::real_programs::RunningProgram;
-use routes::{ROUTES, RouteRule};
 
 /// The file of the flag, in a test's directory.
 const FILE: &str = "web.yml";
@@ -122,37 +117,34 @@ async fn every_route_of_every_role_asks_who_calls() {
         format!("--alertmanager.config-file={}", file("alertmanager.yml")),
     ];
     let mut cluster = LocalCluster::start(dir.path(), &flags).await;
-    // Connections are kept: there are thousands of requests.
+    // Connections are kept: there are hundreds of requests.
     let certificate = Certificate::from_pem(authority.pem().as_bytes()).expect("PEM");
     let stranger = Client::builder().tls_certs_only([certificate]).build().expect("a client");
-    let mut served = BTreeSet::new();
     for node in &cluster.nodes {
-        for (route, rule) in ROUTES {
+        let api =
+            ApiClient::over(&format!("https://{}", node.http), client(&[&authority], Some(CREDENTIALS)));
+        let document = api.json("/api/v1/openapi.yaml").await.expect("each process describes itself");
+        let routes = document["x-routes"].as_array().expect("its routes");
+        assert!(routes.iter().any(|route| route["path"] == "/metrics"), "{}", node.name);
+        for listed in routes {
+            let route = listed["path"].as_str().expect("a path");
+            let is_probe = listed["access"] == "probe";
             let url = format!("https://{}{}", node.http, path_of(route));
             for method in [Method::GET, Method::POST] {
                 let answer = stranger.request(method.clone(), &url).send().await.expect("an answer");
                 let status = answer.status().as_u16();
-                if rule == RouteRule::Probe && method == Method::GET {
+                if is_probe && method == Method::GET {
                     let text = answer.text().await.expect("a body");
                     assert_eq!((status, text.as_str()), (200, "OK\n"), "{} {route}", node.name);
-                } else if rule != RouteRule::Probe {
+                } else if !is_probe {
                     assert_eq!(status, 401, "{} {method} {route}", node.name);
                 }
             }
             let known = stranger.get(&url).header(AUTHORIZATION, CREDENTIALS).send();
             let known = known.await.expect("an answer");
             assert_ne!(known.status(), 401, "{} {route}", node.name);
-            // One of them never ends its answer.
-            if known.status() != 404 || known.text().await.expect("a body") != "404 page not found\n" {
-                served.insert(route);
-            }
         }
     }
-    // Servers cut off a slash at the end before they look for a route.
-    let is_served = |route: &&str| served.contains(route) || *route == "/api/v2/";
-    let missing: Vec<&str> =
-        ROUTES.iter().map(|(route, _)| *route).filter(|route| !is_served(route)).collect();
-    assert!(missing.is_empty(), "nobody serves {missing:?}");
 
     // The cluster scrapes itself, and hands on what is sent to the querier.
     let client = client(&[&authority], Some(CREDENTIALS));

@@ -1,7 +1,7 @@
 //! What programs and people rely on stays: the commands, flags and routes of each release are still there.
 //!
 //! `tests/surface/<release>/` has a list of each; `dashboards` holds the list of metrics against a running cluster. A name that was replaced
-//! goes on working, and `--help` calls it deprecated.
+//! goes on working, though `--help` may not list it.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -24,35 +24,14 @@ pub(crate) fn promised(list: &str) -> BTreeSet<String> {
     text.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
 }
 
-/// Lists `command --flag` and `command subcommand`, as `--help` tells them; `-` stands for the binary itself.
-fn flags(command: &[&str], found: &mut BTreeSet<String>) {
-    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(command).arg("--help").output();
-    let help = String::from_utf8(output.expect("the binary starts").stdout).expect("help is text");
-    let name = if command.is_empty() { "-".to_owned() } else { command.join(" ") };
-    let mut in_commands = false;
-    for line in help.lines() {
-        if !line.is_empty() && !line.starts_with(' ') {
-            in_commands = line == "Commands:";
-            continue;
-        }
-        let words: Vec<&str> = line.split_whitespace().collect();
-        match words.as_slice() {
-            ["help", ..] if in_commands => {}
-            // Long help is indented by more than two spaces.
-            [subcommand, ..] if in_commands && line.starts_with("  ") && !line.starts_with("   ") => {
-                found.insert(format!("{name} {subcommand}"));
-                flags(&[command, &[subcommand]].concat(), found);
-            }
-            [short, long, ..] if short.starts_with('-') && short.ends_with(',') => {
-                found.insert(format!("{name} {long}"));
-            }
-            [long, ..] if long.starts_with("--") => {
-                let flag = long.trim_end_matches("...").split(['[', '=']).next().unwrap_or_default();
-                found.insert(format!("{name} {flag}"));
-            }
-            _ => {}
-        }
-    }
+/// Returns whether the binary accepts `command --flag` or `command subcommand`; `-` stands for the binary itself.
+fn is_accepted(line: &str) -> bool {
+    // An expression may begin with a dash, so an unknown flag would pass for one.
+    let line = line.replace("query --", "query up --");
+    let words = line.split(' ').filter(|word| *word != "-");
+    let output = Command::new(env!("CARGO_BIN_EXE_norn")).args(words).arg("--help").output();
+    let output = output.expect("the binary starts");
+    output.status.success() || String::from_utf8_lossy(&output.stderr).contains("needs a value")
 }
 
 /// Lists `METHOD /path` and `METHOD /path ?parameter`, as the API's own description tells them.
@@ -72,25 +51,55 @@ fn routes(document: &Value) -> BTreeSet<String> {
     found
 }
 
-#[track_caller]
-fn check(list: &str, found: &BTreeSet<String>) {
-    let promised = promised(list);
-    let missing: Vec<&String> = promised.difference(found).collect();
-    assert!(missing.is_empty(), "a release had these, and programs use them: {missing:#?}");
+/// Returns the OpenAPI document of a process with all roles.
+async fn openapi() -> Value {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("am.yml"), "{route: {receiver: a}, receivers: [{name: a}]}").expect("a file");
+    let flags = ["--alertmanager.config-file=am.yml", "--web.enable-lifecycle"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    norn.api().json("/api/v1/openapi.yaml").await.expect("JSON, which is YAML too")
 }
 
 #[test]
-fn commands_and_flags_of_every_release_are_there() {
-    let mut found = BTreeSet::new();
-    flags(&[], &mut found);
-    check("flags.txt", &found);
+fn commands_and_flags_of_every_release_are_accepted() {
+    let refused: Vec<String> = promised("flags.txt").into_iter().filter(|line| !is_accepted(line)).collect();
+    assert!(refused.is_empty(), "a release had these, and programs use them: {refused:#?}");
+    for unknown in ["- nonsense", "admin nonsense", "gateway --nonsense", "query --nonsense"] {
+        assert!(!is_accepted(unknown), "{unknown}");
+    }
 }
 
 #[tokio::test]
 async fn routes_and_parameters_of_every_release_are_there() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
-    let (status, text) = norn.api().get("/api/v1/openapi.yaml").await.expect("an answer");
-    assert_eq!(status, 200);
-    check("routes.txt", &routes(&serde_json::from_str(&text).expect("JSON, which is YAML too")));
+    let document = openapi().await;
+    let missing = &promised("routes.txt") - &routes(&document);
+    assert!(missing.is_empty(), "a release had these, and programs use them: {missing:#?}");
+    assert_eq!(document["servers"][0]["url"], "/api/v1");
+    let body = &document["paths"]["/query"]["post"]["requestBody"];
+    assert_eq!(body["content"]["application/x-www-form-urlencoded"]["schema"]["required"][0], "query");
+    assert_eq!(document["paths"]["/label/{name}/values"]["parameters"][0]["name"], "name");
+}
+
+#[tokio::test]
+async fn the_page_of_the_http_api_is_current() {
+    const HEADING: &str = "| path | methods | access | purpose |\n|---|---|---|---|\n";
+    let document = openapi().await;
+    let mut rows = BTreeSet::new();
+    for route in document["x-routes"].as_array().expect("routes") {
+        let [path, access, summary] =
+            ["path", "access", "summary"].map(|key| route[key].as_str().expect(key));
+        let methods: Vec<String> = serde_json::from_value(route["methods"].clone()).expect("methods");
+        if !methods.is_empty() && summary != "Web UI" {
+            rows.insert(format!("| `{path}` | {} | {access} | {summary} |\n", methods.join(", ")));
+        }
+    }
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/http-api.md");
+    let stored = fs::read_to_string(file).expect("the page exists");
+    let (introduction, table) = stored.split_once(HEADING).expect("it ends with the table");
+    let current = String::from_iter(rows);
+    if std::env::var_os("NORN_UPDATE_DOCS").is_some() {
+        fs::write(file, [introduction, HEADING, &current].concat()).expect("the page is writable");
+    } else {
+        assert!(table == current, "docs/http-api.md is outdated: run this test with NORN_UPDATE_DOCS=1");
+    }
 }

@@ -24,7 +24,8 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 10] = [
+    &["route_table"],
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
     &[
@@ -42,7 +43,8 @@ const LAYERS: [&[&str]; 8] = [
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
     &ROLES,
-    &["commands"],
+    &["server"],
+    &["tools"],
     &["norn"],
     &["tests", "simulation", "fuzz"],
 ];
@@ -56,7 +58,7 @@ const EXCEPTIONS: [LayerException; 6] = [
         reason: "the end-to-end tests of the binary need its path, which cargo gives only to its own package, and the S3 server",
     },
     LayerException {
-        from: "commands",
+        from: "server",
         to: "tests",
         kind: DependencyKind::Dev,
         reason: "its tests need certificates",
@@ -111,21 +113,34 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "fst", crates: &["block"], roles: false },
     DependencyOwner {
         dependency: "object_store",
-        crates: &["block", "ingester", "gateway", "compactor", "commands", "simulation", "http_client"],
+        crates: &[
+            "block",
+            "ingester",
+            "gateway",
+            "compactor",
+            "server",
+            "tools",
+            "simulation",
+            "http_client",
+        ],
         roles: false,
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "commands", "tests", "simulation"],
+        crates: &["proto", "otlp", "session", "peers", "tracer", "server", "tools", "tests", "simulation"],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "commands"],
+        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write"],
         roles: false,
     },
-    DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
+    DependencyOwner {
+        dependency: "axum*",
+        crates: &["service", "api", "ui", "route_table", "server"],
+        roles: true,
+    },
     DependencyOwner {
         dependency: "hyper*",
         crates: &["http_client", "proto", "service", "tests"],
@@ -140,11 +155,11 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "commands"],
+        crates: &["service", "session", "discovery", "remote_write", "server"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["commands"], roles: false },
-    DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools"], roles: false },
+    DependencyOwner { dependency: "anyhow", crates: &["server", "tools", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
 
@@ -243,37 +258,4 @@ fn every_field_of_the_configuration_is_read() {
     let unread = configuration.declared.difference(&others.read);
     let forgotten: Vec<String> = unread.filter(|name| !is_given(name)).cloned().collect();
     assert_none(&forgotten);
-}
-
-/// Returns the paths of `.route("/path", ...)` in a source file.
-fn routes(text: &str) -> impl Iterator<Item = &str> {
-    let calls = text.split(".route(").skip(1).filter_map(|call| call.trim_start().strip_prefix('"'));
-    calls.filter_map(|call| call.split('"').next()).filter(|path| path.starts_with('/'))
-}
-
-/// A route without a rule answers 404, so that nobody opens a door by forgetting it.
-#[test]
-fn every_route_says_who_may_call_it() {
-    let metadata = metadata();
-    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
-    let rules = fs::read_to_string(root.join("crates/program/commands/src/guard/routes.rs"))
-        .expect("the table of rules");
-    let mut found = 0;
-    let mut faults = Vec::new();
-    let files = package_dirs(&metadata).into_iter().flat_map(|dir| sizes::source_files(&dir.join("src")));
-    for path in files.filter(|path| !path.to_string_lossy().contains("tests")) {
-        let text = fs::read_to_string(&path).expect("a source file is readable text");
-        let served = text.split("#[cfg(test)]").next().unwrap_or_default();
-        for route in routes(served) {
-            found += 1;
-            if !rules.contains(&format!("(\"{route}\", ")) {
-                faults.push(format!(
-                    "{}: {route} is not in crates/program/commands/src/guard/routes.rs",
-                    path.display()
-                ));
-            }
-        }
-    }
-    assert!(found > 50, "routes are found, got {found}");
-    assert_none(&faults);
 }

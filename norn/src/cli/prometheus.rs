@@ -5,8 +5,9 @@
 
 use std::ffi::{OsStr, OsString};
 
+use server::fault::FatalError;
+
 use super::NoCommand;
-use crate::fault::FatalError;
 
 /// Flags with a value that have no effect. A name that ends in `*` matches all flags with that prefix.
 const VALUES: [&str; 35] = [

@@ -23,7 +23,7 @@ fn router() -> Router {
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
     let book = Arc::new(MemoryBook::default());
-    NotifierRole::new(NotifierConfig::default(), &context, book, setup).http_routes()
+    NotifierRole::new(NotifierConfig::default(), &context, book, setup).http_routes().into_router()
 }
 
 async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {

@@ -78,7 +78,7 @@ impl TestCluster {
         querier.start();
         context.spawn("session", Arc::clone(&session).run(context.shutdown()));
         session.wait_joined().await;
-        let routes = querier.http_routes();
+        let routes = querier.http_routes().into_router();
         Self { control, connector, context, session, querier, routes }
     }
 

@@ -1,7 +1,7 @@
 //! The cluster key and certificates: how this process loads them, and how it treats calls without them.
 //!
-//! [`open`] loads them for a process or a command, [`follow_rule`] learns from the control state whether calls without the key
-//! are accepted, and [`make`] creates a new key.
+//! `open` loads them for a process or a command, `follow_rule` learns from the control state whether calls without the key
+//! are accepted, and `make` creates a new key.
 
 use std::convert::Infallible;
 use std::fs::{File, OpenOptions};
@@ -83,8 +83,8 @@ pub(crate) fn for_other_clusters(
 /// Reads the credentials of a command: the key from a flag, from a configuration, or from `norn cluster` in `./data`.
 ///
 /// # Errors
-/// As [`open`].
-pub(crate) fn of_command(key_file: Option<&Path>, norn: &NornConfig) -> Result<CallCredentials, FatalError> {
+/// One line that names the file.
+pub fn of_command(key_file: Option<&Path>, norn: &NornConfig) -> Result<CallCredentials, FatalError> {
     let mut norn = norn.clone();
     let local = || Some(PathBuf::from(LOCAL_KEY)).filter(|file| file.exists());
     norn.cluster.key_file = key_file.map(Path::to_owned).or(norn.cluster.key_file).or_else(local);
@@ -92,7 +92,7 @@ pub(crate) fn of_command(key_file: Option<&Path>, norn: &NornConfig) -> Result<C
 }
 
 /// Returns the configuration file that the environment names for commands.
-pub(crate) fn config_of_environment() -> Option<PathBuf> {
+pub fn config_of_environment() -> Option<PathBuf> {
     std::env::var_os(CONFIG_VARIABLE).filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
@@ -137,7 +137,7 @@ pub(crate) fn make(file: &Path) -> io::Result<()> {
 }
 
 /// Returns a new key.
-pub(crate) fn new_key() -> io::Result<String> {
+pub fn new_key() -> io::Result<String> {
     random_hex::<32>()
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use axum::body::Bytes;
 use config::http_url::escape_query;
 use config::{HttpClient, HttpUrl, ValueSources};
 use http::Method;
@@ -11,6 +12,7 @@ use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSess
 
 use crate::cli::HttpFlags;
 use crate::fault::FatalError;
+use crate::first_contact::FirstContact;
 
 /// The largest answer that is read.
 const ANSWER_BYTES_MAX: usize = 2 << 30;
@@ -19,21 +21,24 @@ const SHOWN_MAX: usize = 500;
 
 /// The address of a server.
 #[derive(Clone, Debug)]
-pub(crate) struct ServerAddress {
+pub struct ServerAddress {
     /// Its path is the prefix of `/api/v1`, without a trailing slash.
     url: HttpUrl,
     client: Arc<HttpClientSettings>,
+    /// `None` for probes, which must report a failure at once.
+    first_contact: Option<Arc<FirstContact>>,
 }
 
 /// Headers with values that are known beforehand.
-pub(crate) type FixedHeaders<'a> = &'a [(HeaderName, &'static str)];
+pub type FixedHeaders<'a> = &'a [(HeaderName, &'static str)];
 
 /// Why there is no answer, as a message that names the server.
 #[derive(Debug)]
-pub(crate) struct ServerError {
+pub struct ServerError {
     /// The status of the answer; none when there was no answer.
-    pub(crate) status: Option<u16>,
-    pub(crate) text: String,
+    pub status: Option<u16>,
+    /// One line with the URL and the reason.
+    pub text: String,
 }
 
 impl From<ServerError> for FatalError {
@@ -47,7 +52,7 @@ impl ServerAddress {
     ///
     /// # Errors
     /// One line that names the flag to correct.
-    pub(crate) fn new(url: &str, http: &HttpFlags) -> Result<Self, FatalError> {
+    pub fn new(url: &str, http: &HttpFlags) -> Result<Self, FatalError> {
         let client = HttpClientSettings::new(&read_http_config(http.http_config_file.as_deref())?);
         Self::with_client(url, client)
             .map_err(|reason| FatalError::usage(format!("--url {}: {reason}", without_user(url))))
@@ -60,22 +65,27 @@ impl ServerAddress {
     pub(crate) fn with_client(url: &str, client: Arc<HttpClientSettings>) -> Result<Self, String> {
         let mut url = HttpUrl::parse(url)?;
         url.path_and_query.truncate(url.path_and_query.trim_end_matches('/').len());
-        Ok(Self { url, client })
+        Ok(Self { url, client, first_contact: None })
+    }
+
+    /// Retries the first request for a limited time while no connection can be made.
+    pub fn retrying_first_contact(self) -> Self {
+        Self { first_contact: Some(Arc::default()), ..self }
     }
 
     /// Sends a request with parameters in the URL, which must be short, and returns the body of the answer.
-    pub(crate) async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
+    pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         self.call(Method::GET, &format!("{path}?{}", form(parameters)), &[], Vec::new()).await
     }
 
     /// Sends a request with parameters as a form.
-    pub(crate) async fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
+    pub async fn ask(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Vec<u8>, ServerError> {
         let headers = [(CONTENT_TYPE, "application/x-www-form-urlencoded")];
         self.post(path, &headers, form(parameters).into_bytes()).await
     }
 
     /// Posts a body and returns the body of the response.
-    pub(crate) async fn post(
+    pub async fn post(
         &self,
         path: &str,
         headers: FixedHeaders<'_>,
@@ -95,10 +105,19 @@ impl ServerAddress {
         let headers = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
         let url =
             HttpUrl { path_and_query: format!("{}{target}", self.url.path_and_query), ..self.url.clone() };
-        let request =
-            HttpRequestHead { method, url: &url, headers: &HeaderMap::from_iter(headers), body: body.into() };
-        let mut session = HttpSession::new(Arc::clone(&self.client));
-        let answer = session.send(request).await.map_err(failed)?;
+        let headers = HeaderMap::from_iter(headers);
+        let body = Bytes::from(body);
+        let send = || async {
+            let request =
+                HttpRequestHead { method: method.clone(), url: &url, headers: &headers, body: body.clone() };
+            let mut session = HttpSession::new(Arc::clone(&self.client));
+            session.send(request).await.map(|answer| (session, answer))
+        };
+        let sent = match &self.first_contact {
+            Some(contact) => contact.call(send, is_dial_error).await,
+            None => send().await,
+        };
+        let (mut session, answer) = sent.map_err(failed)?;
         let status = answer.status();
         let body = session.read(answer, ANSWER_BYTES_MAX).await.map_err(failed)?;
         if status.is_success() {
@@ -108,6 +127,11 @@ impl ServerAddress {
         let status = status.as_u16();
         Err(ServerError { status: Some(status), text: format!("{place}: {status} {}", reason(&body)) })
     }
+}
+
+/// Returns whether a request was never sent, so that repeating it is safe.
+fn is_dial_error(error: &HttpClientError) -> bool {
+    matches!(error, HttpClientError::Request { reason, .. } if reason.starts_with("dial tcp"))
 }
 
 /// Reads the file of `--http.config.file`, if one is given.

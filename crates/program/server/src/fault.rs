@@ -11,34 +11,34 @@ const FAILED: u8 = 1;
 
 /// An error that ends the process.
 #[derive(Debug)]
-pub(crate) struct FatalError {
+pub struct FatalError {
     line: String,
     code: u8,
 }
 
 impl FatalError {
     /// Creates an error for invalid user input.
-    pub(crate) fn usage(line: impl Display) -> Self {
+    pub fn usage(line: impl Display) -> Self {
         Self { line: line.to_string(), code: USAGE }
     }
 
     /// Creates an error for a failure at run time.
-    pub(crate) fn failed(line: impl Display) -> Self {
+    pub fn failed(line: impl Display) -> Self {
         Self { line: line.to_string(), code: FAILED }
     }
 
     /// Creates a one-line message from an error and all its causes.
-    pub(crate) fn of(what: &str, error: &dyn Error) -> Self {
+    pub fn of(what: &str, error: &dyn Error) -> Self {
         Self::failed(format!("{what}: {}", service::chain(error)))
     }
 
     /// Creates an error whose details have been printed already.
-    pub(crate) fn told(code: u8) -> Self {
+    pub fn told(code: u8) -> Self {
         Self { line: String::new(), code }
     }
 
     /// Prints the line and returns the exit code.
-    pub(crate) fn print(&self) -> ExitCode {
+    pub fn print(&self) -> ExitCode {
         if !self.line.is_empty() {
             eprintln!("norn: {}", self.line);
         }

@@ -70,11 +70,11 @@ const WITHOUT_EFFECT: [&str; 32] = [
 
 /// The names given; commas separate names within one flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FeatureFlags(Vec<String>);
+pub struct FeatureFlags(Vec<String>);
 
 impl FeatureFlags {
     /// Parses the values of the flags.
-    pub(crate) fn new(options: &[String]) -> Self {
+    pub fn new(options: &[String]) -> Self {
         let names = options.iter().flat_map(|option| option.split(',')).filter(|name| !name.is_empty());
         Self(names.map(str::to_owned).collect())
     }
@@ -91,7 +91,7 @@ impl FeatureFlags {
     }
 
     /// Returns which optional parts of PromQL are enabled.
-    pub(crate) fn parser(&self) -> ParserOptions {
+    pub fn parser(&self) -> ParserOptions {
         let gate = |name| if self.has(name) { FeatureGate::Open } else { FeatureGate::Closed };
         ParserOptions {
             experimental_functions: gate(EXPERIMENTAL_FUNCTIONS),
@@ -101,7 +101,7 @@ impl FeatureFlags {
     }
 
     /// Returns whether rate functions use the start timestamps of samples.
-    pub(crate) fn use_start_timestamps(&self) -> bool {
+    pub fn use_start_timestamps(&self) -> bool {
         self.has(START_TIMESTAMPS)
     }
 
@@ -116,7 +116,7 @@ impl FeatureFlags {
     }
 
     /// Returns whether metric names that operations drop are removed only at the end.
-    pub(crate) fn delayed_name_removal(&self) -> bool {
+    pub fn delayed_name_removal(&self) -> bool {
         self.has(DELAYED_NAME_REMOVAL)
     }
 

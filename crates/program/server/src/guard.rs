@@ -1,24 +1,21 @@
 //! Protects against cross-site requests: a browser sends the user's credentials with any request that a page makes.
 //!
-//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. A route that is
-//! not in the table is not served, so no route can be left without a rule. Since every request passes here, a header that
-//! names a tenant is noticed here too, and the request gets its [`storage::RequestMemory`].
-
-mod routes;
+//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. Since every
+//! request passes here, a header that names a tenant is noticed here too, and the request gets its [`storage::RequestMemory`].
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderMap};
 use axum::http::{HeaderName, Method, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use model::Matcher;
+use route_table::{Access, RouteTable};
 use storage::RequestPool;
 
 use crate::settings::ProcessSettings;
-use routes::{ROUTES, RouteRule};
 
 /// The header that says where a browser's request comes from (W3C, Fetch Metadata).
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -32,26 +29,22 @@ struct OwnPages {
     origins: Option<Arc<Matcher>>,
 }
 
-/// Applies the rules to all routes.
-pub(crate) fn protect(router: Router, settings: &ProcessSettings, pool: Arc<RequestPool>) -> Router {
+/// Returns the router that serves each route under its access rule.
+pub(crate) fn protect(routes: RouteTable, settings: &ProcessSettings, pool: Arc<RequestPool>) -> Router {
     let own = OwnPages { external_url: settings.external_url.clone(), origins: settings.cors_origin.clone() };
-    router.layer(middleware::from_fn_with_state((own, pool), guard))
+    let guarded = routes.wrap(|endpoint, route| {
+        route.layer(middleware::from_fn_with_state((endpoint.access, own.clone(), Arc::clone(&pool)), guard))
+    });
+    guarded.into_router()
 }
 
 async fn guard(
-    State((own, pool)): State<(OwnPages, Arc<RequestPool>)>,
-    path: Option<MatchedPath>,
+    State((access, own, pool)): State<(Access, OwnPages, Arc<RequestPool>)>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    // The inner router answers requests that match no route.
-    let Some(path) = path else { return next.run(request).await };
-    let Some((_, rule)) = ROUTES.iter().find(|(route, _)| *route == path.as_str()) else {
-        tracing::error!(route = path.as_str(), "a route without a rule is not served");
-        return StatusCode::NOT_FOUND.into_response();
-    };
     api::warn_of_tenant(|name| request.headers().contains_key(name));
-    let is_change = matches!(rule, RouteRule::Write | RouteRule::Admin)
+    let is_change = matches!(access, Access::Write | Access::Admin)
         && !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     if is_change && !own.may_change(request.headers()) {
         let text = "refused: a page of another site asks for it; --web.cors.origin can allow that\n";
@@ -87,8 +80,6 @@ impl OwnPages {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use model::MatchOp;
 
     use super::*;
@@ -123,11 +114,5 @@ mod tests {
             }
             assert_eq!(own.may_change(&headers), expected, "{site} {origin}");
         }
-    }
-
-    #[test]
-    fn each_route_has_one_rule() {
-        let paths: BTreeSet<&str> = ROUTES.iter().map(|(path, _)| *path).collect();
-        assert_eq!(paths.len(), ROUTES.len());
     }
 }

@@ -94,10 +94,9 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
     let fault = |error: io::Error| FatalError::failed(format!("signals: {error}"));
     let mut signals = StopSignals::listen().map_err(fault)?;
     let mut hangups = signal(SignalKind::hangup()).map_err(fault)?;
-    fs::create_dir_all(&flags.storage.data_dir)
-        .map_err(|error| cannot_write(&flags.storage.data_dir, &error))?;
-    let data_dir = flags.storage.data_dir.canonicalize();
-    let data_dir = data_dir.map_err(|error| cannot_write(&flags.storage.data_dir, &error))?;
+    fs::create_dir_all(&flags.data_dir).map_err(|error| cannot_write(&flags.data_dir, &error))?;
+    let data_dir = flags.data_dir.canonicalize();
+    let data_dir = data_dir.map_err(|error| cannot_write(&flags.data_dir, &error))?;
     let _held = DataDir::open(&data_dir.join(plan::DIRECTORY))?;
     let doors = WebAccess::new(&flags.process.web.access, &data_dir)?;
     let plan = match flags.clusters {

@@ -27,7 +27,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tracing::{info, warn};
 
-use crate::cli::LogFlags;
+use crate::cli::{IgnoredFlags, LogFlags};
 use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
 use crate::fault::FatalError;
@@ -50,13 +50,14 @@ const READY_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) fn run(
     settings: ProcessSettings,
     logs: &LogFlags,
-    without_effect: &[String],
+    ignored: &IgnoredFlags,
 ) -> Result<(), FatalError> {
     service::logs::init(logs.level.as_str(), logs.format.as_str()).map_err(FatalError::usage)?;
     settings::set_log_level(settings.config.log_level, settings.log_level);
-    if !without_effect.is_empty() {
-        let flags: Vec<String> = without_effect.iter().map(|flag| format!("--{flag}")).collect();
-        warn!(flags = flags.join(" "), "flags of Prometheus that have no effect here");
+    for (flags, owner) in [(&ignored.of_prometheus, "Prometheus"), (&ignored.of_other_roles, "other roles")] {
+        if !flags.is_empty() {
+            warn!(flags = format!("--{}", flags.join(" --")), "flags of {owner} have no effect here");
+        }
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
@@ -108,9 +109,10 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     };
     let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
-    let router =
-        service::http::base_router(&context).merge(std::mem::take(&mut built.http)).merge(reload_route);
-    let router = guard::protect(router.merge(crate::runbooks::routes()), &settings, request_pool);
+    let routes = service::http::base_routes(&context).merge(reload_route).merge(crate::runbooks::routes());
+    let routes = routes.merge(std::mem::take(&mut built.http));
+    let routes = api::with_openapi(routes, &settings.external_url, settings.cors_origin.clone());
+    let router = guard::protect(routes, &settings, request_pool);
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
     answer_calls(&context, grpc, built.grpc.take(), &built.guard);

@@ -14,15 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::routing::put;
+use axum::http::{Method, StatusCode};
 use config::{AlertingConfig, Config, RemoteRead, RemoteWrite, ScrapeConfig, ScrapeDefaults, TracingConfig};
 use model::TimestampMs;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use remote_write::RemoteReceivers;
+use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot};
@@ -112,7 +111,7 @@ pub(crate) fn prepare(
     settings: &ProcessSettings,
     roles: ReloadableRoles,
     context: &service::ServiceContext,
-) -> (ConfigReloader, Router) {
+) -> (ConfigReloader, RouteTable) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let tracer = SpanExporter::default();
     tracer.set(context, settings.config.tracing.as_ref());
@@ -147,15 +146,14 @@ pub(crate) fn prepare(
         report,
         requests,
     };
-    let router = if settings.lifecycle_api {
+    let handlers = if settings.lifecycle_api {
         let only = async || (StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed");
-        let route = put(reload).post(reload).fallback(only);
-        Router::new().route("/-/reload", route).with_state(sender)
+        on(&[Method::POST, Method::PUT], reload).fallback(only)
     } else {
-        let off = async || (StatusCode::FORBIDDEN, "Lifecycle API is not enabled.");
-        Router::new().route("/-/reload", axum::routing::any(off))
+        any(async || (StatusCode::FORBIDDEN, "Lifecycle API is not enabled."))
     };
-    (reloader, router)
+    let route = Endpoint::new(Access::Admin, "/-/reload", "Reload the configuration").serve(handlers);
+    (reloader, RouteTable::with_state(sender, [route]))
 }
 
 async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult>>>) -> (StatusCode, String) {

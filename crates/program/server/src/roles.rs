@@ -17,7 +17,6 @@ use ::ingester::IngesterRole;
 use ::querier::QueryLog;
 use ::ruler::RulerRole;
 use ::scraper::Scraper;
-use axum::Router;
 use cluster::MemberRole;
 use discovery::kubernetes::KubernetesClusters;
 use notifier::NotifierRole;
@@ -27,6 +26,7 @@ use proto::connect::Connector;
 use proto::guard::CallGuard;
 use remote_read::RemoteReads;
 use remote_write::RemoteReceivers;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{
     AlarmMetrics, ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics,
@@ -55,7 +55,7 @@ pub(crate) struct ProcessContext {
 /// The roles of this process, built and not started.
 pub(crate) struct BuiltRoles {
     /// The HTTP routes of all roles.
-    pub(crate) http: Router,
+    pub(crate) http: RouteTable,
     /// The gRPC services that other processes call, if there is a socket.
     pub(crate) grpc: Option<Routes>,
     /// Decides which callers may use those services.
@@ -125,7 +125,7 @@ impl StartRole for Arc<IngesterRole> {
 
 /// One role, built and not started.
 struct BuiltRole {
-    http: Router,
+    http: RouteTable,
     grpc: Option<Routes>,
     clusters: Option<Routes>,
     role: Box<dyn StartRole>,
@@ -171,7 +171,7 @@ pub(crate) async fn build(
         engine,
     };
     let mut built = BuiltRoles {
-        http: Router::new(),
+        http: RouteTable::default(),
         grpc: None,
         guard,
         clusters: None,

@@ -1,18 +1,18 @@
 //! Serves the runbooks of the alarms from every process: in an outage, any one may be the last that answers.
 
 use alerts::Alarm;
-use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::routing::get;
+use route_table::{Access, Endpoint, RouteTable, get};
 
 /// Returns the route that `runbook_url` points to.
-pub(crate) fn routes() -> Router {
+pub(crate) fn routes() -> RouteTable {
     let page = async |Path(file): Path<String>| {
         let alarm = file.strip_suffix(".md").and_then(Alarm::named);
         alarm.map(runbook).ok_or((StatusCode::NOT_FOUND, "no alarm has this name\n"))
     };
-    Router::new().route("/runbooks/{file}", get(page))
+    let endpoint = Endpoint::new(Access::Read, "/runbooks/{file}", "Show the runbook of a built-in alarm");
+    RouteTable::new([endpoint.serve(get(page))])
 }
 
 fn runbook(alarm: Alarm) -> &'static str {

@@ -25,10 +25,13 @@ use querier::ClusterStanding;
 use service::http::WebPaths;
 use tracing::warn;
 
-use crate::cli::{AccessFlags, AlertFlags, BucketUseFlags, LogLevel, QueryFlags, RoleFlags, StandaloneFlags};
+use crate::cli::{
+    AccessFlags, AlertFlags, BucketUseFlags, LogLevel, ProcessFlags, QueryFlags, RoleFlags, StandaloneFlags,
+    StorageFlags,
+};
+use crate::client::read_http_config;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
-use crate::server::read_http_config;
 pub(crate) use node::NodeSettings;
 pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 
@@ -41,9 +44,9 @@ const SHARDS: u32 = 4;
 /// How many replicas a shard of a cluster has.
 const REPLICAS: u32 = 3;
 /// The name of a cluster by default.
-pub(crate) const CLUSTER_NAME: &str = "norn";
+pub const CLUSTER_NAME: &str = "norn";
 /// Where a standalone process keeps its objects by default, below its data directory.
-pub(crate) const OBJECTS_DIR: &str = "objects";
+pub const OBJECTS_DIR: &str = "objects";
 /// The name of the one process of a standalone cluster, and its address in place of a socket's.
 pub(crate) const STANDALONE: &str = "standalone";
 
@@ -158,7 +161,7 @@ pub(crate) struct ClusterSettings {
 ///
 /// # Errors
 /// The file's name, the position and the fault.
-pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
+pub fn read(file: &Path) -> Result<Config, FatalError> {
     let text = config::read_text(file).map_err(|error| {
         FatalError::usage(format!(
             "cannot read the configuration file {}: {error}: correct --config.file",
@@ -203,71 +206,27 @@ pub(crate) fn standalone(
     shown: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
     let config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
-    let norn = config.norn.clone();
+    let norn = &config.norn;
     if !norn.cluster.ingesters.is_empty() {
         return Err(FatalError::usage(
             "norn.cluster.ingesters: norn standalone is its own ingester: remove the key, or run norn ingester",
         ));
     }
-    let storage = &flags.storage;
-    let objects = match objstore(storage.objstore_file.as_deref(), &norn)? {
-        Some(objects) => objects,
-        None => ObjectStoreConfig::Local { dir: storage.data_dir.join(OBJECTS_DIR) },
-    };
-    let block_duration_ms = block_duration_ms(storage.block_duration, &norn);
-    let itself =
-        FirstIngester { node: NodeId(1), name: STANDALONE.to_owned(), grpc_address: STANDALONE.to_owned() };
-    Ok(ProcessSettings {
+    let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?
+        .unwrap_or_else(|| ObjectStoreConfig::Local { dir: flags.data_dir.join(OBJECTS_DIR) });
+    let node = NodeSettings::standalone(
+        &flags.listen_address,
+        flags.grpc_listen_address.as_deref(),
+        flags.otlp_listen_address.as_deref(),
+    );
+    let place = ProcessPlace {
         mode: ProcessMode::Standalone,
-        shown: Arc::default(),
-        scrapes_itself: flags.config_file.is_none(),
-        cluster: ClusterSettings {
-            name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
-            shards: norn.cluster.shards.unwrap_or(1),
-            replicas: 1,
-            block_duration_flag_ms: ms(storage.block_duration),
-            block_duration_ms,
-            out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
-            exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
-            first_ingesters: vec![itself],
-            replace_after: replace_after(&norn),
-            raise_level_after: raise_level_after(&norn),
-            split_series: norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
-            drain_on_stop: Duration::ZERO,
-            stateful_set: None,
-        },
-        standing: ClusterStanding::Member,
-        node: NodeSettings::standalone(
-            &flags.listen_address,
-            flags.grpc_listen_address.as_deref(),
-            flags.otlp_listen_address.as_deref(),
-        ),
-        web: flags.process.web.paths(),
-        access: flags.process.web.access.clone(),
-        http_client: HttpClient::default(),
-        external_url: flags.process.web.external_url(),
-        cors_origin: flags.process.web.cors_origin.clone(),
-        request_memory_bytes_max: flags.process.web.request_memory_bytes_max(),
-        data_dir: storage.data_dir.clone(),
-        retention: RetentionSettings::new(&storage.retention, &config, Some(&objects)),
-        downsampling: DownsamplingSettings::new(storage.downsampling, &config),
+        node,
+        data_dir: flags.data_dir.clone(),
         objects: Some(objects),
-        bucket: bucket_use(storage.bucket, &config.norn),
-        cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| storage.data_dir.join("cache")),
-        gateway: norn.gateway,
-        query: flags.process.query.clone(),
-        alerts: flags.process.alerts.clone(),
-        features: FeatureFlags::new(&flags.process.features),
-        log_level: flags.process.logs.level,
-        admin_api: flags.process.admin_api,
-        lifecycle_api: flags.process.reload.lifecycle_api,
         scrape_file: flags.config_file.clone(),
-        node_file: None,
-        launcher_jobs: None,
-        reload_interval: flags.process.reload.interval(&flags.process.features),
-        flags: shown,
-        config,
-    })
+    };
+    Ok(merge(place, config, &flags.storage, &flags.process, shown))
 }
 
 /// Reads the section `norn` of a role's own file, and the rest, which may be in a Prometheus file.
@@ -297,73 +256,116 @@ pub(crate) fn role(
     shown: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
     let config = config_of_role(flags)?;
-    let norn = config.norn.clone();
+    let norn = &config.norn;
     let missing = |key: &str, advice: &str| {
         FatalError::usage(format!("{}: {key} is missing: {advice}", flags.config_file.display()))
     };
-    let standing = standing_of(role, &norn);
+    let standing = standing_of(role, norn);
     if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
         return Err(missing(
             "norn.cluster.ingesters",
             "name the first ingesters of the cluster, each as {name, address}",
         ));
     }
-    let objects = objstore(flags.objstore_file.as_deref(), &norn)?;
+    let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?;
     if objects.is_none() && matches!(role, MemberRole::Ingester | MemberRole::Gateway | MemberRole::Compactor)
     {
         return Err(missing("norn.objstore", "say where blocks are kept, or give --objstore.config-file"));
     }
     let data_dir =
         flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));
-    let block_duration_ms = block_duration_ms(flags.block_duration, &norn);
-    Ok(ProcessSettings {
-        mode: ProcessMode::Role(role),
+    let node = NodeSettings::of_role(role, standing, flags, &norn.node)
+        .map_err(|(key, advice)| missing(key, advice))?;
+    let scrape_file = Some(flags.prometheus_file.as_ref().unwrap_or(&flags.config_file).clone());
+    let place = ProcessPlace { mode: ProcessMode::Role(role), node, data_dir, objects, scrape_file };
+    let mut settings = merge(place, config, &flags.storage, &flags.process, shown);
+    settings.standing = standing;
+    settings.cluster.stateful_set = flags.stateful_set.clone();
+    settings.http_client = read_http_config(flags.http_config_file.as_deref())?;
+    settings.node_file = flags.prometheus_file.as_ref().map(|_| flags.config_file.clone());
+    settings.launcher_jobs = flags.launcher_jobs.clone();
+    Ok(settings)
+}
+
+/// What a standalone process and a single role each determine in their own way.
+struct ProcessPlace {
+    mode: ProcessMode,
+    node: NodeSettings,
+    data_dir: PathBuf,
+    objects: Option<ObjectStoreConfig>,
+    scrape_file: Option<PathBuf>,
+}
+
+/// Merges the file with the flags that all servers have.
+fn merge(
+    place: ProcessPlace,
+    config: Config,
+    storage: &StorageFlags,
+    process: &ProcessFlags,
+    shown: BTreeMap<String, String>,
+) -> ProcessSettings {
+    let ProcessPlace { mode, node, data_dir, objects, scrape_file } = place;
+    let norn = &config.norn;
+    ProcessSettings {
+        mode,
         shown: Arc::default(),
-        scrapes_itself: false,
-        cluster: ClusterSettings {
-            name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
-            shards: norn.cluster.shards.unwrap_or(SHARDS),
-            replicas: REPLICAS,
-            block_duration_flag_ms: ms(flags.block_duration),
-            block_duration_ms,
-            out_of_order_window_ms: out_of_order_window_ms(&config, block_duration_ms),
-            exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
-            first_ingesters: first_ingesters(&norn),
-            replace_after: replace_after(&norn),
-            raise_level_after: raise_level_after(&norn),
-            split_series: norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
-            drain_on_stop: Duration::from_millis(norn.node.drain_on_stop_ms.unwrap_or_default()),
-            stateful_set: flags.stateful_set.clone(),
-        },
-        standing,
-        node: NodeSettings::of_role(role, standing, flags, &norn.node)
-            .map_err(|(key, advice)| missing(key, advice))?,
-        web: flags.process.web.paths(),
-        access: flags.process.web.access.clone(),
-        http_client: read_http_config(flags.http_config_file.as_deref())?,
-        external_url: flags.process.web.external_url(),
-        cors_origin: flags.process.web.cors_origin.clone(),
-        request_memory_bytes_max: flags.process.web.request_memory_bytes_max(),
+        scrapes_itself: scrape_file.is_none(),
+        cluster: cluster_settings(mode, &config, storage.block_duration),
+        standing: ClusterStanding::Member,
+        node,
+        web: process.web.paths(),
+        access: process.web.access.clone(),
+        http_client: HttpClient::default(),
+        external_url: process.web.external_url(),
+        cors_origin: process.web.cors_origin.clone(),
+        request_memory_bytes_max: process.web.request_memory_bytes_max(),
         cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| data_dir.join("cache")),
         data_dir,
-        retention: RetentionSettings::new(&flags.retention, &config, objects.as_ref()),
-        downsampling: DownsamplingSettings::new(flags.downsampling, &config),
+        retention: RetentionSettings::new(&storage.retention, &config, objects.as_ref()),
+        downsampling: DownsamplingSettings::new(storage.downsampling, &config),
         objects,
-        bucket: bucket_use(flags.bucket, &config.norn),
-        gateway: norn.gateway,
-        query: flags.process.query.clone(),
-        alerts: flags.process.alerts.clone(),
-        features: FeatureFlags::new(&flags.process.features),
-        log_level: flags.process.logs.level,
-        admin_api: flags.process.admin_api,
-        lifecycle_api: flags.process.reload.lifecycle_api,
-        scrape_file: Some(flags.prometheus_file.as_ref().unwrap_or(&flags.config_file).clone()),
-        node_file: flags.prometheus_file.as_ref().map(|_| flags.config_file.clone()),
-        launcher_jobs: flags.launcher_jobs.clone(),
-        reload_interval: flags.process.reload.interval(&flags.process.features),
+        bucket: bucket_use(storage.bucket, norn),
+        gateway: norn.gateway.clone(),
+        query: process.query.clone(),
+        alerts: process.alerts.clone(),
+        features: FeatureFlags::new(&process.features),
+        log_level: process.logs.level,
+        admin_api: process.admin_api,
+        lifecycle_api: process.reload.lifecycle_api,
+        scrape_file,
+        node_file: None,
+        launcher_jobs: None,
+        reload_interval: process.reload.interval(&process.features),
         flags: shown,
         config,
-    })
+    }
+}
+
+fn cluster_settings(mode: ProcessMode, config: &Config, block_duration: Option<Duration>) -> ClusterSettings {
+    let norn = &config.norn;
+    let (shards, replicas, first_ingesters, drain_on_stop_ms) = match mode {
+        ProcessMode::Standalone => {
+            let name = STANDALONE.to_owned();
+            (1, 1, vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
+        }
+        ProcessMode::Role(_) => (SHARDS, REPLICAS, first_ingesters(norn), norn.node.drain_on_stop_ms),
+    };
+    let block_duration_ms = block_duration_ms(block_duration, norn);
+    ClusterSettings {
+        name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
+        shards: norn.cluster.shards.unwrap_or(shards),
+        replicas,
+        block_duration_flag_ms: ms(block_duration),
+        block_duration_ms,
+        out_of_order_window_ms: out_of_order_window_ms(config, block_duration_ms),
+        exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
+        first_ingesters,
+        replace_after: replace_after(norn),
+        raise_level_after: raise_level_after(norn),
+        split_series: norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
+        drain_on_stop: Duration::from_millis(drain_on_stop_ms.unwrap_or_default()),
+        stateful_set: None,
+    }
 }
 
 fn first_ingesters(norn: &NornConfig) -> Vec<FirstIngester> {
@@ -400,10 +402,7 @@ fn raise_level_after(norn: &NornConfig) -> Duration {
 }
 
 /// Reads the object store's settings: from the flag's file, else from the configuration or the file that it names.
-pub(crate) fn objstore(
-    flag: Option<&Path>,
-    norn: &NornConfig,
-) -> Result<Option<ObjectStoreConfig>, FatalError> {
+pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectStoreConfig>, FatalError> {
     let given = match &norn.objstore {
         Some(ObjstoreSource::File(file)) => Some(file.as_path()),
         _ => None,

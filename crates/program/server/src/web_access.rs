@@ -96,7 +96,7 @@ pub(crate) fn new_token() -> io::Result<String> {
 ///
 /// # Errors
 /// What is wrong, with the file.
-pub(crate) fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), String> {
+pub fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), String> {
     let of_file = |reason: String| format!("{}: {reason}", file.display());
     let text = files.read(file).map_err(|error| of_file(error.to_string()))?;
     let text = config::decode(text).map_err(of_file)?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 use api::ClusterStatus;
 use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole};
 use model::{NodeId, ShardId};
+use server::fault::FatalError;
 use tokio::time::Instant;
 
 use crate::cli::{
@@ -21,7 +22,6 @@ use crate::cli::{
     TopFlags,
 };
 use crate::contact::ClusterContact;
-use crate::fault::FatalError;
 use crate::tools::{EarlyStop, print};
 
 /// How often the progress of a change is polled.

@@ -20,9 +20,9 @@ use futures::{StreamExt, stream};
 use ingester::bucket_content;
 use model::{BlockId, BlockMeta, TimestampMs};
 use object_store::ObjectStore;
+use server::fault::FatalError;
 
 use crate::cli::{BackupFlags, PlaceFlags};
-use crate::fault::FatalError;
 use crate::tools::inventory::{BucketInventory, needed, objects_of};
 use crate::tools::table::time;
 use crate::tools::{EarlyStop, open_objects, ownership, print};

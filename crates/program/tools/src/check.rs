@@ -9,11 +9,11 @@ use std::io::{Read, Write};
 
 use scrape::lint::LintedExposition;
 use serde_json::{Value, json};
+use server::client::ServerAddress;
+use server::fault::FatalError;
+use server::settings;
 
 use crate::cli::{CheckCommand, CheckMetricsFlags, CheckSdFlags, CheckServerFlags};
-use crate::fault::FatalError;
-use crate::server::ServerAddress;
-use crate::settings;
 
 /// Exit code for problems of style.
 const PROBLEMS: u8 = 3;

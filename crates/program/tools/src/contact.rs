@@ -10,12 +10,13 @@ use proto::connect::{CallCredentials, Connector, MESSAGE_BYTES_MAX};
 use proto::control::WatchRequest;
 use proto::control::control_client::ControlClient as GeneratedControlClient;
 use proto::control::watch_event::Event;
+use server::fault::FatalError;
+use server::first_contact::FirstContact;
+use server::{access, settings};
 use session::ControlClient;
 use tonic::{Code, Status};
 
 use crate::cli::ClusterPlace;
-use crate::fault::FatalError;
-use crate::{access, settings};
 
 /// How long an ingester may take to hand over the control state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,13 +34,23 @@ pub(crate) struct ClusterContact {
     addresses: Vec<String>,
     pub(crate) connector: Connector,
     client: ControlClient,
+    first_contact: FirstContact,
+}
+
+/// Why no ingester returned the control state.
+#[derive(Debug, thiserror::Error)]
+enum ContactError {
+    #[error("{0}: norn cluster keeps its key in data/cluster/key, below the directory it was started in")]
+    Refused(String),
+    #[error("no ingester answered ({0}): correct --cluster.address or start the cluster")]
+    Unreachable(String),
 }
 
 impl ClusterContact {
     pub(crate) fn new(addresses: Vec<String>, credentials: CallCredentials) -> Self {
         let connector = Connector::new(credentials);
         let client = ControlClient::new(connector.clone(), addresses.clone());
-        Self { addresses, connector, client }
+        Self { addresses, connector, client, first_contact: FirstContact::default() }
     }
 
     /// Returns the cluster that the flags name.
@@ -67,11 +78,17 @@ impl ClusterContact {
         Ok(Self::new(addresses, credentials))
     }
 
-    /// Returns the control state of the first ingester that answers.
+    /// Returns the control state of the first ingester that answers. The first call retries for a limited time.
     ///
     /// # Errors
     /// One line that says what each of them answered.
     pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
+        let state =
+            self.first_contact.call(|| self.ask_all(), |error| matches!(error, ContactError::Unreachable(_)));
+        state.await.map_err(FatalError::failed)
+    }
+
+    async fn ask_all(&self) -> Result<ControlState, ContactError> {
         let mut reasons = Vec::new();
         let mut refusal = None;
         for address in &self.addresses {
@@ -86,15 +103,7 @@ impl ClusterContact {
                 Err(_) => reasons.push(format!("{address}: no answer within {ANSWER_TIMEOUT:?}")),
             }
         }
-        if let Some(refusal) = refusal {
-            return Err(FatalError::failed(format!(
-                "{refusal}: norn cluster keeps its key in data/cluster/key, below the directory it was started in"
-            )));
-        }
-        let reasons = reasons.join("; ");
-        Err(FatalError::failed(format!(
-            "no ingester answered ({reasons}): correct --cluster.address or start the cluster"
-        )))
+        Err(refusal.map_or_else(|| ContactError::Unreachable(reasons.join("; ")), ContactError::Refused))
     }
 
     async fn ask(&self, address: &str) -> Result<ControlState, Status> {

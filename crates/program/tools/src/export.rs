@@ -17,13 +17,13 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write};
 
 use model::{BlockId, BlockRange, LabelSet, MatchOp, Matcher, Samples, TimeRange, TimestampMs, labels};
+use server::client::ServerAddress;
+use server::fault::FatalError;
 use storage::DownsampledSpan;
 use tsdb::BlockWriter;
 
 use crate::cli::{ExportBlocksFlags, ExportFlags, ExportTextFlags};
-use crate::fault::FatalError;
-use crate::import::progress::SampleProgress;
-use crate::server::ServerAddress;
+use crate::progress::Progress;
 use crate::tools::table::time;
 pub(crate) use bucket::table;
 use openmetrics::WrittenCounts;
@@ -39,7 +39,7 @@ struct RunningExport {
     server: RemoteReadServer,
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
-    progress: SampleProgress,
+    progress: Progress,
     /// The times of the points that were slots, if there were any.
     downsampled: Option<TimeRange>,
 }
@@ -64,7 +64,7 @@ pub(crate) fn text(flags: &ExportTextFlags) -> Result<(), FatalError> {
             }
             None => export.write_text(&mut BufWriter::new(io::stdout()), &mut write).await?,
         }
-        export.progress.clear();
+        export.progress.finish();
         export.warn_of_slots();
         eprintln!("{left}, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
@@ -103,15 +103,18 @@ pub(crate) fn blocks(flags: &ExportBlocksFlags) -> Result<(), FatalError> {
             }
             samples += writer.samples();
             let written = writer.finish().map_err(fault)?;
-            export.progress.clear();
-            println!(
-                "{}: {} series, {} samples",
-                written.dir.display(),
-                written.meta.stats.num_series,
-                written.meta.stats.num_samples
-            );
+            let stats = &written.meta.stats;
+            export.progress.suspend(|| {
+                println!(
+                    "{}: {} series, {} samples",
+                    written.dir.display(),
+                    stats.num_series,
+                    stats.num_samples
+                );
+            });
             blocks += 1;
         }
+        export.progress.finish();
         export.warn_of_slots();
         println!("{blocks} blocks, {samples} samples, in {:.1} s", export.progress.elapsed().as_secs_f64());
         Ok(())
@@ -156,7 +159,7 @@ fn random_id(range: BlockRange) -> io::Result<BlockId> {
 
 impl RunningExport {
     fn new(flags: &ExportFlags) -> Result<Self, FatalError> {
-        let server = RemoteReadServer(ServerAddress::new(&flags.url, &flags.http)?);
+        let server = RemoteReadServer(ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact());
         let selector = |text: &String| {
             promql::parse_selector(text)
                 .map_err(|error| FatalError::usage(format!("--match {text:?}: {error}")))
@@ -166,7 +169,7 @@ impl RunningExport {
         if range.is_empty() {
             return Err(FatalError::usage("--start is after --end: there is nothing between them"));
         }
-        Ok(Self { server, selectors, range, progress: SampleProgress::new(0), downsampled: None })
+        Ok(Self { server, selectors, range, progress: Progress::of_samples(0), downsampled: None })
     }
 
     /// Warns if the server had only downsampled data for some time.

@@ -14,7 +14,6 @@ mod aggregates;
 mod control;
 mod make;
 mod plan;
-pub(crate) mod progress;
 mod retention;
 mod source;
 mod transfer;
@@ -25,12 +24,12 @@ use std::sync::Arc;
 
 use cluster::{ClusterRetention, ControlState};
 use object_store::{ObjectStore, ObjectStoreExt as _};
+use server::fault::FatalError;
+use server::{access, settings};
 use tsdb::TsdbMeta;
 
 use crate::cli::ImportFlags;
-use crate::fault::FatalError;
 use crate::tools::ownership;
-use crate::{access, settings};
 use control::ImportCluster;
 use retention::KeptFor;
 use source::{BlockSource, SourceListing};

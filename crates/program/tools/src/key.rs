@@ -5,10 +5,10 @@ use std::path::Path;
 use config::ValueSources;
 use config::discovery::KubernetesServer;
 use discovery::kubernetes::make_secret;
+use server::access;
+use server::fault::FatalError;
 
-use crate::access;
 use crate::cli::KeyFlags;
-use crate::fault::FatalError;
 
 /// The entry of the Secret that holds the key.
 const ENTRY: &str = "key";

@@ -9,9 +9,10 @@ mod print;
 
 use std::io::{IsTerminal as _, Write};
 
+use server::client::ServerAddress;
+use server::fault::FatalError;
+
 use crate::cli::{EvaluateFlags, QueryOutput};
-use crate::fault::FatalError;
-use crate::server::ServerAddress;
 use crate::tools::screen::TerminalScreen;
 use crate::tools::table::time;
 use crate::tools::{EarlyStop, print_json};
@@ -27,7 +28,7 @@ const STEPS: i64 = 240;
 /// # Errors
 /// One line: the server does not answer, or refuses the query.
 pub(crate) fn run(flags: &EvaluateFlags) -> Result<(), FatalError> {
-    let server = ServerAddress::new(&flags.url, &flags.http)?;
+    let server = ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact();
     crate::tools::print(async |out| show(flags, &server, out).await)
 }
 

@@ -6,8 +6,9 @@ mod disk;
 mod from_blocks;
 mod missing;
 
+use server::fault::FatalError;
+
 use crate::cli::{RecoverCommand, RecoverFlags};
-use crate::fault::FatalError;
 use crate::tools::print;
 
 /// Runs `norn recover`.

@@ -19,11 +19,11 @@ use config::rule_tests::RuleTestFile;
 use config::rules::{RuleFile, UnknownKeys};
 use model::{MatchOp, Matcher};
 use ruler::RuleSyntax;
+use server::fault::FatalError;
+use server::features::FeatureFlags;
 use service::files::expand;
 
 use crate::cli::{TestCommand, TestFlags, TestRulesFlags};
-use crate::fault::FatalError;
-use crate::features::FeatureFlags;
 use junit::{JunitReport, JunitSuite};
 
 /// Exit code when a test fails.

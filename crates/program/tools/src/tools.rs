@@ -10,7 +10,6 @@ pub(crate) mod inventory;
 mod ls;
 pub(crate) mod ownership;
 mod place;
-mod progress;
 pub(crate) mod screen;
 pub(crate) mod table;
 #[cfg(test)]
@@ -19,8 +18,9 @@ mod verify;
 
 use std::io::{self, Write};
 
+use server::fault::FatalError;
+
 use crate::cli::{BlockCommand, BlockFlags, BucketCommand, BucketFlags};
-use crate::fault::FatalError;
 pub(crate) use dump::histogram_value;
 pub(crate) use place::open_objects;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodFilter, MethodRouter, on};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::future::BoxFuture;
-use http::StatusCode;
 use http::header::{self, HeaderMap, HeaderValue};
+use http::{Method, StatusCode};
+use route_table::{Handlers, Reply, on};
 
 use crate::ApiError;
 use crate::json_writer::JsonWriter;
@@ -77,25 +77,25 @@ impl ApiAnswer {
 }
 
 /// Serves a handler for GET and POST alike.
-pub(crate) fn route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
+pub(crate) fn route<H, F>(served: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
-    route_on(MethodFilter::GET.or(MethodFilter::POST), served, handler)
+    route_on(&[Method::GET, Method::POST], served, handler).replying(reply)
 }
 
 /// Serves a handler that changes something, for POST only.
-pub(crate) fn post_route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
+pub(crate) fn post_route<H, F>(served: &Arc<QueryApi>, handler: H, reply: Reply) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
 {
-    route_on(MethodFilter::POST, served, handler)
+    route_on(&[Method::POST], served, handler).replying(reply)
 }
 
 /// Serves a handler that changes stored data and returns no body, for POST and PUT.
-pub(crate) fn admin_route<H, F>(served: &Arc<QueryApi>, handler: H) -> MethodRouter
+pub(crate) fn admin_route<H, F>(served: &Arc<QueryApi>, handler: H) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<(), ApiError>> + Send + 'static,
@@ -111,10 +111,10 @@ where
             Err(error) => refuse(&error),
         }
     };
-    on(MethodFilter::POST.or(MethodFilter::PUT), serve)
+    on(&[Method::POST, Method::PUT], serve).replying(Reply::Nothing)
 }
 
-fn route_on<H, F>(methods: MethodFilter, served: &Arc<QueryApi>, handler: H) -> MethodRouter
+fn route_on<H, F>(methods: &[Method], served: &Arc<QueryApi>, handler: H) -> Handlers
 where
     H: Fn(Arc<QueryApi>, Params) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<ApiAnswer, ApiError>> + Send + 'static,
@@ -126,7 +126,7 @@ where
     )
 }
 
-fn answering(methods: MethodFilter, handler: BoxedHandler) -> MethodRouter {
+fn answering(methods: &[Method], handler: BoxedHandler) -> Handlers {
     let serve = move |request: Request| async move {
         let takes_gzip = takes_gzip(request.headers());
         let origin = RequestOrigin::of(&request);

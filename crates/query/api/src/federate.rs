@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get};
 use http::{HeaderValue, StatusCode, header};
 use model::{Matcher, SampleValue, Samples, SlotAggregate, TimeRange};
+use route_table::{Handlers, get};
 use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples};
 
 use crate::ApiError;
@@ -32,7 +32,7 @@ use format::{FederateFormat, Wire};
 use protobuf_text::Layout;
 
 /// Serves the handler.
-pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
+pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
     let served = Arc::clone(served);
     get(async move |request: Request| {
         let takes_gzip = takes_gzip(request.headers());

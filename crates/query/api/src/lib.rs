@@ -1,7 +1,7 @@
 //! The Prometheus HTTP API over the ports: queries, label queries, targets, status, and remote write.
 //!
 //! Agnostic of the process it runs in: [`query_routes`] reads through a [`ViewSource`] and [`push_routes`] writes through
-//! a [`storage::Appender`]; both return plain axum routers. It knows neither heads nor blocks nor peers.
+//! a [`storage::Appender`]; both return route tables. It knows neither heads nor blocks nor peers.
 //!
 //! Read in this order: [`sources`] (the ports), [`queries`] (which query runs when), `params` (request parameters),
 //! `endpoint` (from a request to an answer), then the handlers `query`, `changes`, `hints`, `syntax`, `labels`,
@@ -58,7 +58,9 @@ mod write;
 
 use std::sync::Arc;
 
-pub use self::otlp::{OTLP_PATHS, OtlpReceiver};
+use route_table::RouteTable;
+
+pub use self::otlp::{OTLP_ENDPOINTS, OtlpReceiver};
 pub use body::{BodyError, Compression, read_body, read_prefixed_body, request_memory};
 pub use costs::QueryCost;
 pub use error::ApiError;
@@ -67,8 +69,9 @@ pub use intake::{
     HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushRefusal, PushVerdict, Pushed,
     RefusalReason,
 };
+pub use openapi::with_openapi;
 pub use origin::RequestOrigin;
-pub use pushed::PushedGroups;
+pub use pushed::{PUSH_GROUP_ENDPOINT, PUSHED_GROUPS_ENDPOINT, PushedGroups};
 pub use queries::{ActiveQuery, Queries, QueryPorts};
 pub use query_api::QueryApi;
 pub use routes::query_routes;
@@ -82,12 +85,12 @@ pub use sources::{
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;
-pub use write::REMOTE_WRITE_PATHS;
+pub use write::REMOTE_WRITE_ENDPOINTS;
 #[cfg(feature = "fuzzing")]
 pub use write::decoded_for_fuzzing;
 
 /// Returns the routes by which samples are pushed: remote write, OpenTelemetry's, Pushgateway's.
-pub fn push_routes(intake: &Arc<Intake>, otlp: &OtlpReceiver, groups: Arc<dyn PushedGroups>) -> axum::Router {
+pub fn push_routes(intake: &Arc<Intake>, otlp: &OtlpReceiver, groups: Arc<dyn PushedGroups>) -> RouteTable {
     write::routes(Arc::clone(intake)).merge(otlp.routes()).merge(pushed::routes(groups, Arc::clone(intake)))
 }
 

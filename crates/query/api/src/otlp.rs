@@ -8,16 +8,15 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
 use config::OtlpConfig;
 use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
 use proto::connect::MESSAGE_BYTES_MAX;
+use route_table::{Access, Endpoint, RouteTable, post};
 use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body::{Compression, read_body, request_memory};
@@ -26,8 +25,12 @@ use crate::intake::{
 };
 use crate::write::BODY_BYTES_MAX;
 
-/// The paths of OTLP's metrics: Prometheus's, the protocol's own, and Mimir's.
-pub const OTLP_PATHS: [&str; 3] = ["/api/v1/otlp/v1/metrics", "/v1/metrics", "/otlp/v1/metrics"];
+/// Served by ingesters, and forwarded by queriers.
+pub const OTLP_ENDPOINTS: [Endpoint; 3] = [
+    Endpoint::new(Access::Write, "/api/v1/otlp/v1/metrics", "OTLP metrics"),
+    Endpoint::new(Access::Write, "/v1/metrics", "OTLP metrics, at the protocol's default path"),
+    Endpoint::new(Access::Write, "/otlp/v1/metrics", "OTLP metrics, at Mimir's path"),
+];
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
@@ -71,11 +74,8 @@ impl OtlpReceiver {
     }
 
     /// Returns the routes.
-    pub fn routes(&self) -> Router {
-        OTLP_PATHS
-            .iter()
-            .fold(Router::new(), |routes, path| routes.route(path, post(export)))
-            .with_state(self.clone())
+    pub fn routes(&self) -> RouteTable {
+        RouteTable::with_state(self.clone(), OTLP_ENDPOINTS.map(|endpoint| endpoint.serve(post(export))))
     }
 
     /// Stores all points of a gRPC message that can be stored.

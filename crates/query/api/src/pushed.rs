@@ -13,14 +13,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
 use http::{HeaderMap, Method, StatusCode, header};
 use model::ErrorKind;
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use route_table::{Access, Endpoint, RouteTable, get, on};
 use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -67,11 +66,18 @@ pub trait PushedGroups: Send + Sync {
 
 type Groups = Arc<dyn PushedGroups>;
 
+/// Served by ingesters, and forwarded by queriers.
+pub const PUSH_GROUP_ENDPOINT: Endpoint =
+    Endpoint::new(Access::Write, "/metrics/{*group}", "Pushgateway: replace, update or delete a group");
+/// Served by ingesters, and forwarded by queriers.
+pub const PUSHED_GROUPS_ENDPOINT: Endpoint =
+    Endpoint::new(Access::Read, "/api/v1/metrics", "Pushgateway: list groups");
+
 /// Returns the routes.
-pub(crate) fn routes(groups: Groups, intake: Arc<Intake>) -> Router {
-    let change =
-        put(change).post(self::change).delete(self::change).with_state((Arc::clone(&groups), intake));
-    Router::new().route("/metrics/{*group}", change).route("/api/v1/metrics", get(show)).with_state(groups)
+pub(crate) fn routes(groups: Groups, intake: Arc<Intake>) -> RouteTable {
+    let change = PUSH_GROUP_ENDPOINT.serve(on(&[Method::PUT, Method::POST, Method::DELETE], change));
+    RouteTable::with_state((Arc::clone(&groups), intake), [change])
+        .merge(RouteTable::with_state(groups, [PUSHED_GROUPS_ENDPOINT.serve(get(show))]))
 }
 
 /// Why a change was not made.

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, post};
 use http::{StatusCode, header};
 use model::{LabelSet, MatchOp, Matcher, Samples, SlotAggregate, TimeRange};
 use promql::PATTERN_BYTES_MAX;
@@ -22,6 +21,7 @@ use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{
     Label, QueryResult, ReadQuery, ReadRequest, ReadResponse, Sample, TimeSeries, label_matcher,
 };
+use route_table::{Handlers, post};
 use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
 
 use crate::params::parsing::{off_thread, reserve_matchers};
@@ -39,7 +39,7 @@ const SAMPLES_MAX: usize = 50_000_000;
 const MEDIA_TYPE: &str = "application/x-protobuf";
 
 /// Serves the handler.
-pub(crate) fn route(served: &Arc<QueryApi>) -> MethodRouter {
+pub(crate) fn route(served: &Arc<QueryApi>) -> Handlers {
     let served = Arc::clone(served);
     post(async move |request: Request| answer(&served, request).await.unwrap_or_else(|error| refuse(&error)))
 }

@@ -1,9 +1,12 @@
-//! The routes of the query API.
+//! The routes of the query API, each with its access rule, description and handler.
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::routing::get;
+use axum::middleware::from_fn_with_state;
+use route_table::Access::{Admin, Read, Write};
+use route_table::Parameter::{self, Count, Text, Texts, Time};
+use route_table::Reply::{self, List, ListOfTexts, Object};
+use route_table::{Endpoint, Route, RouteTable, get};
 
 use crate::endpoint::{admin_route, post_route, route};
 use crate::external::cross_origin;
@@ -11,69 +14,280 @@ use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
     active, admin, changes, cluster, deletes, exemplars, explain, features, federate, ha_pairs, hints, joins,
-    labels, notifications, openapi, own_metrics, query, read, rules, search, status, stores, syntax, targets,
-    tsdb,
+    labels, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
 };
 
-/// Returns the routes of Prometheus's query API, `/api/v1/...`, each for GET and POST; those that change something for POST,
-/// and below `admin` for PUT too.
-pub fn query_routes(api: QueryApi) -> Router {
-    let origins = api.status.external.origins.clone();
-    let served = Arc::new(api);
-    Router::new()
-        .route("/api/v1/query", route(&served, query::instant))
-        .route("/api/v1/query_range", route(&served, query::range))
-        .route("/api/v1/query_cost", route(&served, query::cost::instant))
-        .route("/api/v1/query_range_cost", route(&served, query::cost::range))
-        .route("/api/v1/query_explain", route(&served, explain::explain))
-        .route("/api/v1/query_changes", route(&served, changes::changes))
-        .route("/api/v1/query_hints", route(&served, hints::hints))
-        .route("/api/v1/query_joins", route(&served, joins::joins))
-        .route("/api/v1/query_exemplars", route(&served, exemplars::exemplars))
-        .route("/api/v1/format_query", route(&served, syntax::format_query))
-        .route("/api/v1/parse_query", route(&served, syntax::parse_query))
-        .route("/api/v1/labels", route(&served, labels::names))
-        .route("/api/v1/label/{name}/values", route(&served, labels::values))
-        .route("/api/v1/search/metric_names", search::route(&served, SearchSubject::MetricNames))
-        .route("/api/v1/search/label_names", search::route(&served, SearchSubject::LabelNames))
-        .route("/api/v1/search/label_values", search::route(&served, SearchSubject::LabelValues))
-        .route("/api/v1/series", route(&served, labels::series))
-        .route("/api/v1/metadata", route(&served, labels::metadata))
-        .route("/api/v1/scrape_pools", route(&served, targets::scrape_pools))
-        .route("/api/v1/scrape_pools/config", route(&served, status::job_config))
-        .route("/api/v1/targets", route(&served, targets::targets))
-        .route("/api/v1/targets/metadata", route(&served, targets::metadata))
-        .route("/api/v1/targets/relabel_steps", route(&served, targets::relabel_steps))
-        .route("/api/v1/stores", route(&served, stores::stores))
-        .route("/api/v1/rules", route(&served, rules::rules))
-        .route("/api/v1/alerts", route(&served, rules::alerts))
-        .route("/api/v1/alertmanagers", route(&served, rules::alertmanagers))
-        .route("/api/v1/notifications", route(&served, notifications::list))
-        .route("/api/v1/notifications/live", get(notifications::live))
-        .route("/api/v1/openapi.yaml", openapi::route(&served))
-        .route("/api/v1/features", route(&served, features::features))
-        .route("/api/v1/status/buildinfo", route(&served, status::build_info))
-        .route("/api/v1/status/runtimeinfo", route(&served, status::runtime_info))
-        .route("/api/v1/status/flags", route(&served, status::flags))
-        .route("/api/v1/status/config", route(&served, status::config))
-        .route("/api/v1/status/tsdb", route(&served, tsdb::tsdb))
-        .route("/api/v1/status/tsdb/blocks", route(&served, cluster::tsdb_blocks))
-        .route("/api/v1/status/self_metrics", route(&served, own_metrics::self_metrics))
-        .route("/api/v1/status/walreplay", route(&served, status::wal_replay))
-        .route("/api/v1/status/cluster", route(&served, cluster::cluster))
-        .route("/api/v1/status/blocks", route(&served, cluster::blocks))
-        .route("/api/v1/status/limits", route(&served, cluster::limits))
-        .route("/api/v1/status/ha_pairs", route(&served, ha_pairs::list))
-        .route("/api/v1/status/active_queries", route(&served, active::list))
-        .route("/api/v1/status/active_queries/{id}/cancel", post_route(&served, active::cancel))
-        .route("/api/v1/status/top_queries", route(&served, active::top))
-        .route("/api/v1/admin/tsdb/delete_series", admin_route(&served, admin::delete_series))
-        .route("/api/v1/admin/tsdb/deletes", route(&served, deletes::list))
-        .route("/api/v1/admin/tsdb/deletes/preview", route(&served, deletes::preview))
-        .route("/api/v1/admin/tsdb/deletes/{id}/cancel", post_route(&served, deletes::cancel))
-        .route("/api/v1/admin/tsdb/clean_tombstones", admin_route(&served, admin::clean_tombstones))
-        .route("/api/v1/admin/tsdb/snapshot", admin_route(&served, admin::snapshot))
-        .route("/api/v1/read", read::route(&served))
-        .route("/federate", federate::route(&served))
-        .layer(axum::middleware::from_fn_with_state(origins, cross_origin))
+const INSTANT_OPTIONS: &[Parameter] = &[
+    Time("time"),
+    Text("timeout"),
+    Count("limit"),
+    Text("lookback_delta"),
+    Text("stats"),
+    Text("cost"),
+    Count("max_series"),
+    Count("max_samples_read"),
+    Text("max_query_duration"),
+];
+const RANGE_OPTIONS: &[Parameter] = &[
+    Text("timeout"),
+    Count("limit"),
+    Text("lookback_delta"),
+    Text("nocache"),
+    Text("stats"),
+    Text("cost"),
+    Count("max_series"),
+    Count("max_samples_read"),
+    Text("max_query_duration"),
+];
+const MATCHED: &[Parameter] = &[Texts("match[]"), Time("start"), Time("end"), Count("limit")];
+/// Only `label_values` accepts `label`, and requires it.
+const SEARCHED: &[Parameter] = &[
+    Text("label"),
+    Texts("search[]"),
+    Texts("match[]"),
+    Time("start"),
+    Time("end"),
+    Count("fuzz_threshold"),
+    Text("fuzz_alg"),
+    Text("case_sensitive"),
+    Text("include_score"),
+    Text("sort_by"),
+    Text("sort_dir"),
+    Count("limit"),
+    Count("batch_size"),
+];
+
+/// Returns the routes of Prometheus's query API, and Norn's additions to it.
+pub fn query_routes(api: QueryApi) -> RouteTable {
+    let cors = from_fn_with_state(api.status.external.origins.clone(), cross_origin);
+    let api = Arc::new(api);
+    let groups = [queries, series, targets_and_rules, statuses, administration];
+    RouteTable::new(groups.iter().flat_map(|group| group(&api))).wrap(|_, route| route.layer(cors.clone()))
+}
+
+fn queries(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Read, "/api/v1/query", "Evaluate an instant query")
+            .requires(&[Text("query")])
+            .accepts(INSTANT_OPTIONS)
+            .serve(route(api, query::instant, Object)),
+        Endpoint::new(Read, "/api/v1/query_range", "Evaluate a range query")
+            .requires(&[Text("query"), Time("start"), Time("end"), Text("step")])
+            .accepts(RANGE_OPTIONS)
+            .serve(route(api, query::range, Object)),
+        Endpoint::new(Read, "/api/v1/query_cost", "Estimate the cost of an instant query")
+            .requires(&[Text("query")])
+            .accepts(&[Time("time")])
+            .serve(route(api, query::cost::instant, Object)),
+        Endpoint::new(Read, "/api/v1/query_range_cost", "Estimate the cost of a range query")
+            .requires(&[Text("query"), Time("start"), Time("end"), Text("step")])
+            .serve(route(api, query::cost::range, Object)),
+        Endpoint::new(Read, "/api/v1/query_explain", "Show the query plan and the cost of each part")
+            .requires(&[Text("query")])
+            .accepts(&[Time("time"), Text("analyze")])
+            .serve(route(api, explain::explain, Object)),
+        Endpoint::new(Read, "/api/v1/query_changes", "Find a spike and the series that caused it")
+            .requires(&[Text("query")])
+            .accepts(&[Time("time"), Text("step"), Text("series"), Text("range"), Count("limit")])
+            .serve(route(api, changes::changes, Object)),
+        Endpoint::new(Read, "/api/v1/query_hints", "Explain an empty result and suggest queries")
+            .requires(&[Text("query")])
+            .accepts(&[Time("time")])
+            .serve(route(api, hints::hints, List)),
+        Endpoint::new(Read, "/api/v1/query_joins", "Find labels that prevent vector matching")
+            .requires(&[Text("query")])
+            .accepts(&[Time("time")])
+            .serve(route(api, joins::joins, List)),
+        Endpoint::new(Read, "/api/v1/query_exemplars", "Query exemplars")
+            .requires(&[Text("query")])
+            .accepts(&[Time("start"), Time("end")])
+            .serve(route(api, exemplars::exemplars, List)),
+        Endpoint::new(Read, "/api/v1/format_query", "Format an expression")
+            .requires(&[Text("query")])
+            .serve(route(api, syntax::format_query, Reply::Text)),
+        Endpoint::new(Read, "/api/v1/parse_query", "Parse an expression into a tree")
+            .requires(&[Text("query")])
+            .serve(route(api, syntax::parse_query, Object)),
+    ]
+}
+
+fn series(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Read, "/api/v1/labels", "List label names").accepts(MATCHED).serve(route(
+            api,
+            labels::names,
+            ListOfTexts,
+        )),
+        Endpoint::new(Read, "/api/v1/label/{name}/values", "List the values of a label")
+            .accepts(MATCHED)
+            .serve(route(api, labels::values, ListOfTexts)),
+        Endpoint::new(Read, "/api/v1/search/metric_names", "Search metric names")
+            .accepts(SEARCHED)
+            .serve(search::route(api, SearchSubject::MetricNames)),
+        Endpoint::new(Read, "/api/v1/search/label_names", "Search label names")
+            .accepts(SEARCHED)
+            .serve(search::route(api, SearchSubject::LabelNames)),
+        Endpoint::new(Read, "/api/v1/search/label_values", "Search label values")
+            .accepts(SEARCHED)
+            .serve(search::route(api, SearchSubject::LabelValues)),
+        Endpoint::new(Read, "/api/v1/series", "List series")
+            .requires(&[Texts("match[]")])
+            .accepts(&[Time("start"), Time("end"), Count("limit")])
+            .serve(route(api, labels::series, List)),
+        Endpoint::new(Read, "/api/v1/metadata", "List metric metadata")
+            .accepts(&[Text("metric"), Count("limit"), Count("limit_per_metric")])
+            .serve(route(api, labels::metadata, Object)),
+        Endpoint::new(Read, "/api/v1/read", "Prometheus remote read").serve(read::route(api)),
+        Endpoint::new(Read, "/federate", "Prometheus federation")
+            .accepts(&[Texts("match[]")])
+            .serve(federate::route(api)),
+    ]
+}
+
+fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Read, "/api/v1/scrape_pools", "List scrape pools").serve(route(
+            api,
+            targets::scrape_pools,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/scrape_pools/config", "Show the configuration of a job")
+            .requires(&[Text("scrapePool")])
+            .serve(route(api, status::job_config, Object)),
+        Endpoint::new(Read, "/api/v1/targets", "List targets")
+            .accepts(&[Text("state"), Text("scrapePool")])
+            .serve(route(api, targets::targets, Object)),
+        Endpoint::new(Read, "/api/v1/targets/metadata", "List metric metadata by target")
+            .accepts(&[Text("match_target"), Text("metric"), Count("limit")])
+            .serve(route(api, targets::metadata, List)),
+        Endpoint::new(Read, "/api/v1/targets/relabel_steps", "Show the result of each relabeling rule")
+            .requires(&[Text("scrapePool"), Text("labels")])
+            .serve(route(api, targets::relabel_steps, Object)),
+        Endpoint::new(Read, "/api/v1/rules", "List rules")
+            .accepts(&[
+                Text("type"),
+                Texts("rule_name[]"),
+                Texts("rule_group[]"),
+                Texts("file[]"),
+                Texts("match[]"),
+                Text("exclude_alerts"),
+                Count("group_limit"),
+                Text("group_next_token"),
+            ])
+            .serve(route(api, rules::rules, Object)),
+        Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(api, rules::alerts, Object)),
+        Endpoint::new(Read, "/api/v1/alertmanagers", "List discovered Alertmanagers").serve(route(
+            api,
+            rules::alertmanagers,
+            Object,
+        )),
+    ]
+}
+
+fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Read, "/api/v1/stores", "List stores, as Thanos does").serve(route(
+            api,
+            stores::stores,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/notifications", "List server notifications").serve(route(
+            api,
+            notifications::list,
+            List,
+        )),
+        Endpoint::new(Read, "/api/v1/notifications/live", "Stream notifications as server-sent events")
+            .serve(get(notifications::live)),
+        Endpoint::new(Read, "/api/v1/features", "List supported features").serve(route(
+            api,
+            features::features,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/buildinfo", "Show build information").serve(route(
+            api,
+            status::build_info,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/runtimeinfo", "Show runtime information").serve(route(
+            api,
+            status::runtime_info,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/flags", "List the flags of the process").serve(route(
+            api,
+            status::flags,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/config", "Show the configuration").serve(route(
+            api,
+            status::config,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/tsdb", "Show cardinality statistics")
+            .accepts(&[Count("limit")])
+            .serve(route(api, tsdb::tsdb, Object)),
+        Endpoint::new(Read, "/api/v1/status/tsdb/blocks", "List blocks as Prometheus does").serve(route(
+            api,
+            cluster::tsdb_blocks,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/self_metrics", "Show the metrics of the process itself")
+            .accepts(&[Text("metric_name_pattern")])
+            .serve(route(api, own_metrics::self_metrics, List)),
+        Endpoint::new(Read, "/api/v1/status/walreplay", "Show WAL replay progress").serve(route(
+            api,
+            status::wal_replay,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/cluster", "Show members, shards and jobs").serve(route(
+            api,
+            cluster::cluster,
+            Object,
+        )),
+        Endpoint::new(Read, "/api/v1/status/blocks", "List the catalogue of blocks")
+            .accepts(&[Count("limit"), Count("offset")])
+            .serve(route(api, cluster::blocks, Object)),
+        Endpoint::new(Read, "/api/v1/status/limits", "Show series limits and their usage")
+            .accepts(&[Count("limit")])
+            .serve(route(api, cluster::limits, Object)),
+        Endpoint::new(Read, "/api/v1/status/ha_pairs", "List HA pairs and their elected replicas")
+            .serve(route(api, ha_pairs::list, Object)),
+        Endpoint::new(Read, "/api/v1/status/active_queries", "List running and queued queries").serve(route(
+            api,
+            active::list,
+            List,
+        )),
+        Endpoint::new(Write, "/api/v1/status/active_queries/{id}/cancel", "Cancel a query")
+            .serve(post_route(api, active::cancel, Object)),
+        Endpoint::new(Read, "/api/v1/status/top_queries", "List the cost of recent queries")
+            .accepts(&[Count("limit")])
+            .serve(route(api, active::top, List)),
+    ]
+}
+
+fn administration(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/delete_series", "Delete series in a time range")
+            .requires(&[Texts("match[]")])
+            .accepts(&[Time("start"), Time("end")])
+            .serve(admin_route(api, admin::delete_series)),
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/deletes", "List pending deletes").serve(route(
+            api,
+            deletes::list,
+            List,
+        )),
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/deletes/preview", "Preview a delete")
+            .requires(&[Texts("match[]")])
+            .accepts(&[Time("start"), Time("end"), Count("limit")])
+            .serve(route(api, deletes::preview, Object)),
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/deletes/{id}/cancel", "Undo a delete").serve(post_route(
+            api,
+            deletes::cancel,
+            Object,
+        )),
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/clean_tombstones", "Make all deletes permanent")
+            .serve(admin_route(api, admin::clean_tombstones)),
+        Endpoint::new(Admin, "/api/v1/admin/tsdb/snapshot", "Not supported: use norn backup")
+            .serve(admin_route(api, admin::snapshot)),
+    ]
 }

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::response::IntoResponse;
-use axum::routing::{MethodFilter, MethodRouter, on};
-use http::header;
+use http::{Method, header};
 use model::{MatchOp, Matcher, TimeRange, regexp};
+use route_table::{Handlers, Reply, on};
 use storage::{LabelRequest, LabelResponse, Queryable};
 
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
@@ -80,7 +80,7 @@ struct Terms {
 type Hit = (String, f64);
 
 /// Serves the search.
-pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> MethodRouter {
+pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> Handlers {
     let served = Arc::clone(served);
     let serve = async move |request: Request| {
         let answer =
@@ -92,7 +92,7 @@ pub(crate) fn route(served: &Arc<QueryApi>, sought: SearchSubject) -> MethodRout
             Err(error) => refuse(&error),
         }
     };
-    on(MethodFilter::GET.or(MethodFilter::POST), serve)
+    on(&[Method::GET, Method::POST], serve).replying(Reply::Lines)
 }
 
 async fn search(served: &QueryApi, sought: SearchSubject, params: &Params) -> Result<Vec<u8>, ApiError> {

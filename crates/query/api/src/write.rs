@@ -15,19 +15,22 @@ mod v2;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::post;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use route_table::{Access, Endpoint, RouteTable, post};
 use storage::StorageError;
 
 use crate::intake::{Intake, Protocol, Pushed, answer, decode_off_thread};
 use crate::{read_body, request_memory};
 use decode::{DecodedWrite, Message, decode};
 
-/// The paths of remote write: Prometheus's, Mimir's and Thanos's.
-pub const REMOTE_WRITE_PATHS: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/api/v1/receive"];
+/// Served by ingesters, and forwarded by queriers.
+pub const REMOTE_WRITE_ENDPOINTS: [Endpoint; 3] = [
+    Endpoint::new(Access::Write, "/api/v1/write", "Prometheus remote write 1.0 and 2.0"),
+    Endpoint::new(Access::Write, "/api/v1/push", "Remote write, at Mimir's path"),
+    Endpoint::new(Access::Write, "/api/v1/receive", "Remote write, at Thanos's path"),
+];
 
 /// The largest body, compressed and decompressed alike.
 pub(crate) const BODY_BYTES_MAX: usize = 32 << 20;
@@ -40,11 +43,8 @@ const MESSAGE_V1: &str = "prometheus.WriteRequest";
 const MESSAGE_V2: &str = "io.prometheus.write.v2.Request";
 
 /// Returns the routes of remote write.
-pub(crate) fn routes(intake: Arc<Intake>) -> Router {
-    REMOTE_WRITE_PATHS
-        .iter()
-        .fold(Router::new(), |routes, path| routes.route(path, post(write)))
-        .with_state(intake)
+pub(crate) fn routes(intake: Arc<Intake>) -> RouteTable {
+    RouteTable::with_state(intake, REMOTE_WRITE_ENDPOINTS.map(|endpoint| endpoint.serve(post(write))))
 }
 
 async fn write(State(intake): State<Arc<Intake>>, request: Request) -> Response {

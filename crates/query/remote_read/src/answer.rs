@@ -29,6 +29,18 @@ const LABELS_MAX: usize = 1024;
 /// How many bytes a checksum has.
 const CHECKSUM_BYTES: usize = 4;
 
+/// A response that cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+#[error("malformed remote-read response: {0}")]
+pub struct MalformedResponse(String);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Query,
+    /// Keeps float histograms that no sender may write, such as a rule's result with negative counts.
+    Export,
+}
+
 /// Series of a response, and the memory reserved for them.
 pub(crate) struct RemoteSeries {
     pub(crate) series: Vec<(LabelSet, ReadSamples)>,
@@ -64,7 +76,7 @@ async fn read_samples(answer: &mut HttpResponse, answered: &mut RemoteSeries) ->
     // The text, and the samples that are made of it.
     held.grow(length)?;
     answered.memory.grow(2 * length)?;
-    let decoded = tokio::task::spawn_blocking(move || decode_samples(&body, &mut held)).await;
+    let decoded = tokio::task::spawn_blocking(move || decode_for_query(&body, &mut held)).await;
     answered.series = decoded.map_err(|error| format!("the answer cannot be read: {error}"))??;
     Ok(())
 }
@@ -86,7 +98,7 @@ fn decoded_bytes(answer: &[u8], depth_of_series: u32) -> u64 {
     total + size_of::<TimeSeries>() as u64
 }
 
-fn decode_samples(
+fn decode_for_query(
     body: &[u8],
     held: &mut MemoryReservation,
 ) -> Result<Vec<(LabelSet, ReadSamples)>, ReadFault> {
@@ -96,8 +108,31 @@ fn decode_samples(
     let [result] = &response.results[..] else {
         return Err(format!("responses: want 1, got {}", response.results.len()).into());
     };
-    let read = |series: &TimeSeries| Ok((labels(&series.labels)?, ReadSamples::Decoded(samples(series)?)));
+    let read = |series: &TimeSeries| {
+        Ok((labels(&series.labels)?, ReadSamples::Decoded(samples(series, Purpose::Query)?)))
+    };
     result.timeseries.iter().map(read).collect()
+}
+
+/// Decodes a whole response of samples, for an export: the series of each selector.
+///
+/// # Errors
+/// When the body is no such response, or is longer than `bytes_max` once decompressed.
+pub fn decode_samples(
+    body: &[u8],
+    bytes_max: usize,
+) -> Result<Vec<Vec<(LabelSet, Samples)>>, MalformedResponse> {
+    let malformed = |error: &dyn std::error::Error| MalformedResponse(error.to_string());
+    let length = snap::raw::decompress_len(body).map_err(|error| malformed(&error))?;
+    if length > bytes_max {
+        return Err(MalformedResponse(format!("{length} bytes, at most {bytes_max} are allowed")));
+    }
+    let bytes = snap::raw::Decoder::new().decompress_vec(body).map_err(|error| malformed(&error))?;
+    let response = ReadResponse::decode(bytes.as_slice()).map_err(|error| malformed(&error))?;
+    let read = |series: TimeSeries| Ok((labels(&series.labels)?, samples(&series, Purpose::Export)?));
+    let results =
+        response.results.into_iter().map(|result| result.timeseries.into_iter().map(read).collect());
+    results.collect::<Result<_, String>>().map_err(MalformedResponse)
 }
 
 async fn read_chunks(
@@ -173,14 +208,15 @@ fn labels(labels: &[Label]) -> Result<LabelSet, String> {
 }
 
 /// Puts floats and histograms into one run in time order; on equal timestamps the first one wins.
-fn samples(series: &TimeSeries) -> Result<Samples, String> {
+fn samples(series: &TimeSeries, purpose: Purpose) -> Result<Samples, String> {
     let mut points: Vec<(TimestampMs, SampleValue)> = series
         .samples
         .iter()
         .map(|sample| (TimestampMs(sample.timestamp), SampleValue::Float(sample.value)))
         .collect();
     for sent in &series.histograms {
-        points.push((TimestampMs(sent.timestamp), SampleValue::Histogram(Arc::new(histogram(sent)?))));
+        points
+            .push((TimestampMs(sent.timestamp), SampleValue::Histogram(Arc::new(histogram(sent, purpose)?))));
     }
     points.sort_by_key(|(time_ms, _)| *time_ms);
     points.dedup_by_key(|(time_ms, _)| *time_ms);
@@ -189,7 +225,7 @@ fn samples(series: &TimeSeries) -> Result<Samples, String> {
     Ok(samples)
 }
 
-fn histogram(sent: &Histogram) -> Result<FloatHistogram, String> {
+fn histogram(sent: &Histogram, purpose: Purpose) -> Result<FloatHistogram, String> {
     let side = |spans: &[BucketSpan], deltas: &[i64], counts: &[f64]| SentSide {
         spans: spans.iter().map(|span| HistogramSpan { offset: span.offset, length: span.length }).collect(),
         deltas: deltas.to_vec(),
@@ -219,6 +255,23 @@ fn histogram(sent: &Histogram) -> Result<FloatHistogram, String> {
         Some(ZeroCount::ZeroCountFloat(count)) => read.float_zero_count = count,
         Some(ZeroCount::ZeroCountInt(count)) => read.zero_count = count,
         None => {}
+    }
+    if purpose == Purpose::Export && read.is_float {
+        let stored = FloatHistogram {
+            reset_hint: read.reset_hint,
+            schema: read.schema,
+            zero_threshold: read.zero_threshold,
+            zero_count: read.float_zero_count,
+            count: read.float_count,
+            sum: read.sum,
+            positive_spans: read.positive.spans,
+            negative_spans: read.negative.spans,
+            positive_buckets: read.positive.counts,
+            negative_buckets: read.negative.counts,
+            custom_bounds: read.custom_bounds,
+        };
+        let mismatch = || format!("a histogram at {}: its spans do not match its buckets", sent.timestamp);
+        return stored.is_storable().then_some(stored).ok_or_else(mismatch);
     }
     read.check().map_err(|error| format!("a histogram at {}: {error}", sent.timestamp))
 }

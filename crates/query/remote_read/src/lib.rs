@@ -22,7 +22,9 @@ use model::TimestampMs;
 use parking_lot::RwLock;
 use selection::ExternalLabels;
 
+pub use crate::answer::{MalformedResponse, decode_samples};
 use crate::server::ReadServer;
+pub use crate::server::samples_request;
 pub use crate::servers::ReadServers;
 
 /// The servers that are asked.

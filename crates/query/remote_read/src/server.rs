@@ -142,7 +142,9 @@ impl ReadServer {
         let kept = self.idle.lock().pop();
         let mut session = kept.unwrap_or_else(|| HttpSession::new(Arc::clone(&self.client)));
         let url = &self.config.url;
-        let body = request(matchers, range);
+        // Chunks are preferred: they come one after the other, and stay encoded.
+        let accepted = [ResponseType::StreamedXorChunks, ResponseType::Samples];
+        let body = Bytes::from(request(&[matchers], range, &accepted));
         let outgoing = HttpRequestHead { method: Method::POST, url, headers: &self.headers, body };
         let mut answer = session.send(outgoing).await.map_err(|error| error.to_string())?;
         let status = answer.status();
@@ -182,8 +184,12 @@ fn joined_source(series: &[QuerySeries]) -> Arc<dyn SampleSource> {
     Arc::new(JoinedSamples { own: joined_source(earlier), other: joined_source(later) })
 }
 
-/// Returns the compressed request. Chunks are preferred: they come one after the other, and stay encoded.
-fn request(matchers: &[Matcher], range: TimeRange) -> Bytes {
+/// Returns the body of a request whose response [`decode_samples`](crate::decode_samples) reads.
+pub fn samples_request(selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<u8> {
+    request(selectors, range, &[ResponseType::Samples])
+}
+
+fn request(selectors: &[impl AsRef<[Matcher]>], range: TimeRange, accepted: &[ResponseType]) -> Vec<u8> {
     let matcher = |matcher: &Matcher| {
         let op = match matcher.op {
             MatchOp::Equal => label_matcher::Type::Eq,
@@ -193,16 +199,15 @@ fn request(matchers: &[Matcher], range: TimeRange) -> Bytes {
         };
         LabelMatcher { r#type: op as i32, name: matcher.name.to_string(), value: matcher.value.to_string() }
     };
-    let query = ReadQuery {
+    let query = |matchers: &[Matcher]| ReadQuery {
         start_timestamp_ms: range.start.0,
         end_timestamp_ms: range.end.0,
         matchers: matchers.iter().map(matcher).collect(),
     };
-    let accepted = [ResponseType::StreamedXorChunks, ResponseType::Samples];
     let request = ReadRequest {
-        queries: vec![query],
-        accepted_response_types: accepted.map(|form| form as i32).to_vec(),
+        queries: selectors.iter().map(|selector| query(selector.as_ref())).collect(),
+        accepted_response_types: accepted.iter().map(|form| *form as i32).collect(),
     };
     let compressed = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec());
-    compressed.expect("a selector is far below 4 GiB").into()
+    compressed.expect("a selector is far below 4 GiB")
 }

@@ -13,11 +13,10 @@
 mod asset;
 
 use asset::{Asset, respond};
-use axum::Router;
 use axum::extract::{Path, RawQuery};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{MethodRouter, get};
 use http::{HeaderMap, StatusCode};
+use route_table::{Access, Endpoint, Handlers, RouteTable, get};
 
 // `ASSETS`: all files of the page.
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
@@ -44,17 +43,16 @@ pub const PAGES: [&str; 17] = [
 ];
 
 /// Returns the routes of the page.
-pub fn routes() -> Router {
-    let mut router = Router::new()
-        .route("/", get(to_query))
-        .route("/graph", get(to_query))
-        .route("/assets/{file}", get(asset))
-        .route("/favicon.svg", fixed("favicon.svg"))
-        .route("/LICENSES.txt", fixed("LICENSES.txt"));
-    for page in PAGES {
-        router = router.route(page, fixed("index.html"));
-    }
-    router
+pub fn routes() -> RouteTable {
+    let files = [
+        ("/", get(to_query)),
+        ("/graph", get(to_query)),
+        ("/assets/{file}", get(asset)),
+        ("/favicon.svg", fixed("favicon.svg")),
+        ("/LICENSES.txt", fixed("LICENSES.txt")),
+    ];
+    let all = files.into_iter().chain(PAGES.map(|page| (page, fixed("index.html"))));
+    RouteTable::new(all.map(|(path, handlers)| Endpoint::new(Access::Read, path, "Web UI").serve(handlers)))
 }
 
 /// Relative, so that it leads to the same prefix.
@@ -66,7 +64,7 @@ async fn to_query(RawQuery(query): RawQuery) -> Redirect {
 }
 
 /// Always answers with one file.
-fn fixed(name: &'static str) -> MethodRouter {
+fn fixed(name: &'static str) -> Handlers {
     get(async move |headers: HeaderMap| file(name, &headers))
 }
 

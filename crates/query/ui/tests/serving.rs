@@ -11,8 +11,11 @@ const FIRST_PAINT_BYTES_MAX: usize = 300_000;
 
 async fn get(path: &str, encoding: &str) -> (u16, HeaderMap, Vec<u8>) {
     let request = Request::get(path).header("accept-encoding", encoding).body(Body::empty());
-    let response =
-        ui::routes().oneshot(request.expect("a sound request")).await.expect("routers do not fail");
+    let response = ui::routes()
+        .into_router()
+        .oneshot(request.expect("a sound request"))
+        .await
+        .expect("routers do not fail");
     let (parts, body) = response.into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("the body is in memory");
     (parts.status.as_u16(), parts.headers, body.to_vec())

@@ -69,9 +69,6 @@ impl LogFormat {
 /// Where samples are kept, and how long.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StorageFlags {
-    /// Directory of everything this process keeps; --storage.tsdb.path is the same flag
-    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data")]
-    pub(crate) data_dir: PathBuf,
     /// Length of a window that becomes one block a shard; fixed when the cluster starts first [default: 2h]
     #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
     pub(crate) block_duration: Option<Duration>,
@@ -181,8 +178,8 @@ pub(crate) struct QueryFlags {
     )]
     pub(crate) partial_response: bool,
     /// How long a query with partial_response=true waits for another cluster
-    #[arg(long = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
-    pub(crate) cluster_patience: Duration,
+    #[arg(long = "query.cluster-timeout", alias = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
+    pub(crate) cluster_timeout: Duration,
     /// Whether parts of queries are evaluated where the samples are; a request may set pushdown=false for itself
     #[arg(long = "query.pushdown", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) pushdown: bool,
@@ -202,7 +199,7 @@ impl QueryFlags {
             format!("--query.lookback-delta={}", ms(self.lookback)),
             format!("--query.max-staleness={}", ms(self.staleness_max)),
             format!("--query.partial-response={}", self.partial_response),
-            format!("--query.cluster-patience={}", ms(self.cluster_patience)),
+            format!("--query.cluster-timeout={}", ms(self.cluster_timeout)),
             format!("--query.pushdown={}", self.pushdown),
         ];
         let sizes = [
@@ -314,7 +311,7 @@ pub(crate) struct ProcessFlags {
 
 /// Flags of `norn standalone`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct StandaloneFlags {
+pub struct StandaloneFlags {
     /// Prometheus configuration file; without it Norn scrapes itself
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
@@ -327,6 +324,9 @@ pub(crate) struct StandaloneFlags {
     /// Address for metrics by OpenTelemetry's gRPC, usually :4317 [default: none]
     #[arg(long = "otlp.listen-address", value_name = "ADDRESS")]
     pub(crate) otlp_listen_address: Option<String>,
+    /// Data directory
+    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data")]
+    pub(crate) data_dir: PathBuf,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
     #[command(flatten)]
@@ -338,7 +338,7 @@ pub(crate) struct StandaloneFlags {
 
 /// Flags of `norn cluster`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ClusterFlags {
+pub struct ClusterFlags {
     /// Prometheus configuration file; without it Norn scrapes itself
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
@@ -354,6 +354,9 @@ pub(crate) struct ClusterFlags {
     /// `norn.cluster.key_file` of the configuration file, as an absolute path.
     #[arg(skip)]
     pub(crate) key_file: Option<PathBuf>,
+    /// Data directory
+    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data")]
+    pub(crate) data_dir: PathBuf,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
     #[command(flatten)]
@@ -362,7 +365,7 @@ pub(crate) struct ClusterFlags {
 
 /// Flags of a command that runs one role.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct RoleFlags {
+pub struct RoleFlags {
     /// Configuration file; its section `norn` says which cluster and which node this is
     #[arg(long = "config.file", value_name = "FILE", required = true)]
     pub(crate) config_file: PathBuf,
@@ -395,18 +398,8 @@ pub(crate) struct RoleFlags {
     /// Directory of everything this process keeps [default: norn.storage.path, then data]
     #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Ingester: length of a window that becomes one block a shard; fixed when the cluster starts first [default: 2h]
-    #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
-    pub(crate) block_duration: Option<Duration>,
     #[command(flatten)]
-    pub(crate) bucket: BucketUseFlags,
-    #[command(flatten)]
-    pub(crate) retention: RetentionFlags,
-    #[command(flatten)]
-    pub(crate) downsampling: DownsamplingFlags,
-    /// Object store as in Thanos (type: S3 or FILESYSTEM) [default: norn.objstore]
-    #[arg(long = "objstore.config-file", value_name = "FILE")]
-    pub(crate) objstore_file: Option<PathBuf>,
+    pub(crate) storage: StorageFlags,
     #[command(flatten)]
     pub(crate) process: ProcessFlags,
     /// Querier: how ingesters are asked to take what is pushed, in the format of promtool's file; with tls_config by HTTPS.
@@ -422,7 +415,7 @@ pub(crate) struct RoleFlags {
 }
 
 /// Reads a time: `now`, seconds since 1970, or RFC 3339.
-pub(super) fn time_ms(text: &str) -> Result<TimestampMs, String> {
+pub fn time_ms(text: &str) -> Result<TimestampMs, String> {
     if text == "now" {
         return Ok(TimestampMs::now());
     }
@@ -441,11 +434,13 @@ pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
     text.parse().or_else(|_| parse_size_bytes(text))
 }
 
-pub(super) fn duration_or_zero(text: &str) -> Result<Duration, String> {
+/// Reads a duration such as `1h30m`.
+pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(parse_duration_ms(text)?))
 }
 
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+/// Reads a duration above zero.
+pub fn duration(text: &str) -> Result<Duration, String> {
     match parse_duration_ms(text)? {
         0 => Err("a duration above zero is needed".to_owned()),
         ms => Ok(Duration::from_millis(ms)),

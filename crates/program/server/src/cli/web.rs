@@ -60,7 +60,7 @@ impl AccessFlags {
 
 /// How a command asks an HTTP server.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct HttpFlags {
+pub struct HttpFlags {
     /// File with basic_auth, authorization or tls_config for the server, as promtool has it
     #[arg(long = "http.config.file", value_name = "FILE")]
     pub(crate) http_config_file: Option<PathBuf>,

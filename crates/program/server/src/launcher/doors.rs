@@ -14,8 +14,8 @@ use service::files::FollowedFiles;
 
 use super::plan::{DIRECTORY, absolute, quoted};
 use crate::cli::AccessFlags;
+use crate::client::read_http_config;
 use crate::fault::FatalError;
-use crate::server::read_http_config;
 use crate::web_access;
 
 /// The file of `--web.config.file`, and where the token is.

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use cluster::MemberRole;
 use model::time::format_duration_ms;
 
-use crate::cli::ClusterFlags;
+use crate::cli::{ClusterFlags, is_foreign_flag};
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 use crate::launcher::doors::WebAccess;
@@ -208,18 +208,13 @@ fn node(
         format!("--log.level={}", flags.process.logs.level.as_str()),
         format!("--log.format={}", flags.process.logs.format.as_str()),
     ];
-    // Ingesters and gateways evaluate parts of queries.
-    if matches!(role, MemberRole::Querier | MemberRole::Ruler | MemberRole::Ingester | MemberRole::Gateway) {
-        arguments.extend(flags.process.query.arguments());
-        arguments.extend(FeatureFlags::new(&flags.process.features).flag());
-        arguments.extend(flags.process.admin_api.then(|| "--web.enable-admin-api".to_owned()));
-    }
+    arguments.extend(flags.process.query.arguments());
+    arguments.extend(flags.process.alerts.arguments());
+    arguments.extend(FeatureFlags::new(&flags.process.features).flag());
+    arguments.extend(flags.process.admin_api.then(|| "--web.enable-admin-api".to_owned()));
     // Scrapers and rulers follow the file, ingesters its limits, and queriers show it; Alertmanagers have one of their own.
     if !matches!(role, MemberRole::Gateway | MemberRole::Compactor) {
         arguments.extend(flags.process.reload.arguments(&flags.process.features));
-    }
-    if role == MemberRole::Ruler {
-        arguments.extend(flags.process.alerts.arguments());
     }
     let web = match role {
         MemberRole::Querier => flags.process.web.clone(),
@@ -228,6 +223,10 @@ fn node(
         _ => flags.process.web.for_all_roles(),
     };
     arguments.extend(web.arguments());
+    arguments.retain(|argument| {
+        let flag = argument.trim_start_matches('-').split('=').next().unwrap_or_default();
+        !is_foreign_flag(role.as_str(), flag)
+    });
     PlannedProcess {
         role: Some(role),
         route_prefix: web.paths().route_prefix().to_owned(),
@@ -347,19 +346,14 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, FatalError> {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsString;
-
     use config::ValueSources;
     use config::objstore::ObjstoreSource;
 
     use super::*;
-    use crate::cli::{self, CliCommand};
+    use crate::cli;
 
     fn plan(arguments: &str) -> Result<ClusterPlan, FatalError> {
-        let line = cli::parse(arguments.split_whitespace().map(OsString::from));
-        let Ok(CliCommand::Cluster(flags)) = line.map(|line| line.command) else {
-            panic!("{arguments} is not a cluster")
-        };
+        let flags: ClusterFlags = cli::parse(arguments);
         let directory = Path::new("/x/my data");
         let doors = flags.process.web.access.web_config_file().map(|file| WebAccess {
             web_config: file.to_owned(),
@@ -419,8 +413,7 @@ mod tests {
 
     #[test]
     fn several_clusters_are_read_by_one_querier() {
-        let line = cli::parse("norn cluster --clusters=4".split(' ').map(OsString::from));
-        let Ok(CliCommand::Cluster(flags)) = line.map(|line| line.command) else { panic!("it is a cluster") };
+        let flags = cli::parse("norn cluster --clusters=4");
         let plan = ClusterPlan::of_clusters(&flags, 4, Path::new("/x")).expect("a plan");
         assert_eq!(plan.names(), ["eu", "us", "asia", "c4", "global"]);
         let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
@@ -434,6 +427,22 @@ mod tests {
         assert_eq!(us.global.external_labels["cluster"], "us");
         let address = us.norn.global.listen_address.expect("it answers others");
         assert_eq!(global.clusters[1].addresses, [config::norn::ClusterAddress::Fixed(address)]);
+    }
+
+    #[test]
+    fn each_process_gets_the_flags_of_its_role() {
+        let plan = plan("norn cluster --web.enable-admin-api --enable-feature=zstd-scrape").expect("a plan");
+        for (name, flag, is_given) in [
+            ("querier", "--web.enable-admin-api", true),
+            ("gateway", "--web.enable-admin-api", false),
+            ("gateway", "--query.max-samples", true),
+            ("scraper-0", "--query.", false),
+            ("scraper-0", "zstd-scrape", true),
+            ("ruler", "--rules.alert.resend-delay", true),
+        ] {
+            let command = plan.command_line("norn", name).expect("it is planned");
+            assert_eq!(command.contains(flag), is_given, "{flag} in {command}");
+        }
     }
 
     #[test]

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use http_client::HttpClientSettings;
 
+use crate::client::ServerAddress;
 use crate::launcher::plan::{ClusterPlan, PlannedProcess};
-use crate::server::ServerAddress;
 
 /// The pause between two rounds of polling.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);

@@ -6,6 +6,7 @@ use ::compactor::plan::DownsampleRules;
 use ::compactor::{Compactor, CompactorConfig};
 use ::ingester::bucket::GuardedStore;
 use cluster::MemberRole;
+use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder, StartRole};
 use crate::fault::FatalError;
@@ -37,7 +38,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let compactor = Compactor::build(config, builder.context, session).await;
     let compactor = compactor.map_err(|error| FatalError::of("compactor", &error))?;
     Ok(BuiltRole {
-        http: compactor.http_routes(),
+        http: RouteTable::default(),
         grpc: compactor.grpc_routes(),
         clusters: None,
         role: if builder.settings.bucket.is_read_only {

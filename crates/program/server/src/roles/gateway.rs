@@ -6,6 +6,7 @@ use std::path::Path;
 use ::gateway::{Gateway, GatewayConfig};
 use block::ObjectStoreConfig;
 use cluster::MemberRole;
+use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
@@ -37,7 +38,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         Gateway::build(config, builder.context, session, builder.objects(), builder.engine.clone()).await;
     let gateway = gateway.map_err(|error| FatalError::of("gateway", &error))?;
     Ok(BuiltRole {
-        http: gateway.http_routes(),
+        http: RouteTable::default(),
         grpc: Some(gateway.grpc_routes()),
         clusters: None,
         role: Box::new(gateway),

@@ -47,7 +47,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         global: GlobalQueries {
             config: settings.config.norn.global.clone(),
             standing: settings.standing,
-            patience: query.cluster_patience,
+            patience: query.cluster_timeout,
         },
         push_client: settings.http_client.clone(),
         write_credentials: write_credentials(settings),

@@ -9,6 +9,7 @@ use cluster::MemberRole;
 use config::Config;
 use discovery::OperatorFollower;
 use remote_write::ForwardingAppender;
+use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
@@ -27,7 +28,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let ruler = Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {error}")))?);
     builder.reloaded().ruler = Some(Arc::clone(&ruler));
     Ok(BuiltRole {
-        http: ruler.http_routes(),
+        http: RouteTable::default(),
         grpc: ruler.grpc_routes(),
         clusters: None,
         role: Box::new(ruler),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ::scraper::{Scraper, ScraperConfig};
 use cluster::MemberRole;
+use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
@@ -28,7 +29,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let scraper = Arc::new(scraper.map_err(|error| FatalError::of("scraper", &error))?);
     builder.reloaded().scraper = Some(Arc::clone(&scraper));
     Ok(BuiltRole {
-        http: scraper.http_routes(),
+        http: RouteTable::default(),
         grpc: scraper.grpc_routes(),
         clusters: None,
         role: Box::new(scraper),

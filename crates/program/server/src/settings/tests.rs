@@ -1,10 +1,9 @@
 //! Settings by flag and by file: which of them wins, and the defaults if neither is set.
 
-use std::ffi::OsString;
 use std::fs;
 
 use super::*;
-use crate::cli::{self, CliCommand};
+use crate::cli;
 
 /// Makes settings from a command line, with `text` as the file `norn.yml` in a directory of its own.
 fn settings(arguments: &str, text: &str) -> Result<ProcessSettings, String> {
@@ -12,11 +11,10 @@ fn settings(arguments: &str, text: &str) -> Result<ProcessSettings, String> {
     let file = dir.path().join("norn.yml");
     fs::write(&file, text).expect("a file");
     let arguments = arguments.replace("FILE", &file.display().to_string());
-    let line = cli::parse(arguments.split_whitespace().map(OsString::from));
-    let made = match line.map(|line| line.command) {
-        Ok(CliCommand::Standalone(flags)) => standalone(&flags, BTreeMap::new()),
-        Ok(CliCommand::Role(name, flags)) => role(name, &flags, BTreeMap::new()),
-        _ => panic!("{arguments} runs no role"),
+    let command = arguments.split(' ').nth(1);
+    let made = match MemberRole::ALL.into_iter().find(|role| Some(role.as_str()) == command) {
+        Some(name) => role(name, &cli::parse(&arguments), BTreeMap::new()),
+        None => standalone(&cli::parse(&arguments), BTreeMap::new()),
     };
     made.map_err(|fault| fault.to_string().replace(&file.display().to_string(), "FILE"))
 }

@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use serde_json::Value;
+use server::client::ServerAddress;
+use server::fault::FatalError;
 
 use super::tables::AdminTable;
 use crate::cli::{DeletesCommand, DeletesFlags, OutputFormat, PreviewFlags};
-use crate::fault::FatalError;
-use crate::server::ServerAddress;
 use crate::tools::{EarlyStop, print_json};
 
 const DELETES: &str = "/api/v1/admin/tsdb/deletes";
@@ -17,7 +17,7 @@ pub(super) async fn run(
     output: OutputFormat,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    let server = ServerAddress::new(&flags.url, &flags.http)?;
+    let server = ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact();
     let body = match &flags.command {
         DeletesCommand::Ls => server.ask(DELETES, &[]).await,
         DeletesCommand::Preview(preview) => {

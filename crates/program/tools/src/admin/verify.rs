@@ -11,11 +11,11 @@ use proto::connect::Connector;
 use proto::control::digests_client::DigestsClient;
 use proto::control::{GetDigestRequest, GetDigestResponse, TakeDigestRequest};
 use proto::error::kind_of_status;
+use server::fault::FatalError;
 
 use super::AdminClient;
 use super::tables::AdminTable;
 use crate::cli::VerifyReplicasFlags;
-use crate::fault::FatalError;
 use crate::tools::EarlyStop;
 
 /// How long one replica may take: it reads all that its head holds.

@@ -15,8 +15,8 @@ use ingester::shipping::LOGS;
 use model::TimestampMs;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use server::fault::FatalError;
 
-use crate::fault::FatalError;
 use crate::tools::EarlyStop;
 use crate::tools::inventory::{BucketInventory, needed, objects_of};
 use crate::tools::table::time;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ControlState, MemberRelease, MemberRole};
+use server::fault::FatalError;
 use session::{ClusterSession, SessionConfig, SessionError, VersionPin};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cli::{BackupFlags, ClusterPlace};
 use crate::contact::ClusterContact;
-use crate::fault::FatalError;
 
 /// Like a compactor, a backup reads whole blocks and is not called.
 const ROLE: MemberRole = MemberRole::Compactor;

@@ -9,14 +9,14 @@ use config::rules::{RuleConfig, RuleFile, UnknownKeys};
 use config::{Config, DiscoveryConfig, HttpClient};
 use notifier::NotifierSetup;
 use ruler::RuleSyntax;
+use server::fault::FatalError;
+use server::{settings, web_access};
 use service::files::{FollowedFiles, expand};
 
 use super::{INPUT_BYTES_MAX, PROBLEMS, samples};
 use crate::cli::{
     CheckAlertmanagerConfigFlags, CheckConfigFlags, CheckRulesFlags, CheckWebConfigFlags, LintScope,
 };
-use crate::fault::FatalError;
-use crate::{settings, web_access};
 
 /// Exit code for invalid input.
 const ERRORS: u8 = 1;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use server::cli::duration;
 
-use super::flags::duration;
 use super::history::DeletesFlags;
 use super::tools::OutputFormat;
 
@@ -29,7 +29,7 @@ pub(crate) struct ClusterPlace {
 
 /// Flags of `norn admin`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct AdminFlags {
+pub struct AdminFlags {
     #[command(subcommand)]
     pub(crate) command: AdminCommand,
     #[command(flatten)]
@@ -114,7 +114,7 @@ pub(crate) struct DrainNode {
 
 /// Flags of `norn drain`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DrainFlags {
+pub struct DrainFlags {
     #[command(flatten)]
     pub(crate) drain: DrainNode,
     #[command(flatten)]
@@ -123,7 +123,7 @@ pub(crate) struct DrainFlags {
 
 /// Flags of `norn key`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct KeyFlags {
+pub struct KeyFlags {
     /// Keep it in this Secret of the pod's namespace, unless there is one, instead of printing it
     #[arg(long = "kubernetes.secret", value_name = "NAME")]
     pub(crate) secret: Option<String>,

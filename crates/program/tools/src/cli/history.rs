@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use model::TimestampMs;
+use server::cli::{HttpFlags, duration_or_zero, time_ms};
 
 use super::admin::ClusterPlace;
-use super::flags::{duration_or_zero, time_ms};
 use super::tools::PlaceFlags;
-use super::web::HttpFlags;
 
 /// Flags of `norn backup`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct BackupFlags {
+pub struct BackupFlags {
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
     /// Directory of the backup; it is created if missing

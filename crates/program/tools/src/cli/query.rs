@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use model::TimestampMs;
+use server::cli::{HttpFlags, duration, time_ms};
 
 use super::admin::ClusterPlace;
-use super::flags::{duration, time_ms};
-use super::web::HttpFlags;
 
 /// How a result is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -24,7 +23,7 @@ pub(crate) enum QueryOutput {
 
 /// Flags of `norn query`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct EvaluateFlags {
+pub struct EvaluateFlags {
     /// A PromQL expression
     #[arg(value_name = "EXPRESSION", allow_hyphen_values = true)]
     pub(crate) query: String,
@@ -66,7 +65,7 @@ pub(crate) struct EvaluateFlags {
 
 /// Flags of `norn top`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct TopFlags {
+pub struct TopFlags {
     #[command(flatten)]
     pub(crate) place: ClusterPlace,
     /// Time between two looks

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 /// Flags of `norn recover`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct RecoverFlags {
+pub struct RecoverFlags {
     #[command(subcommand)]
     pub(crate) command: RecoverCommand,
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 /// Flags of `norn test`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct TestFlags {
+pub struct TestFlags {
     #[command(subcommand)]
     pub(crate) command: TestCommand,
     /// Write the results to a file, as JUnit does

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use server::cli::HttpFlags;
 
 use super::history::ForgetFlags;
-use super::web::HttpFlags;
 
 /// Where blocks are.
 #[derive(Args, Clone, Debug, Default)]
@@ -37,7 +37,7 @@ pub(crate) enum OutputFormat {
 
 /// Flags of `norn bucket`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct BucketFlags {
+pub struct BucketFlags {
     #[command(subcommand)]
     pub(crate) command: BucketCommand,
 }
@@ -99,7 +99,7 @@ pub(crate) struct VerifyFlags {
 
 /// Flags of `norn block`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct BlockFlags {
+pub struct BlockFlags {
     #[command(subcommand)]
     pub(crate) command: BlockCommand,
 }
@@ -132,7 +132,7 @@ pub(crate) struct DumpFlags {
 
 /// Subcommands of `norn check`.
 #[derive(Clone, Debug, Subcommand)]
-pub(crate) enum CheckCommand {
+pub enum CheckCommand {
     /// Check configuration files, and the rule files that they name
     Config(CheckConfigFlags),
     /// Check rule files
@@ -154,7 +154,7 @@ pub(crate) enum CheckCommand {
 
 /// `norn check healthy` and `norn check ready`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckServerFlags {
+pub struct CheckServerFlags {
     /// Server to ask
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     pub(crate) url: String,
@@ -164,7 +164,7 @@ pub(crate) struct CheckServerFlags {
 
 /// `norn check web-config`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckWebConfigFlags {
+pub struct CheckWebConfigFlags {
     /// Files for --web.config.file
     #[arg(value_name = "WEB-CONFIG-FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
@@ -172,7 +172,7 @@ pub(crate) struct CheckWebConfigFlags {
 
 /// `norn check alertmanager-config`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckAlertmanagerConfigFlags {
+pub struct CheckAlertmanagerConfigFlags {
     /// Files for --alertmanager.config-file
     #[arg(value_name = "ALERTMANAGER-CONFIG-FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
@@ -205,7 +205,7 @@ impl LintScope {
 
 /// `norn check config`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckConfigFlags {
+pub struct CheckConfigFlags {
     /// Configuration files to check
     #[arg(value_name = "CONFIG-FILE", required = true)]
     pub(crate) config_files: Vec<PathBuf>,
@@ -225,7 +225,7 @@ pub(crate) struct CheckConfigFlags {
 
 /// `norn check rules`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckRulesFlags {
+pub struct CheckRulesFlags {
     /// Rule files; standard input when none is given
     #[arg(value_name = "RULE-FILE")]
     pub(crate) rule_files: Vec<PathBuf>,
@@ -242,7 +242,7 @@ pub(crate) struct CheckRulesFlags {
 
 /// `norn check sd`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckSdFlags {
+pub struct CheckSdFlags {
     /// Prometheus configuration file
     #[arg(value_name = "CONFIG-FILE")]
     pub(crate) config_file: PathBuf,
@@ -250,13 +250,13 @@ pub(crate) struct CheckSdFlags {
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
     /// How long to wait for whoever does not answer
-    #[arg(long = "timeout", value_name = "DURATION", value_parser = super::flags::duration, default_value = "30s")]
+    #[arg(long = "timeout", value_name = "DURATION", value_parser = server::cli::duration, default_value = "30s")]
     pub(crate) timeout: Duration,
 }
 
 /// `norn check metrics`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CheckMetricsFlags {
+pub struct CheckMetricsFlags {
     /// Print how many series each metric has
     #[arg(long = "extended")]
     pub(crate) extended: bool,

@@ -5,13 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use model::TimestampMs;
-
-use super::flags::{duration, time_ms};
-use super::web::HttpFlags;
+use server::cli::{HttpFlags, duration, time_ms};
 
 /// `norn import tsdb`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ImportFlags {
+pub struct ImportFlags {
     /// Directory of blocks, directory of one block, or file that configures a bucket as Thanos does
     #[arg(value_name = "SOURCE")]
     pub(crate) source: PathBuf,
@@ -81,7 +79,7 @@ pub(crate) struct ExportFlags {
 
 /// `norn export openmetrics`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ExportTextFlags {
+pub struct ExportTextFlags {
     #[command(flatten)]
     pub(crate) from: ExportFlags,
     /// File to write [default: standard output]
@@ -91,7 +89,7 @@ pub(crate) struct ExportTextFlags {
 
 /// `norn export tsdb`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ExportBlocksFlags {
+pub struct ExportBlocksFlags {
     #[command(flatten)]
     pub(crate) from: ExportFlags,
     /// Directory in which each block gets a directory
@@ -104,7 +102,7 @@ pub(crate) struct ExportBlocksFlags {
 
 /// `norn export parquet`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ExportTableFlags {
+pub struct ExportTableFlags {
     /// Directory that is the object store; that of a standalone process is `<data dir>/objects`
     #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
     pub(crate) objstore_dir: Option<PathBuf>,

@@ -19,12 +19,12 @@ use model::labels::METRIC_NAME;
 use model::{LabelSet, MatchOp, Matcher, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
 use selection::{ChosenBlock, DeleteSet, ExternalLabels, choose};
+use server::fault::FatalError;
 use storage::{QueryMemory, ResolutionRange};
 
 use super::rows::{SeriesChunks, aggregates_of};
 use crate::cli::{ExportTableFlags, PlaceFlags};
-use crate::fault::FatalError;
-use crate::import::progress::SampleProgress;
+use crate::progress::Progress;
 use crate::tools::table::time;
 use crate::tools::{self, EarlyStop, open_objects};
 
@@ -50,11 +50,11 @@ pub(crate) fn table(flags: &ExportTableFlags) -> Result<(), FatalError> {
         for group in overlapping(choose(state.catalogue.active(), export.range, ResolutionRange::default())) {
             export.write(group).await?;
         }
-        let TableExport { table, mut progress, samples, slots, .. } = export;
+        let TableExport { table, progress, samples, slots, .. } = export;
         table.finish()?;
         file.as_file().sync_all().map_err(cannot)?;
         file.persist(&flags.output).map_err(|error| cannot(error.error))?;
-        progress.clear();
+        progress.finish();
         let seconds = progress.elapsed().as_secs_f64();
         writeln!(out, "{samples} samples and {slots} rows of downsampled data, in {seconds:.1} s")?;
         let until_ms = state.shard_ids().map(|shard| state.catalogue.published_until_ms(shard)).min();
@@ -129,7 +129,7 @@ struct TableExport<'a> {
     selectors: Vec<Vec<Matcher>>,
     range: TimeRange,
     table: SampleTable,
-    progress: SampleProgress,
+    progress: Progress,
     samples: u64,
     slots: u64,
 }
@@ -163,7 +163,7 @@ impl<'a> TableExport<'a> {
             selectors,
             range,
             table,
-            progress: SampleProgress::new(0),
+            progress: Progress::of_samples(0),
             samples: 0,
             slots: 0,
         })

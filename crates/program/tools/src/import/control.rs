@@ -9,12 +9,12 @@ use std::time::Duration;
 use cluster::{ControlCommand, ControlResponse, ControlState, ImportUnit, MemberRole};
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, TimestampMs};
 use proto::connect::{CallCredentials, Connector};
+use server::fault::FatalError;
 use session::{ClusterSession, LiveMembership, SessionConfig, SessionError};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::contact::ClusterContact;
-use crate::fault::FatalError;
 
 /// The member name of the importer.
 const NAME: &str = "import";

@@ -10,12 +10,11 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path as Key;
 use object_store::{ObjectStore, ObjectStoreExt as _};
+use server::fault::FatalError;
 use storage::DownsampledSpan;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tsdb::{META_FILE, TOMBSTONES_FILE, TsdbMeta};
-
-use crate::fault::FatalError;
 
 /// The file by which Thanos marks a block for deletion.
 const DELETION_MARK: &str = "deletion-mark.json";

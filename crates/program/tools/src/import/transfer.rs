@@ -9,16 +9,15 @@ use cluster::ImportUnit;
 use futures::{StreamExt as _, TryStreamExt as _};
 use model::BlockMeta;
 use object_store::ObjectStore;
-use parking_lot::Mutex;
+use server::fault::FatalError;
 use tsdb::TsdbBlock;
 
 use super::control::{ClaimResult, ImportSession};
 use super::make::{MakeError, OpenUnit, OutputPart};
-use super::progress::{SampleProgress, short};
 use super::source::{BlockSource, OpenedBlock};
 use super::units::PlannedUnit;
 use super::work::ImportWork;
-use crate::fault::FatalError;
+use crate::progress::{Progress, short};
 use crate::tools::table::time;
 
 /// Why a unit, or everything, is not imported.
@@ -54,7 +53,7 @@ pub(super) struct UnitTransfer<'a> {
     work: &'a ImportWork,
     /// The foreign blocks that this unit or a later one reads, by their position.
     opened: BTreeMap<usize, (Arc<TsdbBlock>, OpenedBlock)>,
-    progress: Arc<Mutex<SampleProgress>>,
+    progress: Arc<Progress>,
     tally: ImportTally,
 }
 
@@ -66,7 +65,7 @@ impl<'a> UnitTransfer<'a> {
         work: &'a ImportWork,
     ) -> Self {
         let total = work.open_units().map(|planned| planned.samples).sum();
-        let progress = Arc::new(Mutex::new(SampleProgress::new(total)));
+        let progress = Arc::new(Progress::of_samples(total));
         Self {
             importer,
             objects,
@@ -96,11 +95,11 @@ impl<'a> UnitTransfer<'a> {
         for (number, planned) in units() {
             let done = self.unit(planned).await;
             self.opened.retain(|at, _| last_reader[at] > number);
-            self.progress.lock().clear();
             match done {
                 Ok(()) => {}
                 Err(ImportError::Unit(reason)) => {
-                    eprintln!("{} is not imported: {reason}", work.describe(planned));
+                    self.progress
+                        .suspend(|| eprintln!("{} is not imported: {reason}", work.describe(planned)));
                     failed += 1;
                 }
                 Err(ImportError::Stop(fault)) => return Err(fault),
@@ -109,9 +108,10 @@ impl<'a> UnitTransfer<'a> {
         Ok(failed)
     }
 
-    /// Returns one line about all that was imported.
+    /// Removes the progress bar, and returns one line about all that was imported.
     pub(super) fn summary(&self) -> String {
-        self.tally.summary(self.progress.lock().elapsed().as_secs_f64())
+        self.progress.finish();
+        self.tally.summary(self.progress.elapsed().as_secs_f64())
     }
 
     async fn open(&mut self, at: usize) -> Result<Arc<TsdbBlock>, ImportError> {
@@ -151,7 +151,7 @@ impl<'a> UnitTransfer<'a> {
             let settings = settings.clone();
             let progress = Arc::clone(&self.progress);
             let what = format!("at {}", time(planned.unit.range.start));
-            let on_read = move |places: usize| progress.lock().add(places as u64 * samples_per_place, &what);
+            let on_read = move |places: usize| progress.add(places as u64 * samples_per_place, &what);
             async move {
                 let Some(built) = blocking(move || unit.build(&part, id, &settings, on_read)).await? else {
                     return Ok(None);

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{Catalogue, ClusterLevel, ControlState, ImportState, ImportUnit};
 use model::{BlockRange, TimestampMs};
+use server::fault::FatalError;
 use tsdb::TsdbMeta;
 
 use super::plan;
-use super::progress::short;
 use super::retention::{self, KeptFor, RetentionVerdict};
 use super::source::{ForeignBlock, SourceListing};
 use super::units::{self, PlannedUnit, UnitRules};
 use crate::cli::ImportFlags;
-use crate::fault::FatalError;
+use crate::progress::short;
 use crate::tools::table::{resolution, time};
 
 /// External labels that usually tell replicas apart.

@@ -8,10 +8,10 @@ use ingester::founding::{self, BucketState};
 use ingester::shipping::{self, ShippedLogs};
 use model::{ShardId, TimestampMs};
 use object_store::ObjectStore;
+use server::fault::FatalError;
 
 use super::{from_blocks, missing};
 use crate::cli::{PlaceFlags, RecoverBucketFlags};
-use crate::fault::FatalError;
 use crate::tools::table::{TextTable, time};
 use crate::tools::{EarlyStop, open_objects};
 

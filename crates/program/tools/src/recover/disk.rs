@@ -4,9 +4,9 @@ use std::io::Write;
 
 use ingester::DataDir;
 use ingester::survivor::{self, SurvivingGroup};
+use server::fault::FatalError;
 
 use crate::cli::RecoverDiskFlags;
-use crate::fault::FatalError;
 use crate::tools::EarlyStop;
 use crate::tools::table::{TextTable, time};
 

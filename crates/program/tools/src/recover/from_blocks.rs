@@ -11,8 +11,8 @@ use ingester::bucket_content;
 use model::{BlockId, HashSlot, TimeRange, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
+use server::fault::FatalError;
 
-use crate::fault::FatalError;
 use crate::tools::EarlyStop;
 use crate::tools::inventory::BucketInventory;
 

@@ -4,9 +4,9 @@ use std::io::Write;
 
 use cluster::ControlState;
 use object_store::ObjectStore;
+use server::fault::FatalError;
 
 use crate::cli::RecoverBucketFlags;
-use crate::fault::FatalError;
 use crate::tools::EarlyStop;
 use crate::tools::inventory::{BucketInventory, objects_of};
 

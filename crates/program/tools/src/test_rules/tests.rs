@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 use std::fs;
 
+use clap::{Args as _, FromArgMatches as _};
+
 use super::{TestOptions, test_file};
-use crate::cli::{self, CliCommand, TestCommand};
+use crate::cli::TestRulesFlags;
 
 const RULES: &str = r#"
 groups:
@@ -124,11 +126,9 @@ async fn check(tests: &str, flags: &[&str], expected: &[&str]) {
     let path = dir.path().join("tests.yml");
     fs::write(dir.path().join("rules.yml"), RULES).expect("a file");
     fs::write(&path, tests).expect("a file");
-    let line = ["norn", "test", "rules"].iter().chain(flags).map(OsString::from).chain([path.clone().into()]);
-    let Ok(cli::CommandLine { command: CliCommand::Test(flags), .. }) = cli::parse(line) else {
-        panic!("a command line")
-    };
-    let TestCommand::Rules(flags) = &flags.command;
+    let line = ["rules"].iter().chain(flags).map(OsString::from).chain([path.clone().into()]);
+    let matches = TestRulesFlags::augment_args(clap::Command::new("rules")).try_get_matches_from(line);
+    let flags = &TestRulesFlags::from_arg_matches(&matches.expect("a command line")).expect("its flags");
     let (_, failures) = test_file(&path, &TestOptions::new(flags).expect("valid flags")).await;
     assert_eq!(failures, expected);
 }

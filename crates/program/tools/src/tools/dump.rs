@@ -13,11 +13,11 @@ use model::histogram::HistogramSpan;
 use model::labels::METRIC_NAME;
 use model::{BlockId, BlockMeta, FloatHistogram, Matcher, Samples, TimeRange, TimestampMs};
 use serde_json::{Value, json};
+use server::fault::FatalError;
 
 use super::EarlyStop;
 use super::place::BlockStore;
 use crate::cli::{DumpFlags, OutputFormat};
-use crate::fault::FatalError;
 
 const SERIES_FILE: &str = "series.parquet";
 const CHUNKS_FILE: &str = "chunks.parquet";

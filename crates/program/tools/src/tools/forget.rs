@@ -4,12 +4,12 @@ use std::io::Write;
 
 use cluster::{ClusterLevel, ControlCommand, HistoryChange};
 use model::{BlockId, TimestampMs};
+use server::fault::FatalError;
 
 use super::EarlyStop;
 use super::table::{resolution, time};
 use crate::cli::ForgetFlags;
 use crate::contact::ClusterContact;
-use crate::fault::FatalError;
 
 pub(super) async fn run(flags: &ForgetFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let ids = flags.blocks.iter().map(|id| id.parse::<BlockId>().map_err(FatalError::usage));

@@ -5,12 +5,12 @@ use std::io::Write;
 use block::{BlockInspection, FileLayout};
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
+use server::fault::FatalError;
 
 use super::place::BlockStore;
 use super::table::{TextTable, bytes_per_sample, resolution, time};
 use super::{EarlyStop, print_json};
 use crate::cli::{InspectFlags, OutputFormat};
-use crate::fault::FatalError;
 
 #[derive(Serialize)]
 struct InspectedBlock<'a> {

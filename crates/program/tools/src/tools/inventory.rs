@@ -8,8 +8,7 @@ use ingester::bucket_content::BLOCKS;
 use model::{BlockMeta, ObjectMeta};
 use object_store::ObjectStore;
 use object_store::path::Path;
-
-use crate::fault::FatalError;
+use server::fault::FatalError;
 
 /// The sizes of the blocks' objects in a bucket, by key.
 pub(crate) struct BucketInventory(HashMap<String, u64>);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use cluster::ControlState;
 use ingester::bucket::{FenceError, check_owner};
 use object_store::ObjectStore;
-
-use crate::fault::FatalError;
+use server::fault::FatalError;
 
 /// Refuses a cluster that is read-only or fenced, and the bucket of another cluster.
 ///

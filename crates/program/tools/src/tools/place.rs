@@ -10,12 +10,12 @@ use futures::TryStreamExt;
 use ingester::bucket_content::{self, BLOCKS};
 use model::{BlockId, BlockMeta};
 use object_store::{ObjectMeta, ObjectStore};
+use server::fault::FatalError;
 
 use super::EarlyStop;
 use super::inventory::needed;
 use crate::cli::{ClusterPlace, PlaceFlags};
 use crate::contact::ClusterContact;
-use crate::fault::FatalError;
 
 /// The opened object store and catalogue.
 pub(super) struct BlockStore {

@@ -5,13 +5,13 @@ use std::io::Write;
 use block::BlockVerification;
 use model::{BlockId, BlockMeta};
 use serde::Serialize;
+use server::fault::FatalError;
 
 use super::inventory::{BucketInventory, objects_of};
 use super::place::{BlockStore, FoundBlock};
-use super::progress::ByteProgress;
 use super::{EarlyStop, print_json};
 use crate::cli::{OutputFormat, VerifyFlags};
-use crate::fault::FatalError;
+use crate::progress::Progress;
 
 /// The result of verifying one block.
 #[derive(Serialize)]
@@ -39,7 +39,7 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
         false => named(&place, &flags.blocks).await?,
     };
     let size = |meta: &BlockMeta| meta.series_object.size_bytes + meta.chunks_object.size_bytes;
-    let progress = ByteProgress::new(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
+    let progress = Progress::of_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
     let inventory = if flags.quick { Some(BucketInventory::of(&**place.objects()?).await?) } else { None };
     let mut damaged = 0;
     let mut all = Vec::new();
@@ -47,19 +47,18 @@ pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), 
         let verified = match (meta, &inventory) {
             (Some(meta), Some(inventory)) => VerifiedBlock::listed(meta, inventory),
             (Some(meta), None) => {
-                let verified = block::verify(&*reader, meta, &|bytes| progress.add(bytes)).await;
+                let verified = block::verify(&*reader, meta, &|bytes| progress.add(bytes, "verifying")).await;
                 VerifiedBlock::new(*id, &verified?)
             }
             (None, _) => VerifiedBlock::unreadable(*id, state),
         };
         damaged += usize::from(!verified.faults.is_empty());
         if flags.output == OutputFormat::Table {
-            progress.clear();
-            print_lines(&verified, out)?;
+            progress.suspend(|| print_lines(&verified, out))?;
         }
         all.push(verified);
     }
-    progress.clear();
+    progress.finish();
     if flags.output == OutputFormat::Json {
         print_json(out, &all)?;
     }

@@ -486,6 +486,7 @@ fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) -> Router {
         },
         metrics: Arc::new(|| OWN_METRICS.to_owned()),
     })
+    .into_router()
 }
 
 /// Sends a request; returns status, headers and body.

@@ -96,7 +96,7 @@ impl PushedGroups for OneGroup {
 fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
     let intake = Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent));
     let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default(), || false);
-    api::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>)
+    api::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>).into_router()
 }
 
 #[async_trait]
