@@ -105,7 +105,7 @@ async fn a_process_that_cannot_start_ends_the_start() {
     assert_eq!(line.lines().count(), 1, "{line}");
     assert!(
         line.starts_with("norn: gateway (pid ")
-            && line.contains("ended with exit code 2 before it was ready"),
+            && line.contains("exited with code 2 before it was ready"),
         "{line}"
     );
     assert!(line.contains("--data.dir"), "the reason should stand in the line: {line}");

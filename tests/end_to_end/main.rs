@@ -33,6 +33,7 @@ mod deletes;
 mod differential;
 mod discovery;
 mod doors;
+mod first_contact;
 mod downsampling;
 mod exemplars;
 mod failover;

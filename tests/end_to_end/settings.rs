@@ -105,7 +105,7 @@ async fn what_is_not_in_force_is_named_in_the_api_the_log_and_a_metric() {
     let api = norn.api();
     until_not_applied(&api, &[]).await;
     configure("norn: {storage: {retention_time: 9d, block_duration: 1h, out_of_order_time_window: 30m}}");
-    let fixed = ("norn.storage.block_duration", "founding");
+    let fixed = ("norn.storage.block_duration", "bootstrap");
     let yaml = until_not_applied(&api, &[("norn.storage.retention_time", "restart"), fixed]).await;
     for line in ["retention_time: 3d", "block_duration: 2h", "out_of_order_time_window: 30m"] {
         assert!(yaml.contains(line), "{line}: {yaml}");

@@ -35,7 +35,7 @@ async fn slow_and_failing_disks_lose_nothing() {
     }
 
     for (what, switch, value, says) in [
-        ("syncs fail", FaultSwitch::SyncError, EIO, "check the disk, then start this node again"),
+        ("syncs fail", FaultSwitch::SyncError, EIO, "check the disk, then restart this node"),
         ("a write is torn", FaultSwitch::TornWrite, 1, ""),
     ] {
         for (who, offset) in [("leader", 0), ("follower", 1)] {

@@ -54,8 +54,9 @@ pub fn is_foreign_flag(command: &str, flag: &str) -> bool {
 fn roles_using(flag: &str) -> &'static [MemberRole] {
     use MemberRole::{Alertmanager, Compactor, Gateway, Ingester, Querier, Ruler, Scraper};
     match flag.split_once('.').unwrap_or((flag, "")) {
+        ("query", "lookback-delta") => &[Querier, Ruler],
         // Ingesters and gateways evaluate parts of queries.
-        ("query", "timeout" | "lookback-delta") => &[Querier, Ingester, Gateway, Ruler],
+        ("query", "timeout") => &[Querier, Ingester, Gateway, Ruler],
         ("query", "max-samples" | "max-memory-bytes" | "max-total-memory-bytes") => {
             &[Querier, Ingester, Gateway]
         }

@@ -83,7 +83,7 @@ impl FeatureFlags {
     pub(crate) fn report(&self) {
         for option in self.0.iter().filter(|option| !EFFECTIVE.contains(&option.as_str())) {
             if WITHOUT_EFFECT.contains(&option.as_str()) {
-                info!(option, "This option for --enable-feature is known and changes nothing in Norn");
+                info!(option, "This option for --enable-feature has no effect in Norn");
             } else {
                 warn!(option, "Unknown option for --enable-feature");
             }
@@ -101,7 +101,7 @@ impl FeatureFlags {
     }
 
     /// Returns whether rate functions use the start timestamps of samples.
-    pub fn use_start_timestamps(&self) -> bool {
+    pub(crate) fn use_start_timestamps(&self) -> bool {
         self.has(START_TIMESTAMPS)
     }
 

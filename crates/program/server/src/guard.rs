@@ -47,7 +47,7 @@ async fn guard(
     let is_change = matches!(access, Access::Write | Access::Admin)
         && !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     if is_change && !own.may_change(request.headers()) {
-        let text = "refused: a page of another site asks for it; --web.cors.origin can allow that\n";
+        let text = "cross-site request refused: allow its origin with --web.cors.origin\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     }
     // Held until the response is there, whatever the handler does with the request.

@@ -82,7 +82,7 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
 /// When the launcher has ended already.
 pub(crate) fn die_with_parent(launcher: u32) -> Result<(), FatalError> {
     let result = set_parent_process_death_signal(Some(Signal::KILL));
-    result.map_err(|error| FatalError::failed(format!("cannot follow the launcher: {error}")))?;
+    result.map_err(|error| FatalError::failed(format!("cannot watch the launcher: {error}")))?;
     if getppid().map(Pid::as_raw_nonzero).map(|pid| pid.get().unsigned_abs()) != Some(launcher) {
         return Err(FatalError::failed(format!("the launcher (pid {launcher}) has ended")));
     }
@@ -217,7 +217,7 @@ async fn watch(
     loop {
         tokio::select! {
             Some(()) = hangups.recv() => {
-                println!("SIGHUP: all processes read the configuration again");
+                println!("SIGHUP: reloading the configuration of all processes");
                 children.signal(&plan.names(), Signal::HUP);
                 RestartedProcesses::find(&plan.nodes, &children.pids()).signal(Signal::HUP);
             }
@@ -227,11 +227,11 @@ async fn watch(
             }
             ended = children.next_ended() => match ended {
                 None if RestartedProcesses::find(&plan.nodes, &[]).is_empty() => {
-                    println!("all processes have ended");
+                    println!("all processes have exited");
                     return ClusterEnd::Ended;
                 }
                 None => {
-                    println!("all processes were started again by hand; Ctrl-C stops them");
+                    println!("all processes were restarted manually; Ctrl-C stops them");
                     println!("{}: stopping", signals.next().await);
                     return ClusterEnd::Stopped;
                 }

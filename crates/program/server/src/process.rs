@@ -140,7 +140,7 @@ async fn stop(
     tokio::select! {
         _pending = context.stop(STOP_DEADLINE) => {}
         signal = signals.next() => {
-            info!(signal, "stopping at once");
+            info!(signal, "stopping immediately");
             return;
         }
     }
@@ -154,11 +154,11 @@ async fn stop(
 async fn given_up(ingester: Option<&ingester::IngesterRole>) -> FatalError {
     tokio::select! {
         reason = log_failed(ingester) => {
-            let what = "the log cannot be written any more";
-            FatalError::failed(format!("{what}: {reason}: check the disk, then start this node again"))
+            let what = "cannot write the Raft log";
+            FatalError::failed(format!("{what}: {reason}: check the disk, then restart this node"))
         }
         noted = dismissed(ingester) => match noted {
-            Ok(()) => FatalError::failed("this node was removed from the cluster: start it again to join as a new one"),
+            Ok(()) => FatalError::failed("this node was removed from the cluster: restart it to join as a new one"),
             Err(error) => FatalError::of("ingester", &error),
         },
     }
@@ -302,13 +302,13 @@ async fn probe(
             Ok(missing) if missing.is_empty() => return Ok(()),
             Ok(missing) => {
                 let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
-                warn!(missing = missing.join("; "), "the object store lacks something");
+                warn!(missing = missing.join("; "), "the object store lacks capabilities");
                 return Ok(());
             }
             Err(error) => {
                 let fault = service::chain(&error);
                 if fault != last_fault {
-                    warn!(error = fault, "the object store cannot be written: blocks wait on this disk");
+                    warn!(error = fault, "cannot write to the object store; keeping blocks on local disk");
                     last_fault = fault;
                 }
             }

@@ -307,7 +307,7 @@ impl ConfigReloader {
         self.metrics.successful.set(0);
         self.report.refused();
         if self.fault.as_ref() != Some(&fault) {
-            error!(fault, "the configuration file is not valid, the last one stays in force");
+            error!(fault, "invalid configuration file; keeping the previous configuration");
             self.fault = Some(fault.clone());
         }
         Err(fault)

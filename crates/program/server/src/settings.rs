@@ -264,13 +264,13 @@ pub(crate) fn role(
     if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
         return Err(missing(
             "norn.cluster.ingesters",
-            "name the first ingesters of the cluster, each as {name, address}",
+            "list the bootstrap ingesters of the cluster, each as {name, address}",
         ));
     }
     let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?;
     if objects.is_none() && matches!(role, MemberRole::Ingester | MemberRole::Gateway | MemberRole::Compactor)
     {
-        return Err(missing("norn.objstore", "say where blocks are kept, or give --objstore.config-file"));
+        return Err(missing("norn.objstore", "configure the object store, or give --objstore.config-file"));
     }
     let data_dir =
         flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));

@@ -114,7 +114,7 @@ fn rules(config: WebConfig, files: &mut FollowedFiles) -> Result<AccessRules, St
         rules.users.insert(user.clone(), hash.expose().to_owned());
     }
     for (name, value) in &config.headers {
-        let fault = || format!("http_server_config.headers.{name}: no header can have this value");
+        let fault = || format!("http_server_config.headers.{name}: invalid header value");
         rules.headers.push((name.parse().map_err(|_| fault())?, value.parse().map_err(|_| fault())?));
     }
     rules.limiter = config.rate_limit.map(|limit| RateLimiter::new(limit.interval, limit.burst));

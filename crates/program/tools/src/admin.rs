@@ -135,7 +135,7 @@ impl AdminClient<'_> {
         let member = ingester(&state, &flags.node)?;
         if member.live {
             let text =
-                format!("{} is alive: use norn drain {} to have others take over", member.name, member.name);
+                format!("{} is alive: use norn drain {} to move its replicas", member.name, member.name);
             return Err(FatalError::usage(text).into());
         }
         self.order_drain(&state, member, true).await?;
@@ -179,14 +179,14 @@ impl AdminClient<'_> {
             let votes = state.control.hosts().any(|node| node == member.node);
             let left = state.shard_map.replicas_on(member.node).count() + usize::from(votes);
             if told != Some(left) {
-                writeln!(out, "{}: {left} replicas to be taken over", member.name)?;
+                writeln!(out, "{}: {left} replicas left to move", member.name)?;
                 out.flush()?;
                 told = Some(left);
             }
             if left == 0 {
                 writeln!(
                     out,
-                    "{} holds nothing any more: stop it permanently, or run norn drain --undo {0}",
+                    "{} is drained: stop it permanently, or run norn drain --undo {0}",
                     member.name
                 )?;
                 return Ok(());

@@ -50,7 +50,7 @@ struct CopiedBlocks {
 /// One line: a bucket or the cluster cannot be reached, the destination holds something else, or blocks are damaged.
 pub(crate) fn run(flags: &BackupFlags) -> Result<(), FatalError> {
     print(async |out| {
-        let advice = "say which bucket to back up: --objstore.dir or --objstore.config-file";
+        let advice = "missing source bucket: give --objstore.dir or --objstore.config-file";
         let source = open_objects(&flags.place)?.ok_or_else(|| FatalError::usage(advice))?;
         let destination = BackupDestination::new(open_destination(flags)?);
         if flags.place.addresses.is_empty() {
@@ -124,7 +124,7 @@ async fn back_up(
     )?;
     if damaged > 0 {
         let text = format!(
-            "the backup lacks {damaged} damaged blocks: restore them, or give them up with norn bucket forget"
+            "the backup lacks {damaged} damaged blocks: restore them, or exclude them with norn bucket forget"
         );
         return Err(FatalError::failed(text).into());
     }
@@ -163,7 +163,7 @@ async fn copy_blocks(
                 copied.damaged += 1;
             }
             Err(error @ CopyError::Damaged { .. }) => {
-                writeln!(out, "{id}  left out, no query reads it: {error}")?;
+                writeln!(out, "{id}  skipped, not used by queries: {error}")?;
                 copied.gone.push(id);
             }
             Err(error) => return Err(FatalError::of("backup not finished; run it again", &error).into()),

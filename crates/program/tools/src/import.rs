@@ -128,7 +128,7 @@ impl ImportTarget {
         }
         if addresses.is_empty() {
             return Err(FatalError::usage(
-                "which cluster: give --cluster.address, or --config.file with norn.cluster.ingesters",
+                "missing cluster: give --cluster.address, or --config.file with norn.cluster.ingesters",
             ));
         }
         let name = flags.cluster_name.clone().or_else(|| config.norn.cluster.name.clone());
@@ -138,7 +138,7 @@ impl ImportTarget {
             Some(block::ObjectStoreConfig::Local { dir })
         };
         let objects = objects.or_else(in_data_dir).ok_or_else(|| {
-            FatalError::usage("where the cluster keeps its blocks: give --objstore.config-file, --data.dir of norn standalone, or --config.file with norn.objstore")
+            FatalError::usage("missing object store: give --objstore.config-file, --data.dir of norn standalone, or --config.file with norn.objstore")
         })?;
         let objects = block::open_store(&objects);
         let name = name.unwrap_or_else(|| settings::CLUSTER_NAME.to_owned());
@@ -161,7 +161,7 @@ impl ImportTarget {
         match self.objects.head(&key).await {
             Ok(_) => Ok(()),
             Err(object_store::Error::NotFound { .. }) => Err(FatalError::usage(format!(
-                "the object store does not hold the cluster's block {}: give the one that the cluster has",
+                "the object store does not hold the cluster's block {}: give the cluster's own object store",
                 newest.id
             ))),
             Err(error) => Err(FatalError::of("the object store", &error)),

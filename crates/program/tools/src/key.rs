@@ -30,8 +30,8 @@ pub(crate) fn run(flags: &KeyFlags) -> Result<(), FatalError> {
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
     let made = runtime.block_on(make_secret(&server, name, ENTRY, &key));
     match made.map_err(|reason| FatalError::failed(format!("secret {name:?}: {reason}")))? {
-        true => println!("made secret {name:?}"),
-        false => println!("there is a secret {name:?} already: it stays as it is"),
+        true => println!("created secret {name:?}"),
+        false => println!("secret {name:?} already exists: left unchanged"),
     }
     Ok(())
 }

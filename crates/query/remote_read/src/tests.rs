@@ -222,3 +222,15 @@ async fn who_does_not_answer_is_a_warning() {
         assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
     }
 }
+
+#[test]
+fn an_export_keeps_histograms_with_negative_counts() {
+    let difference = model::FloatHistogram { count: -1.0, zero_count: -1.0, ..Default::default() };
+    let histograms = vec![proto::convert::histogram_to_prometheus(7, &difference)];
+    let result = QueryResult { timeseries: vec![TimeSeries { histograms, ..TimeSeries::default() }] };
+    let response = ReadResponse { results: vec![QueryResult::default(), result] }.encode_to_vec();
+    let body = snap::raw::Encoder::new().compress_vec(&response).expect("it is small");
+    let results = decode_samples(&body, response.len()).expect("a valid response");
+    assert_eq!(results[1][0].1.histograms[0].1.count, -1.0);
+    assert!(decode_samples(&body, response.len() - 1).is_err());
+}

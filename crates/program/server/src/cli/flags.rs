@@ -69,7 +69,7 @@ impl LogFormat {
 /// Where samples are kept, and how long.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StorageFlags {
-    /// Length of a window that becomes one block a shard; fixed when the cluster starts first [default: 2h]
+    /// Time range of one block; fixed when the cluster is bootstrapped [default: 2h]
     #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
     pub(crate) block_duration: Option<Duration>,
     #[command(flatten)]
@@ -78,7 +78,8 @@ pub(crate) struct StorageFlags {
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
     pub(crate) downsampling: DownsamplingFlags,
-    /// Object store as in Thanos (type: S3 or FILESYSTEM) [default: a directory under --data.dir]
+    /// Object store configuration in Thanos's format (S3 or FILESYSTEM) [default: norn.objstore; for standalone and cluster, a
+    /// directory under --data.dir]
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
 }
@@ -86,10 +87,10 @@ pub(crate) struct StorageFlags {
 /// What is written to the bucket besides blocks.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct BucketUseFlags {
-    /// How often leaders ship their logs to the bucket, which is the most that is lost with all disks; 0s for never [default: 1m]
+    /// Interval of log shipping to the bucket, which bounds the data lost if all disks fail; 0s disables it [default: 1m]
     #[arg(long = "storage.log-shipping-interval", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) log_shipping_interval: Option<Duration>,
-    /// For a recovery drill: start from the bucket of another cluster, and write nothing to it
+    /// Start from another cluster's bucket without writing to it, for recovery drills
     #[arg(long = "storage.read-only-bucket")]
     pub(crate) is_read_only: bool,
 }
@@ -97,7 +98,7 @@ pub(crate) struct BucketUseFlags {
 /// How long samples are kept: for compactors.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RetentionFlags {
-    /// How long samples are kept, 0d for ever [default: the retention in force, at first 15d]
+    /// Retention of raw samples; 0d keeps them forever [default: the cluster's current retention, initially 15d]
     #[arg(
         long = "storage.tsdb.retention.time",
         aliases = ["retention.resolution-raw", "storage.tsdb.retention"],
@@ -105,30 +106,30 @@ pub(crate) struct RetentionFlags {
         value_parser = duration_or_zero
     )]
     pub(crate) time: Option<Duration>,
-    /// How much room all blocks may take, replicas and heads not counted; the oldest go first [default: no limit]
+    /// Maximum total size of blocks, excluding replicas and heads; the oldest are deleted first [default: no limit]
     #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", value_parser = size_bytes)]
     pub(crate) size_bytes: Option<u64>,
-    /// How long samples reduced to five minutes are kept, 0d for ever [default: as long as the samples themselves]
+    /// Retention of data downsampled to 5m; 0d keeps it forever [default: the raw retention]
     #[arg(long = "retention.resolution-5m", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) five_minutes: Option<Duration>,
-    /// How long samples reduced to an hour are kept, 0d for ever [default: as long as the samples themselves]
+    /// Retention of data downsampled to 1h; 0d keeps it forever [default: the raw retention]
     #[arg(long = "retention.resolution-1h", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) hour: Option<Duration>,
-    /// How long what retention or a delete removed can be restored; at least 1d [default: 48h]
+    /// How long expired or deleted data can be restored; at least 1d [default: 48h]
     #[arg(long = "retention.undo-window", value_name = "DURATION", value_parser = duration)]
     pub(crate) undo_window: Option<Duration>,
-    /// The time in which each block is read and verified once, 0d for never [default: 30d]
+    /// Interval at which each block is read and verified; 0d disables scrubbing [default: 30d]
     #[arg(long = "storage.scrub-interval", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) scrub_interval: Option<Duration>,
 }
 
-/// When samples are reduced to slots: for compactors.
+/// When samples are downsampled: for compactors.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct DownsamplingFlags {
-    /// How old samples are when they are reduced to five minutes, 0d for never [default: 40h]
+    /// Age at which raw samples are downsampled to 5m; 0d disables it [default: 40h]
     #[arg(long = "downsampling.5m-after", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) five_minutes_after: Option<Duration>,
-    /// How old samples of five minutes are when they are reduced to an hour, 0d for never [default: 10d]
+    /// Age at which 5m data is downsampled to 1h; 0d disables it [default: 10d]
     #[arg(long = "downsampling.1h-after", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) hour_after: Option<Duration>,
 }
@@ -151,22 +152,22 @@ pub(crate) struct QueryFlags {
     /// Maximum memory all queries of this process can hold [default: 40 % of the memory this process may use]
     #[arg(long = "query.max-total-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
     pub(crate) memory_bytes_total_max: Option<u64>,
-    /// Memory for results of range queries, whose steps are used again while no sample behind them has changed; 0 for none
+    /// Size of the result cache for range queries; 0 disables it
     #[arg(long = "query.result-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
     pub(crate) result_cache_bytes_max: u64,
-    /// Maximum number of queries executed concurrently; as many again may read blocks or other clusters, and rules have their own
+    /// Maximum number of concurrent queries; rules, and queries that read blocks or remote clusters, are counted separately
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
-    /// Maximum number of queries that wait for their turn, up to their timeout
+    /// Maximum number of queued queries; each waits up to its timeout
     #[arg(long = "query.max-queued", value_name = "COUNT", default_value_t = 512)]
     pub(crate) queued_max: usize,
-    /// How far back an instant looks for the latest sample
+    /// How far back an instant selector looks for the latest sample
     #[arg(long = "query.lookback-delta", value_name = "DURATION", value_parser = duration, default_value = "5m")]
     pub(crate) lookback: Duration,
-    /// How old data may be that is served, with a warning, while a shard has no leader; 0s for never
+    /// Maximum staleness of data served, with a warning, while a shard has no leader; 0s disables stale reads
     #[arg(long = "query.max-staleness", value_name = "DURATION", value_parser = duration_or_zero, default_value = "5s")]
     pub(crate) staleness_max: Duration,
-    /// Whether a query that does not set partial_response answers without a cluster, store or shard that is away, with a warning; not for rules
+    /// Default of partial_response: skip unavailable clusters, stores and shards with a warning; does not apply to rules
     #[arg(
         long = "query.partial-response",
         value_name = "BOOL",
@@ -177,10 +178,10 @@ pub(crate) struct QueryFlags {
         default_missing_value = "true"
     )]
     pub(crate) partial_response: bool,
-    /// How long a query with partial_response=true waits for another cluster
+    /// Timeout for a remote cluster in queries with partial_response=true
     #[arg(long = "query.cluster-timeout", alias = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
     pub(crate) cluster_timeout: Duration,
-    /// Whether parts of queries are evaluated where the samples are; a request may set pushdown=false for itself
+    /// Push parts of queries down to where the samples are stored; a request can opt out with pushdown=false
     #[arg(long = "query.pushdown", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
     pub(crate) pushdown: bool,
 }
@@ -214,17 +215,16 @@ impl QueryFlags {
 /// How alerts are remembered and told: for rulers, and for the built-in Alertmanager.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AlertFlags {
-    /// Tell people of alerts as this alertmanager.yml says, without another Alertmanager [default:
-    /// norn.alertmanager.config_file]
+    /// Configuration file (alertmanager.yml) of the built-in Alertmanager [default: norn.alertmanager.config_file]
     #[arg(long = "alertmanager.config-file", value_name = "FILE")]
     pub(crate) alertmanager_file: Option<PathBuf>,
-    /// How many alerts may wait for one Alertmanager
+    /// Maximum number of queued alerts per Alertmanager
     #[arg(long = "alertmanager.notification-queue-capacity", value_name = "COUNT", default_value_t = 10_000)]
     pub(crate) queue_capacity: usize,
-    /// How often Alertmanagers hear of an alert again
+    /// Minimum interval before an alert is resent to Alertmanagers
     #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", value_parser = duration, default_value = "1m")]
     pub(crate) resend_delay: Duration,
-    /// How long an outage of the cluster may be until pending alerts are forgotten
+    /// Longest outage after which the state of pending alerts is restored
     #[arg(
         long = "rules.alert.for-outage-tolerance",
         value_name = "DURATION",
@@ -232,7 +232,7 @@ pub(crate) struct AlertFlags {
         default_value = "1h"
     )]
     pub(crate) outage_tolerance: Duration,
-    /// How long an alert stays pending at least after an outage, if its rule's `for` is as long
+    /// Minimum time an alert stays pending after an outage, for rules whose `for` is at least this long
     #[arg(
         long = "rules.alert.for-grace-period",
         value_name = "DURATION",
@@ -258,8 +258,7 @@ impl AlertFlags {
 /// When a process reads its configuration again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReloadFlags {
-    /// Look for changes of the configuration file this often, and apply them [default: never; 30s with
-    /// --enable-feature=auto-reload-config]
+    /// Interval at which a changed configuration file is reloaded [default: never; 30s with --enable-feature=auto-reload-config]
     #[arg(long = "config.auto-reload-interval", value_name = "DURATION", value_parser = duration)]
     pub(crate) auto_reload_interval: Option<Duration>,
     /// Enable reload via HTTP request
@@ -295,7 +294,7 @@ pub(crate) struct ProcessFlags {
     pub(crate) alerts: AlertFlags,
     #[command(flatten)]
     pub(crate) web: WebFlags,
-    /// Comma separated names; those that Prometheus knows are accepted
+    /// Comma-separated feature flags; Prometheus's names are accepted
     #[arg(long = "enable-feature", value_name = "NAME")]
     pub(crate) features: Vec<String>,
     /// Enable API endpoints for admin control actions
@@ -318,10 +317,10 @@ pub struct StandaloneFlags {
     /// Address of the HTTP API, remote write included
     #[arg(long = "web.listen-address", value_name = "ADDRESS", default_value = "0.0.0.0:9090")]
     pub(crate) listen_address: String,
-    /// Address of a gRPC server, by which norn import reaches this process [default: none]
+    /// Listen address for gRPC, used by norn import, admin and backup [default: none]
     #[arg(long = "grpc.listen-address", value_name = "ADDRESS")]
     pub(crate) grpc_listen_address: Option<String>,
-    /// Address for metrics by OpenTelemetry's gRPC, usually :4317 [default: none]
+    /// Listen address for OTLP over gRPC, usually :4317 [default: none]
     #[arg(long = "otlp.listen-address", value_name = "ADDRESS")]
     pub(crate) otlp_listen_address: Option<String>,
     /// Data directory
@@ -345,10 +344,10 @@ pub struct ClusterFlags {
     /// Address of the querier's HTTP API
     #[arg(long = "web.listen-address", value_name = "ADDRESS", default_value = "127.0.0.1:9090")]
     pub(crate) listen_address: String,
-    /// The other processes listen on 127.0.0.1 from this port on, two each, and ingesters on one more
+    /// First port of the other processes on 127.0.0.1; each uses two ports, an ingester three
     #[arg(long = "cluster.base-port", value_name = "PORT", default_value_t = 19100)]
     pub(crate) base_port: u16,
-    /// Start so many small clusters of one process each instead, and a querier over all of them
+    /// Start this many single-process clusters and a global querier instead
     #[arg(long = "clusters", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) clusters: Option<u16>,
     /// `norn.cluster.key_file` of the configuration file, as an absolute path.
@@ -366,23 +365,22 @@ pub struct ClusterFlags {
 /// Flags of a command that runs one role.
 #[derive(Args, Clone, Debug)]
 pub struct RoleFlags {
-    /// Configuration file; its section `norn` says which cluster and which node this is
+    /// Configuration file; its `norn` section identifies the cluster and this node
     #[arg(long = "config.file", value_name = "FILE", required = true)]
     pub(crate) config_file: PathBuf,
-    /// Take everything but the section `norn` from this Prometheus configuration file
+    /// Prometheus configuration file, used for everything except the `norn` section
     #[arg(long = "config.prometheus-file", value_name = "FILE")]
     pub(crate) prometheus_file: Option<PathBuf>,
-    /// Name of this process among those of its role [default: norn.node.name]
+    /// Name of this process, unique within its role [default: norn.node.name]
     #[arg(long = "node.name", value_name = "NAME")]
     pub(crate) node_name: Option<String>,
-    /// Availability zone that it runs in; replicas of a shard stand in different ones [default: norn.node.zone]
+    /// Availability zone; the replicas of a shard are spread across zones [default: norn.node.zone]
     #[arg(long = "node.zone", value_name = "ZONE")]
     pub(crate) node_zone: Option<String>,
-    /// Host under which the others reach this process [default: norn.node.advertise_address]
+    /// Host that this process advertises to the cluster [default: norn.node.advertise_address]
     #[arg(long = "node.advertise-address", value_name = "HOST")]
     pub(crate) advertise_address: Option<String>,
-    /// Ingester: StatefulSet that this pod belongs to; its replicas are moved before it goes for good, and Services are told
-    /// of pods that nobody reaches
+    /// StatefulSet of this pod, for draining on scale-down and taking unreachable pods out of Services
     #[arg(long = "kubernetes.stateful-set", value_name = "NAME")]
     pub(crate) stateful_set: Option<String>,
     /// Address of the HTTP server [default: norn.node.http_listen_address, then 0.0.0.0:9090]
@@ -391,19 +389,19 @@ pub struct RoleFlags {
     /// Address of the gRPC server [default: norn.node.grpc_listen_address, then 0.0.0.0:9095]
     #[arg(long = "grpc.listen-address", value_name = "ADDRESS")]
     pub(crate) grpc_listen_address: Option<String>,
-    /// Ingester: address for metrics by OpenTelemetry's gRPC [default: norn.node.otlp_listen_address, then port 4317 of the
-    /// gRPC server's host, if it is free]
+    /// Listen address for OTLP over gRPC [default: norn.node.otlp_listen_address, then port 4317 of the gRPC server's host, if it is
+    /// free]
     #[arg(long = "otlp.listen-address", value_name = "ADDRESS")]
     pub(crate) otlp_listen_address: Option<String>,
-    /// Directory of everything this process keeps [default: norn.storage.path, then data]
+    /// Data directory [default: norn.storage.path, then data]
     #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) storage: StorageFlags,
     #[command(flatten)]
     pub(crate) process: ProcessFlags,
-    /// Querier: how ingesters are asked to take what is pushed, in the format of promtool's file; with tls_config by HTTPS.
-    /// Writes keep the sender's password
+    /// HTTP client configuration, in promtool's format, for forwarding to ingesters; tls_config enables HTTPS. Writes keep the
+    /// sender's credentials
     #[arg(long = "http.config.file", value_name = "FILE")]
     pub(crate) http_config_file: Option<PathBuf>,
     /// Set by `norn cluster`: a file with the job that scrapes the cluster itself
@@ -422,11 +420,11 @@ pub fn time_ms(text: &str) -> Result<TimestampMs, String> {
     if let Ok(seconds) = text.parse::<f64>() {
         let ms = (seconds * 1000.0).round();
         let in_range = ms.abs() < 9e15;
-        return if in_range { Ok(TimestampMs(ms as i64)) } else { Err("a time out of range".to_owned()) };
+        return if in_range { Ok(TimestampMs(ms as i64)) } else { Err("time out of range".to_owned()) };
     }
     let time: Result<jiff::Timestamp, _> = text.parse();
     time.map(|time| TimestampMs(time.as_millisecond()))
-        .map_err(|_| "a time is RFC 3339 or seconds since 1970".to_owned())
+        .map_err(|_| "expected RFC 3339 or Unix seconds".to_owned())
 }
 
 /// Reads a size: a number of bytes, or a number with a unit.
@@ -442,7 +440,7 @@ pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
 /// Reads a duration above zero.
 pub fn duration(text: &str) -> Result<Duration, String> {
     match parse_duration_ms(text)? {
-        0 => Err("a duration above zero is needed".to_owned()),
+        0 => Err("the duration must be above zero".to_owned()),
         ms => Ok(Duration::from_millis(ms)),
     }
 }

@@ -16,13 +16,13 @@ use crate::memory;
 /// Where clients find the HTTP server, and what they may send.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct WebFlags {
-    /// URL under which clients reach this process through a reverse proxy; all routes lie below its path
+    /// External URL of this process, such as behind a reverse proxy; its path prefixes all routes
     #[arg(long = "web.external-url", value_name = "URL", value_parser = ExternalUrl::parse)]
     pub(crate) external_url: Option<ExternalUrl>,
-    /// Path that all routes lie below [default: the path of --web.external-url]
+    /// Prefix of all routes [default: the path of --web.external-url]
     #[arg(long = "web.route-prefix", value_name = "PATH", value_parser = route_prefix)]
     pub(crate) route_prefix: Option<String>,
-    /// Regular expression for the whole origin of web pages that may ask the API [default: all]
+    /// Fully anchored regular expression for allowed CORS origins [default: all]
     #[arg(long = "web.cors.origin", value_name = "REGEX", value_parser = origins)]
     pub(crate) cors_origin: Option<Arc<Matcher>>,
     /// Memory for incoming requests, as 500MB or in bytes; one at a time may exceed it [default: 5 % of the memory this process may use]
@@ -35,7 +35,7 @@ pub(crate) struct WebFlags {
 /// Who may ask over HTTP.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct AccessFlags {
-    /// File with TLS, users and headers of the HTTP server, as Prometheus has it; it is followed while the process runs
+    /// Web configuration (TLS, basic auth, headers) in Prometheus's format; reloaded when it changes
     #[arg(long = "web.config.file", value_name = "FILE", value_parser = file_or_none)]
     web_config: Option<OptionalFile>,
     /// Set by `norn cluster`: file with a token by which its processes know one another
@@ -61,7 +61,7 @@ impl AccessFlags {
 /// How a command asks an HTTP server.
 #[derive(Args, Clone, Debug, Default)]
 pub struct HttpFlags {
-    /// File with basic_auth, authorization or tls_config for the server, as promtool has it
+    /// HTTP client configuration (basic_auth, authorization, tls_config) in promtool's format
     #[arg(long = "http.config.file", value_name = "FILE")]
     pub(crate) http_config_file: Option<PathBuf>,
 }

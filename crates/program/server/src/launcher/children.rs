@@ -109,7 +109,7 @@ async fn wait(name: String, mut child: Child) -> (String, Option<ExitStatus>) {
 fn describe(status: Option<ExitStatus>) -> String {
     let Some(status) = status else { return "ended".to_owned() };
     match (status.code(), status.signal()) {
-        (Some(code), _) => format!("ended with exit code {code}"),
+        (Some(code), _) => format!("exited with code {code}"),
         (None, Some(signal)) => format!("was killed by signal {signal}"),
         (None, None) => "ended".to_owned(),
     }

@@ -33,7 +33,7 @@ impl AlertmanagerFile {
                 if is_asked || self.fault.as_ref() != Some(&fault) {
                     error!(
                         fault,
-                        "the Alertmanager's configuration is not valid, the last one stays in force"
+                        "invalid Alertmanager configuration; keeping the previous one"
                     );
                 }
                 self.fault = Some(fault.clone());

@@ -13,7 +13,7 @@ use crate::settings::ProcessMode;
 /// The process must restart.
 const RESTART: &str = "restart";
 /// It is fixed when the cluster is founded.
-const FOUNDING: &str = "founding";
+const BOOTSTRAP: &str = "bootstrap";
 /// The ingesters do not all have this value.
 pub(super) const AGREEMENT: &str = "agreement";
 /// The cluster level is too low.
@@ -21,7 +21,7 @@ const LEVEL: &str = "level";
 /// It is read from the other one of two files.
 const OTHER_FILE: &str = "other_file";
 /// All values of [`UnappliedSetting::reason`].
-pub(super) const REASONS: [&str; 5] = [RESTART, FOUNDING, AGREEMENT, LEVEL, OTHER_FILE];
+pub(super) const REASONS: [&str; 5] = [RESTART, BOOTSTRAP, AGREEMENT, LEVEL, OTHER_FILE];
 
 /// What the files and flags of a process say.
 pub(super) struct LoadedSettings {
@@ -72,7 +72,7 @@ impl LoadedSettings {
             let has = format!("the cluster has {}", in_force.as_deref().unwrap_or("the default"));
             match SETTING_EFFECTS.iter().find(|(known, _)| *known == key) {
                 Some((_, SettingEffect::Founding(why))) if own.is_some() => {
-                    add(key, FOUNDING, format!("{has}, which is fixed since its founding: {why}"));
+                    add(key, BOOTSTRAP, format!("{has}, which was fixed at bootstrap: {why}"));
                 }
                 Some((_, SettingEffect::Cluster)) if self.asks_cluster(own.as_deref()) => {
                     let (reason, remedy) = obstacle(state);
@@ -187,7 +187,7 @@ fn obstacle(state: &ControlState) -> (&'static str, String) {
     let asking = if asking.is_empty() { "none".to_owned() } else { asking.join(", ") };
     let rule =
         "it changes when all running ingesters, and more than half of all, have loaded the same settings";
-    (AGREEMENT, format!("{rule}; those that ask for a change: {asking}"))
+    (AGREEMENT, format!("{rule}; requesting a change: {asking}"))
 }
 
 fn yaml_of(labels: &BTreeMap<String, String>) -> Option<String> {
@@ -246,7 +246,7 @@ mod tests {
         for (key, effect) in SETTING_EFFECTS {
             let reason = match effect {
                 SettingEffect::Cluster => AGREEMENT,
-                SettingEffect::Founding(_) => FOUNDING,
+                SettingEffect::Founding(_) => BOOTSTRAP,
                 _ => continue,
             };
             let texts = ["7", "7s", "true", "{a: b}"].map(|value| {
@@ -274,6 +274,6 @@ mod tests {
         assert_eq!(reasons(&reloaded("global: {external_labels: {a: b}}", MemberRole::Gateway), 4), []);
         let flagged =
             LoadedSettings { block_duration_flag_ms: Some(1000), ..reloaded("", MemberRole::Ruler) };
-        assert_eq!(reasons(&flagged, 4), [("norn.storage.block_duration", FOUNDING)]);
+        assert_eq!(reasons(&flagged, 4), [("norn.storage.block_duration", BOOTSTRAP)]);
     }
 }

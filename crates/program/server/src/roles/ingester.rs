@@ -145,12 +145,12 @@ async fn serve_otlp(
 ) -> Result<(), FatalError> {
     let Some(otlp) = &settings.node.otlp else { return Ok(()) };
     if settings.access.web_config_file().is_some() {
-        info!("OpenTelemetry's gRPC knows no users, so --web.config.file closes it: send metrics over HTTP");
+        info!("OTLP over gRPC has no authentication, so --web.config.file disables it: use OTLP over HTTP");
         return Ok(());
     }
     let listener = match listen::bind(&otlp.listen.address, otlp.listen.setting).await {
         Err(fault) if otlp.is_usual => {
-            info!(%fault, "no port for OpenTelemetry's gRPC alone");
+            info!(%fault, "the default port for OTLP over gRPC is unavailable");
             return Ok(());
         }
         listener => listener?,

@@ -92,7 +92,7 @@ impl NodeSettings {
         let is_tier = standing == ClusterStanding::Tier;
         let name = given(&flags.node_name, &config.name).or_else(|| is_tier.then(|| GLOBAL.to_owned()));
         let name =
-            name.ok_or(("norn.node.name", "give this process a name of its own among those of its role"))?;
+            name.ok_or(("norn.node.name", "set a name that is unique within the role"))?;
         let pick = |flag: &Option<String>, key: &Option<String>, default: &str| {
             flag.clone().or_else(|| key.clone()).unwrap_or_else(|| default.to_owned())
         };
@@ -103,7 +103,7 @@ impl NodeSettings {
         if called && advertised.is_none() && is_unspecified(&grpc) {
             return Err((
                 "norn.node.advertise_address",
-                "say under which host the others reach this process",
+                "set the host at which other members reach this process",
             ));
         }
         let otlp = match given(&flags.otlp_listen_address, &config.otlp_listen_address) {

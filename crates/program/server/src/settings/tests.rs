@@ -105,22 +105,22 @@ fn a_role_says_which_key_it_misses() {
         (
             "querier",
             String::new(),
-            "FILE: norn.cluster.ingesters is missing: name the first ingesters of the cluster, each as {name, address}",
+            "FILE: norn.cluster.ingesters is missing: list the bootstrap ingesters of the cluster, each as {name, address}",
         ),
         (
             "querier",
             ingesters.to_owned(),
-            "FILE: norn.node.name is missing: give this process a name of its own among those of its role",
+            "FILE: norn.node.name is missing: set a name that is unique within the role",
         ),
         (
             "querier",
             named,
-            "FILE: norn.node.advertise_address is missing: say under which host the others reach this process",
+            "FILE: norn.node.advertise_address is missing: set the host at which other members reach this process",
         ),
         (
             "ingester",
             advertised.clone(),
-            "FILE: norn.objstore is missing: say where blocks are kept, or give --objstore.config-file",
+            "FILE: norn.objstore is missing: configure the object store, or give --objstore.config-file",
         ),
     ] {
         let fault = settings(&format!("norn {role} --config.file=FILE"), &text).err();

@@ -12,17 +12,17 @@ use super::tools::OutputFormat;
 /// Flags that name a running cluster.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ClusterPlace {
-    /// gRPC address of an ingester of the cluster; several may be given [default: norn.cluster.ingesters, then
+    /// gRPC address of an ingester of the cluster; may be repeated [default: norn.cluster.ingesters, then
     /// those of norn cluster in ./data, then 127.0.0.1:9095 or 127.0.0.1:19100]
     #[arg(long = "cluster.address", value_name = "ADDRESS", value_delimiter = ',', global = true)]
     pub(crate) addresses: Vec<String>,
     /// File with the cluster key [default: norn.cluster.key_file, then that of norn cluster in ./data]
     #[arg(long = "cluster.key-file", value_name = "FILE", global = true)]
     pub(crate) key_file: Option<PathBuf>,
-    /// Configuration file of a process of the cluster, whose section norn says all this [default: NORN_CONFIG_FILE]
+    /// Configuration file of any cluster member, to read addresses and credentials from [default: NORN_CONFIG_FILE]
     #[arg(long = "config.file", value_name = "FILE", global = true)]
     pub(crate) config_file: Option<PathBuf>,
-    /// How to print
+    /// Output format
     #[arg(long = "output", value_enum, default_value = "table", global = true)]
     pub(crate) output: OutputFormat,
 }
@@ -39,25 +39,25 @@ pub struct AdminFlags {
 /// What to do with a cluster.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum AdminCommand {
-    /// List all processes: roles, zones, leases, how many replicas each ingester holds and leads
+    /// List members with their roles, zones, leases, and replica and leader counts
     Members,
-    /// List the control group and the shards: who holds them, who leads, what they hold
+    /// List the control group and the shards with their replicas, leaders and sizes
     Shards,
-    /// List who leads what, and whether that is who shall
+    /// List current and preferred leaders
     Leaders,
-    /// List how far each replica is behind its leader
+    /// List the replication lag of each replica
     Lag,
-    /// List the HA pairs of senders: which replica is elected, since when, and when it was last seen
+    /// List HA pairs with their elected replica, election time and last contact
     HaPairs,
-    /// Make an ingester the leader of a shard, and keep it preferred
+    /// Transfer a shard's leadership to an ingester and make it the preferred leader
     Transfer(LeadFlags),
-    /// Have others take over all replicas of an ingester, so that it can go
+    /// Move all replicas off an ingester before removing it
     Drain(DrainNode),
-    /// Make the replicas of a dead ingester anew on others, at once instead of after the grace time
+    /// Rebuild the replicas of a dead ingester now, skipping the grace period
     Replace(NodeFlags),
-    /// Show the cluster level, which decides which releases can join; keep it, or raise it now
+    /// Show, hold or raise the cluster level, which decides which releases can join
     Level(LevelFlags),
-    /// Compare the replicas of shards: each must hold the same at the same place of the log
+    /// Verify that the replicas of each shard are identical at the same log index
     Verify(VerifyReplicasFlags),
     /// Preview, list and cancel deletes of series
     Deletes(DeletesFlags),
@@ -66,7 +66,7 @@ pub(crate) enum AdminCommand {
 /// `norn admin level`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LevelFlags {
-    /// What to do with it; without this it is shown
+    /// Action; without one, the level is shown
     #[arg(value_enum, value_name = "ACTION")]
     pub(crate) action: Option<LevelAction>,
 }
@@ -74,9 +74,9 @@ pub(crate) struct LevelFlags {
 /// What to do with the cluster level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LevelAction {
-    /// Keep it as it is, so that the previous release can be started again
+    /// Hold the current level, so that a rollback stays possible
     Hold,
-    /// Raise it as soon as all members can read a higher one; the previous release cannot join after that
+    /// Raise the level once all members support it; this rules out a rollback
     Raise,
 }
 
@@ -104,10 +104,10 @@ pub(crate) struct LeadFlags {
 pub(crate) struct DrainNode {
     #[command(flatten)]
     pub(crate) node: NodeFlags,
-    /// Take it back: the ingester gets replicas again
+    /// Cancel the drain, so that the ingester receives replicas again
     #[arg(long = "undo")]
     pub(crate) undo: bool,
-    /// How long to wait until all replicas are taken over
+    /// How long to wait for all replicas to move
     #[arg(long = "timeout", value_name = "DURATION", default_value = "1h", value_parser = duration)]
     pub(crate) timeout: Duration,
 }
@@ -124,7 +124,7 @@ pub struct DrainFlags {
 /// Flags of `norn key`.
 #[derive(Args, Clone, Debug)]
 pub struct KeyFlags {
-    /// Keep it in this Secret of the pod's namespace, unless there is one, instead of printing it
+    /// Store the key in this Secret in the pod's namespace instead of printing it; an existing Secret is kept
     #[arg(long = "kubernetes.secret", value_name = "NAME")]
     pub(crate) secret: Option<String>,
 }

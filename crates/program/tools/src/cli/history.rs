@@ -18,13 +18,13 @@ pub struct BackupFlags {
     /// Directory of the backup; it is created if missing
     #[arg(long = "to.dir", value_name = "DIR", conflicts_with = "to_file")]
     pub(crate) to_dir: Option<PathBuf>,
-    /// Object store of the backup, as in Thanos (type: S3 or FILESYSTEM)
+    /// Object store configuration of the backup, in Thanos's format
     #[arg(long = "to.config-file", value_name = "FILE", required_unless_present = "to_dir")]
     pub(crate) to_file: Option<PathBuf>,
-    /// How long an earlier backup stays after the next one was made
+    /// Retention of superseded backups
     #[arg(long = "keep", value_name = "DURATION", value_parser = duration_or_zero, default_value = "7d")]
     pub(crate) keep: Duration,
-    /// Copy this manifest of the source, not the newest: to restore an earlier backup
+    /// Copy this manifest version instead of the newest, to restore an earlier backup
     #[arg(long = "manifest", value_name = "VERSION", conflicts_with = "addresses")]
     pub(crate) manifest: Option<u64>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct ForgetFlags {
     /// Ids of blocks
     #[arg(value_name = "ULID", required = true)]
     pub(crate) blocks: Vec<String>,
-    /// Take it back: queries read the blocks again
+    /// Restore forgotten blocks to queries
     #[arg(long = "undo")]
     pub(crate) undo: bool,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) struct ForgetFlags {
 pub(crate) struct DeletesFlags {
     #[command(subcommand)]
     pub(crate) command: DeletesCommand,
-    /// Querier to ask; it needs --web.enable-admin-api
+    /// URL of a querier that runs with --web.enable-admin-api
     #[arg(long = "url", value_name = "URL", default_value = "http://127.0.0.1:9090", global = true)]
     pub(crate) url: String,
     #[command(flatten)]
@@ -57,11 +57,11 @@ pub(crate) struct DeletesFlags {
 /// What to do with deletes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum DeletesCommand {
-    /// List the deletes whose samples are still stored, and until when each can be cancelled
+    /// List pending deletes and their undo deadlines
     Ls,
     /// Show which series a delete would touch; deletes nothing
     Preview(PreviewFlags),
-    /// Bring back what a delete removed
+    /// Undo a delete
     Cancel {
         /// Id of the delete, as ls shows it
         #[arg(value_name = "ID")]
@@ -75,7 +75,7 @@ pub(crate) struct PreviewFlags {
     /// Series to delete, as up{job="node"}
     #[arg(value_name = "SELECTOR", required = true)]
     pub(crate) selectors: Vec<String>,
-    /// First time to delete, as RFC 3339 or in seconds since 1970 [default: the beginning]
+    /// First time to delete, as RFC 3339 or Unix seconds [default: the beginning]
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Last time to delete [default: the end]

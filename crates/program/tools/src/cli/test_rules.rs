@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 pub struct TestFlags {
     #[command(subcommand)]
     pub(crate) command: TestCommand,
-    /// Write the results to a file, as JUnit does
+    /// Write the results to a JUnit XML file
     #[arg(long = "junit", value_name = "FILE", global = true)]
     pub(crate) junit: Option<PathBuf>,
 }
@@ -30,16 +30,16 @@ pub(crate) struct TestRulesFlags {
     /// Only tests whose names match the regular expression; may be given several times
     #[arg(long = "run", value_name = "REGEX")]
     pub(crate) run: Vec<String>,
-    /// Show how the alerts differ, in colours
+    /// Show a coloured diff of expected and actual alerts
     #[arg(long = "diff")]
     pub(crate) diff: bool,
     /// Print all samples after each test
     #[arg(long = "debug")]
     pub(crate) debug: bool,
-    /// Accept keys in rule files that are meant for other programs
+    /// Ignore unknown fields in rule files
     #[arg(long = "ignore-unknown-fields")]
     pub(crate) ignore_unknown_fields: bool,
-    /// Options of Prometheus, such as promql-experimental-functions
+    /// Feature flags, such as promql-experimental-functions
     #[arg(long = "enable-feature", value_name = "NAMES")]
     pub(crate) features: Vec<String>,
 }

@@ -11,13 +11,13 @@ use super::history::ForgetFlags;
 /// Where blocks are.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct PlaceFlags {
-    /// Directory that is the object store; that of a standalone process is `<data dir>/objects`
+    /// Directory of a filesystem object store; standalone uses `<data dir>/objects`
     #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
     pub(crate) objstore_dir: Option<PathBuf>,
-    /// Object store as in Thanos (type: S3 or FILESYSTEM)
+    /// Object store configuration in Thanos's format (S3 or FILESYSTEM)
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
-    /// gRPC address of an ingester of a running cluster, to ask for its catalogue; several may be given
+    /// gRPC address of an ingester of a running cluster, to ask for its catalogue; may be repeated
     #[arg(long = "cluster.address", value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) addresses: Vec<String>,
     /// File with the key of that cluster [default: norn.cluster.key_file of NORN_CONFIG_FILE, then that of norn cluster in ./data]
@@ -28,7 +28,7 @@ pub(crate) struct PlaceFlags {
 /// How answers are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputFormat {
-    /// Columns for people.
+    /// Aligned columns.
     #[default]
     Table,
     /// JSON for programs.
@@ -45,13 +45,13 @@ pub struct BucketFlags {
 /// What to do with a bucket.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum BucketCommand {
-    /// List blocks: of the catalogue, or by listing the bucket
+    /// List blocks from the catalogue or the bucket
     Ls(LsFlags),
-    /// Show what a block is made of: metadata, columns, pages, sections, labels
+    /// Show a block's metadata, columns, pages, sections and labels
     Inspect(InspectFlags),
-    /// Read every byte of blocks and check it; exit code 1 and a line for each fault
+    /// Verify every byte of blocks; prints each fault and exits with 1
     Verify(VerifyFlags),
-    /// Give up lost blocks of a running cluster, so that queries over their time succeed without them
+    /// Exclude lost blocks from queries, so that queries over their time range succeed
     Forget(ForgetFlags),
 }
 
@@ -60,7 +60,7 @@ pub(crate) enum BucketCommand {
 pub(crate) struct LsFlags {
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
-    /// How to print
+    /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
 }
@@ -73,7 +73,7 @@ pub(crate) struct InspectFlags {
     pub(crate) block: String,
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
-    /// How to print
+    /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
 }
@@ -92,7 +92,7 @@ pub(crate) struct VerifyFlags {
     pub(crate) quick: bool,
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
-    /// How to print
+    /// Output format
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
 }
@@ -120,12 +120,12 @@ pub(crate) struct DumpFlags {
     /// Only series that match, as up{job="node"}
     #[arg(long = "match", value_name = "SELECTOR")]
     pub(crate) selector: Option<String>,
-    /// At most so many series; 0 for all
+    /// Maximum number of series; 0 for all
     #[arg(long = "limit", value_name = "COUNT", default_value_t = 20)]
     pub(crate) limit: usize,
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
-    /// How to print; JSON is one object a series and line
+    /// Output format; JSON has one line per series
     #[arg(long = "output", value_enum, default_value = "table")]
     pub(crate) output: OutputFormat,
 }
@@ -137,25 +137,25 @@ pub enum CheckCommand {
     Config(CheckConfigFlags),
     /// Check rule files
     Rules(CheckRulesFlags),
-    /// Check files with TLS and users, and the certificates that they name
+    /// Check web configuration files and their certificates
     WebConfig(CheckWebConfigFlags),
-    /// Check files that say whom to notify, and the templates that they name
+    /// Check Alertmanager configuration files and their templates
     AlertmanagerConfig(CheckAlertmanagerConfigFlags),
-    /// Read metrics from standard input: what is malformed, and what is no good practice
+    /// Validate and lint metrics from standard input
     Metrics(CheckMetricsFlags),
-    /// Look for the targets of a job, and print them as relabeling finds and leaves them
+    /// Run service discovery for a job and print its targets before and after relabeling
     #[command(alias = "service-discovery")]
     Sd(CheckSdFlags),
-    /// Ask a server whether it is healthy
+    /// Check whether a server is healthy
     Healthy(CheckServerFlags),
-    /// Ask a server whether it is ready, and if not, what it waits for
+    /// Check whether a server is ready, and print why not
     Ready(CheckServerFlags),
 }
 
 /// `norn check healthy` and `norn check ready`.
 #[derive(Args, Clone, Debug)]
 pub struct CheckServerFlags {
-    /// Server to ask
+    /// URL of the server
     #[arg(long = "url", value_name = "URL", default_value = "http://localhost:9090")]
     pub(crate) url: String,
     #[command(flatten)]
@@ -181,16 +181,16 @@ pub struct CheckAlertmanagerConfigFlags {
 /// What is looked at beyond whether files are valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LintScope {
-    /// Duplicate rules and rare scrapes, as promtool has it.
+    /// Duplicate rules and too long scrape intervals, as in promtool.
     All,
     /// Rules that write the same series.
     #[default]
     DuplicateRules,
-    /// Jobs that are scraped so rarely that queries find gaps.
+    /// Scrape intervals long enough to leave gaps in queries.
     TooLongScrapeInterval,
-    /// Alerting rules that are valid and probably not meant so.
+    /// Likely mistakes in valid alerting rules.
     Alerts,
-    /// Looks for faults only.
+    /// No lint checks.
     None,
 }
 
@@ -209,16 +209,16 @@ pub struct CheckConfigFlags {
     /// Configuration files to check
     #[arg(value_name = "CONFIG-FILE", required = true)]
     pub(crate) config_files: Vec<PathBuf>,
-    /// Look at nothing but these files themselves
+    /// Check only the syntax, not referenced files
     #[arg(long = "syntax-only")]
     pub(crate) syntax_only: bool,
-    /// What to complain of beyond faults
+    /// Lint checks to run
     #[arg(long = "lint", value_enum, value_delimiter = ',', default_value = "duplicate-rules")]
     pub(crate) lint: Vec<LintScope>,
-    /// End with exit code 3 after such complaints
+    /// Exit with code 3 on lint findings
     #[arg(long = "lint-fatal")]
     pub(crate) lint_fatal: bool,
-    /// Accept keys in rule files that are meant for other programs
+    /// Ignore unknown fields in rule files
     #[arg(long = "ignore-unknown-fields")]
     pub(crate) ignore_unknown_fields: bool,
 }
@@ -229,13 +229,13 @@ pub struct CheckRulesFlags {
     /// Rule files; standard input when none is given
     #[arg(value_name = "RULE-FILE")]
     pub(crate) rule_files: Vec<PathBuf>,
-    /// What to complain of beyond faults
+    /// Lint checks to run
     #[arg(long = "lint", value_enum, value_delimiter = ',', default_value = "duplicate-rules")]
     pub(crate) lint: Vec<LintScope>,
-    /// End with exit code 3 after such complaints
+    /// Exit with code 3 on lint findings
     #[arg(long = "lint-fatal")]
     pub(crate) lint_fatal: bool,
-    /// Accept keys in rule files that are meant for other programs
+    /// Ignore unknown fields in rule files
     #[arg(long = "ignore-unknown-fields")]
     pub(crate) ignore_unknown_fields: bool,
 }
@@ -249,7 +249,7 @@ pub struct CheckSdFlags {
     /// Name of the job
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
-    /// How long to wait for whoever does not answer
+    /// How long to wait for discovery results
     #[arg(long = "timeout", value_name = "DURATION", value_parser = server::cli::duration, default_value = "30s")]
     pub(crate) timeout: Duration,
 }
@@ -257,7 +257,7 @@ pub struct CheckSdFlags {
 /// `norn check metrics`.
 #[derive(Args, Clone, Debug)]
 pub struct CheckMetricsFlags {
-    /// Print how many series each metric has
+    /// Print the cardinality of each metric
     #[arg(long = "extended")]
     pub(crate) extended: bool,
 }

@@ -10,10 +10,10 @@ use server::cli::{HttpFlags, duration, time_ms};
 /// `norn import tsdb`.
 #[derive(Args, Clone, Debug)]
 pub struct ImportFlags {
-    /// Directory of blocks, directory of one block, or file that configures a bucket as Thanos does
+    /// Directory of blocks, directory of one block, or Thanos object store configuration file
     #[arg(value_name = "SOURCE")]
     pub(crate) source: PathBuf,
-    /// Configuration file of the cluster: its section `norn` says where ingesters and objects are
+    /// Configuration file whose `norn` section names the ingesters and the object store
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
     /// gRPC address of an ingester, or of norn standalone with --grpc.listen-address; may be repeated
@@ -25,35 +25,34 @@ pub struct ImportFlags {
     /// The cluster's name [default: norn.cluster.name, then norn]
     #[arg(long = "cluster.name", value_name = "NAME")]
     pub(crate) cluster_name: Option<String>,
-    /// Object store of the cluster as in Thanos [default: norn.objstore]
+    /// Object store configuration of the cluster, in Thanos's format [default: norn.objstore]
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
-    /// Directory of norn standalone, which keeps its objects there when nobody says otherwise
+    /// Data directory of a norn standalone that uses its default object store
     #[arg(long = "data.dir", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Only blocks that Thanos gave this external label, where a bucket holds several clusters or replicas; may be repeated
+    /// Import only blocks with this Thanos external label; may be repeated
     #[arg(long = "block-label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) block_labels: Vec<(String, String)>,
-    /// Label for all series that have none of the name, such as an external label; without a value: that external label is left out;
-    /// may be repeated
+    /// Add this label to series that lack it; an empty value drops that external label; may be repeated
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
     pub(crate) labels: Vec<(String, String)>,
-    /// Label that tells the replicas of an HA pair apart: it is dropped, and their series are merged; may be repeated
+    /// Replica label of an HA pair, dropped to deduplicate its series; may be repeated
     #[arg(long = "replica-label", value_name = "NAME")]
     pub(crate) replica_labels: Vec<String>,
-    /// Only samples from this time on, as RFC 3339 or in seconds since 1970
+    /// Only samples from this time on, as RFC 3339 or Unix seconds
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Only samples before this time, in the same forms
     #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
     pub(crate) end_ms: Option<TimestampMs>,
-    /// Import also what was imported before, such as after a delete by mistake
+    /// Re-import data that was imported before, such as after an accidental delete
     #[arg(long = "again")]
     pub(crate) again: bool,
-    /// Leave out what the retention would delete at once, instead of refusing the import
+    /// Skip data older than the retention instead of refusing the import
     #[arg(long = "skip-expired")]
     pub(crate) skip_expired: bool,
-    /// Say what would be imported, and do nothing
+    /// Print what would be imported, without importing
     #[arg(long = "dry-run")]
     pub(crate) dry_run: bool,
 }
@@ -69,7 +68,7 @@ pub(crate) struct ExportFlags {
     /// Series to export; may be repeated
     #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~\".+\"}")]
     pub(crate) selectors: Vec<String>,
-    /// First sample, as RFC 3339 or in seconds since 1970
+    /// First sample, as RFC 3339 or Unix seconds
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: TimestampMs,
     /// Last sample, in the same forms
@@ -92,10 +91,10 @@ pub struct ExportTextFlags {
 pub struct ExportBlocksFlags {
     #[command(flatten)]
     pub(crate) from: ExportFlags,
-    /// Directory in which each block gets a directory
+    /// Directory to write blocks to
     #[arg(long = "output", value_name = "DIR")]
     pub(crate) output: PathBuf,
-    /// Length of the window of one block
+    /// Time range of one block
     #[arg(long = "block-duration", value_name = "DURATION", value_parser = duration, default_value = "2h")]
     pub(crate) block_duration: Duration,
 }
@@ -103,16 +102,16 @@ pub struct ExportBlocksFlags {
 /// `norn export parquet`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportTableFlags {
-    /// Directory that is the object store; that of a standalone process is `<data dir>/objects`
+    /// Directory of a filesystem object store; standalone uses `<data dir>/objects`
     #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
     pub(crate) objstore_dir: Option<PathBuf>,
-    /// Object store as in Thanos (type: S3 or FILESYSTEM)
+    /// Object store configuration in Thanos's format (S3 or FILESYSTEM)
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
     /// Series to export [default: all]; may be repeated
     #[arg(long = "match", value_name = "SELECTOR")]
     pub(crate) selectors: Vec<String>,
-    /// First sample, as RFC 3339 or in seconds since 1970 [default: the oldest]
+    /// First sample, as RFC 3339 or Unix seconds [default: the oldest]
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Last sample, in the same forms [default: the newest]

@@ -79,7 +79,7 @@ async fn open(flags: &ExportTableFlags) -> Result<(Arc<dyn ObjectStore>, Box<Con
     };
     let objects = open_objects(&place)?;
     let objects = objects.ok_or_else(|| {
-        FatalError::usage("say where the blocks are: --objstore.dir or --objstore.config-file")
+        FatalError::usage("missing object store: give --objstore.dir or --objstore.config-file")
     })?;
     match founding::look(&*objects).await.map_err(|error| FatalError::of("object store", &error))? {
         BucketState::Lost { state, .. } => Ok((objects, state)),

@@ -21,10 +21,10 @@ impl fmt::Display for WrittenCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} samples written", self.samples)?;
         if self.histograms > 0 {
-            write!(f, ", {} native histograms left out: this text has none", self.histograms)?;
+            write!(f, ", {} native histograms skipped: not supported in OpenMetrics text", self.histograms)?;
         }
         if self.stale > 0 {
-            write!(f, ", {} staleness markers left out: this text has none", self.stale)?;
+            write!(f, ", {} staleness markers skipped: not supported in OpenMetrics text", self.stale)?;
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(String::from_utf8(out).expect("text"), expected);
         assert_eq!(
             left.to_string(),
-            "8 samples written, 1 native histograms left out: this text has none, 1 staleness markers left out: this text has none"
+            "8 samples written, 1 native histograms skipped: not supported in OpenMetrics text, 1 staleness markers skipped: not supported in OpenMetrics text"
         );
     }
 }

@@ -54,7 +54,7 @@ impl RemoteReadServer {
         let mut parameters = vec![("start", &*start), ("end", &*end)];
         parameters.extend(selectors.iter().map(|selector| ("match[]", &**selector)));
         let body = self.0.get("/api/v1/label/__name__/values", &parameters).await?;
-        let malformed = || ReadError::Failed("the list of metrics is not one".to_owned());
+        let malformed = || ReadError::Failed("malformed list of metric names".to_owned());
         let answer: serde_json::Value = serde_json::from_slice(&body).map_err(|_| malformed())?;
         let names = answer["data"].as_array().ok_or_else(malformed)?;
         names.iter().map(|name| name.as_str().map(str::to_owned).ok_or_else(malformed)).collect()

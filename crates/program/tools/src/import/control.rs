@@ -90,7 +90,7 @@ impl ImportCluster {
             }
             if tokio::time::Instant::now() >= deadline {
                 return Err(FatalError::failed(
-                    "another import is running: wait for it, it takes what it does not leave",
+                    "another import is running: retry when it ends",
                 ));
             }
             if !told {
@@ -140,7 +140,7 @@ impl ImportSession {
         match self.propose(&command).await? {
             ControlResponse::ImportDone => Ok(ClaimResult::Done),
             ControlResponse::ImportClaimed { epoch, outputs } => Ok(ClaimResult::Ours(epoch, outputs)),
-            other => Err(SessionError::Malformed(format!("an import was answered with {other:?}"))),
+            other => Err(SessionError::Malformed(format!("unexpected response to an import: {other:?}"))),
         }
     }
 

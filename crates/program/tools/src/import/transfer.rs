@@ -177,7 +177,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MakeError> + Send + 'static,
 ) -> Result<T, ImportError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| ImportError::Unit(format!("reading it ended: {error}")))?.map_err(ImportError::from)
+    done.map_err(|error| ImportError::Unit(format!("read task failed: {error}")))?.map_err(ImportError::from)
 }
 
 /// The totals of an import.

@@ -47,7 +47,7 @@ impl ImportWork {
     ) -> Result<Self, FatalError> {
         let settings = state.settings.as_ref();
         let settings = settings
-            .ok_or_else(|| FatalError::failed("the cluster is not founded yet: wait until it is ready"))?;
+            .ok_or_else(|| FatalError::failed("the cluster is not bootstrapped yet: wait until it is ready"))?;
         let SourceListing { found: mut blocks, mut left_out, refused } = listing;
         let is_done =
             |unit: &ImportUnit| !flags.again && state.catalogue.import(unit) == Some(&ImportState::Done);
@@ -114,7 +114,7 @@ impl ImportWork {
             println!("{}, about {} samples: {fate}", self.describe(planned), short(planned.samples as f64));
         }
         println!("{} of {} parts to import", self.open_units().count(), self.units.len());
-        self.refused.iter().for_each(|reason| eprintln!("not a block that can be read: {reason}"));
+        self.refused.iter().for_each(|reason| eprintln!("unreadable block: {reason}"));
         self.warnings(catalogue).iter().for_each(|warning| eprintln!("warning: {warning}"));
     }
 

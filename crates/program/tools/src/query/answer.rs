@@ -35,7 +35,7 @@ impl QueryAnswer {
                 vec![ResultSeries { labels: LabelSet::default(), samples: vec![sample(result)?] }]
             }
             (Some("vector" | "matrix"), Some(all)) => all.iter().map(series).collect::<Result<_, _>>()?,
-            _ => return Err("the answer is none to a query".to_owned()),
+            _ => return Err("the response is not a query result".to_owned()),
         };
         Ok(Self { data, series, notices })
     }

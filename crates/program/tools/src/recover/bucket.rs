@@ -22,7 +22,7 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         ..PlaceFlags::default()
     };
     let objects =
-        open_objects(&place)?.ok_or_else(|| FatalError::usage("say where the blocks are: --objstore.dir"))?;
+        open_objects(&place)?.ok_or_else(|| FatalError::usage("missing object store: give --objstore.dir"))?;
     if flags.keep_disks {
         return keep_disks(flags, &*objects, out).await;
     }
@@ -78,7 +78,7 @@ async fn keep_disks(
     if !flags.yes {
         writeln!(
             out,
-            "Nothing was changed. With --yes, blocks and samples that the ingesters' disks do not know are given up."
+            "Nothing was changed. With --yes, blocks and samples unknown to the ingesters' disks are discarded."
         )?;
         return Ok(());
     }
@@ -86,7 +86,7 @@ async fn keep_disks(
     let prefix = founding::release(objects).await.map_err(|error| FatalError::failed(error.to_string()))?;
     writeln!(
         out,
-        "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take the bucket."
+        "Manifests and shipped logs were moved to {prefix}/. Start the ingesters: they take ownership of the bucket."
     )?;
     Ok(())
 }

@@ -26,8 +26,8 @@ pub(super) async fn run(flags: &RecoverDiskFlags, out: &mut dyn Write) -> Result
     if !flags.yes {
         writeln!(
             out,
-            "\nNothing was changed. Look at the disks of all survivors first: the one whose LAST ENTRY is the highest knows most.\n\
-             --group=GROUP --yes lets a group go on from this disk alone. Its other voters must never come back."
+            "\nNothing was changed. Inspect all surviving disks first: the one with the highest LAST ENTRY is the most current.\n\
+             --group=GROUP --yes recovers a group from this disk alone. Its other voters must never come back."
         )?;
         return Ok(());
     }

@@ -30,10 +30,10 @@ pub(super) async fn check(
         return Ok(());
     }
     let fault = format!(
-        "{missing} blocks of the manifest are not whole in the bucket, and queries over their time would fail"
+        "{missing} blocks of the manifest are incomplete in the bucket, and queries over their time would fail"
     );
     if flags.accept_missing {
-        return Ok(writeln!(out, "{fault}: give them up with norn bucket forget once the cluster runs.")?);
+        return Ok(writeln!(out, "{fault}: exclude them with norn bucket forget once the cluster runs.")?);
     }
     let remedy =
         "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing";

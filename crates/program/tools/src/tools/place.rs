@@ -29,7 +29,7 @@ pub(super) struct FoundBlock {
     pub(super) id: BlockId,
     /// Absent if there is no catalogue and the block's own metadata cannot be read.
     pub(super) meta: Option<BlockMeta>,
-    /// `active`, `tombstoned`, `set aside: ...` as the catalogue says; `stored`, `incomplete: ...` or `damaged: ...` as the
+    /// `active`, `tombstoned`, `quarantined: ...` as the catalogue says; `stored`, `incomplete: ...` or `damaged: ...` as the
     /// bucket shows.
     pub(super) state: String,
 }
@@ -75,7 +75,7 @@ impl BlockStore {
             }
         };
         if objects.is_none() && catalogue.is_none() {
-            let advice = "say where blocks are: --objstore.dir, --objstore.config-file or --cluster.address";
+            let advice = "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
             return Err(FatalError::usage(advice).into());
         }
         Ok(Self { objects, catalogue })
@@ -126,7 +126,7 @@ impl BlockStore {
                 meta: Some(entry.meta.clone()),
                 state: match (&entry.state, &entry.set_aside) {
                     (BlockState::Tombstoned { reason, .. }, _) => format!("tombstoned: {reason}"),
-                    (BlockState::Active, Some(reason)) => format!("set aside: {reason}"),
+                    (BlockState::Active, Some(reason)) => format!("quarantined: {reason}"),
                     (BlockState::Active, None) => "active".to_owned(),
                 },
             });

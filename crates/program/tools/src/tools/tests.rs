@@ -119,7 +119,7 @@ async fn a_verification_has_a_line_for_each_fault_and_fails() {
     let bad = second.meta.id.to_string();
     let whole = |built: &BuiltBlock| {
         let bytes = built.series_bytes.len() + built.chunks_bytes.len();
-        format!("{}  whole: 3 series, 4 samples, {bytes} bytes", built.meta.id)
+        format!("{}  ok: 3 series, 4 samples, {bytes} bytes", built.meta.id)
     };
     let (text, fault) = verified(dir.path(), &[], OutputFormat::Table).await;
     assert_eq!((text, fault), (format!("{}\n{}\n", whole(&first), whole(&second)), None));
@@ -204,6 +204,6 @@ async fn a_place_must_be_given() {
     let mut out = Vec::new();
     let flags = LsFlags { place: PlaceFlags::default(), output: OutputFormat::Table };
     let done = ls::run(&flags, &mut out).await;
-    let advice = "say where blocks are: --objstore.dir, --objstore.config-file or --cluster.address";
+    let advice = "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
     assert_eq!(text(out, done).1.as_deref(), Some(advice));
 }

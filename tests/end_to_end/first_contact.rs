@@ -1,0 +1,38 @@
+//! Tools that start before they can reach their server.
+
+use std::process::Stdio;
+
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+
+use crate::harness::{NornProcess, free_ports};
+
+#[tokio::test]
+async fn tools_retry_until_the_server_is_reachable() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(4);
+    let grpc = format!("127.0.0.1:{}", port + 1);
+    let _norn = NornProcess::standalone(dir.path(), port, &[&format!("--grpc.listen-address={grpc}")]).await;
+    for (command, server_port) in [
+        ("query 1 --url=http://", port),
+        ("backup --objstore.dir=data/objects --to.dir=copy --cluster.address=", port + 1),
+    ] {
+        let address = format!("127.0.0.1:{}", server_port + 2);
+        let mut tool = Command::new(env!("CARGO_BIN_EXE_norn"));
+        tool.args(format!("{command}{address}").split(' ')).current_dir(dir.path()).kill_on_drop(true);
+        let mut tool = tool.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the binary starts");
+        let mut errors = BufReader::new(tool.stderr.take().expect("it is piped")).lines();
+        let first = errors.next_line().await.expect("text").expect("a line");
+        assert!(first.starts_with("retrying"), "{first}");
+
+        let listener = tokio::net::TcpListener::bind(address).await.expect("the port is free");
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let mut server = tokio::net::TcpStream::connect(("127.0.0.1", server_port)).await.expect("it listens");
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+            }
+        });
+        let status = tool.wait().await.expect("it ends");
+        assert!(status.success(), "{command}: {:?}", errors.next_line().await);
+    }
+}
