@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use service::ServiceContext;
 use session::ClusterSession;
 use tonic::service::Routes;
@@ -45,11 +44,6 @@ impl Compactor {
             scrub_metrics.register(registry);
         });
         Ok(Self { config, context: context.clone(), session, metrics, merge_metrics, scrub_metrics })
-    }
-
-    /// Returns the HTTP routes: none.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Returns the gRPC services: none.

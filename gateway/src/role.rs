@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use block::ObjectStoreReader;
 use cluster::ControlState;
 use object_store::ObjectStore;
@@ -97,11 +96,6 @@ impl Gateway {
     /// Returns the gRPC service.
     pub fn grpc_routes(&self) -> Routes {
         Routes::new(StoreServer::new(self.service.clone()).max_encoding_message_size(MESSAGE_BYTES_MAX))
-    }
-
-    /// Returns no routes: a gateway has no HTTP API.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Spawns the workers for prefetching, and for checking damaged parts and the store.

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use axum::Router;
 use discovery::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -86,11 +85,6 @@ impl RulerRole {
         let context = context.clone();
         let first = Mutex::new(Some(first));
         Ok(Self { context, groups, senders, alertmanagers, first, operator })
-    }
-
-    /// Returns its own HTTP routes: none yet.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Returns the service that reports the rules to queriers.

@@ -3,7 +3,6 @@
 use std::num::NonZero;
 use std::sync::Arc;
 
-use axum::Router;
 use config::operator::OperatorConfig;
 use config::{ScrapeConfig, ScrapeDefaults};
 use discovery::kubernetes::KubernetesClusters;
@@ -112,11 +111,6 @@ impl Scraper {
     pub fn reload(&self, jobs: Vec<ScrapeConfig>, global: ScrapeDefaults) {
         self.jobs.send_replace(jobs.into_iter().map(Arc::new).collect());
         self.global.send_replace(Arc::new(global));
-    }
-
-    /// Returns no routes: a scraper has none beyond those of every process.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Returns the gRPC service for the status of targets.

@@ -28,7 +28,8 @@ async fn tools_retry_until_the_server_is_reachable() {
         let listener = tokio::net::TcpListener::bind(address).await.expect("the port is free");
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
-                let mut server = tokio::net::TcpStream::connect(("127.0.0.1", server_port)).await.expect("it listens");
+                let mut server =
+                    tokio::net::TcpStream::connect(("127.0.0.1", server_port)).await.expect("it listens");
                 tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
             }
         });

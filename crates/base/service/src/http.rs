@@ -25,7 +25,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use route_table::{Access, Endpoint, RouteTable, get};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -49,12 +49,18 @@ pub struct HttpSite {
 }
 
 /// Returns the routes of every process: `/-/healthy`, `/-/ready` and `/metrics`.
+pub fn base_routes(context: &ServiceContext) -> RouteTable {
+    let routes = [
+        Endpoint::new(Access::Probe, "/-/healthy", "Liveness probe").serve(get(healthy)),
+        Endpoint::new(Access::Probe, "/-/ready", "Readiness probe").serve(get(ready)),
+        Endpoint::new(Access::Read, "/metrics", "Metrics of this process").serve(get(metrics)),
+    ];
+    RouteTable::with_state(context.clone(), routes)
+}
+
+/// Returns a router with only [`base_routes`], for a process that is still starting.
 pub fn base_router(context: &ServiceContext) -> Router {
-    Router::new()
-        .route("/-/healthy", get(healthy))
-        .route("/-/ready", get(ready))
-        .route("/metrics", get(metrics))
-        .with_state(context.clone())
+    base_routes(context).into_router()
 }
 
 async fn healthy(State(context): State<ServiceContext>) -> Response {
@@ -135,7 +141,7 @@ mod tests {
 
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
-    use axum::routing::post;
+    use axum::routing::{get, post};
     use hyper::client::conn::http2;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -117,7 +117,9 @@ impl ClusterContact {
             _ => ControlState::default(),
         };
         if state.settings.is_none() || state.shard_map.shards.is_empty() {
-            return Err(Status::unavailable("the cluster is not bootstrapped, or its shards are not placed yet"));
+            return Err(Status::unavailable(
+                "the cluster is not bootstrapped, or its shards are not placed yet",
+            ));
         }
         Ok(state)
     }

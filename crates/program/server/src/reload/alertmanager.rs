@@ -31,10 +31,7 @@ impl AlertmanagerFile {
                 let fault = fault.to_string();
                 self.notifier.reload_failed();
                 if is_asked || self.fault.as_ref() != Some(&fault) {
-                    error!(
-                        fault,
-                        "invalid Alertmanager configuration; keeping the previous one"
-                    );
+                    error!(fault, "invalid Alertmanager configuration; keeping the previous one");
                 }
                 self.fault = Some(fault.clone());
                 Err(fault)

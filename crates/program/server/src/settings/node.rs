@@ -91,8 +91,7 @@ impl NodeSettings {
         };
         let is_tier = standing == ClusterStanding::Tier;
         let name = given(&flags.node_name, &config.name).or_else(|| is_tier.then(|| GLOBAL.to_owned()));
-        let name =
-            name.ok_or(("norn.node.name", "set a name that is unique within the role"))?;
+        let name = name.ok_or(("norn.node.name", "set a name that is unique within the role"))?;
         let pick = |flag: &Option<String>, key: &Option<String>, default: &str| {
             flag.clone().or_else(|| key.clone()).unwrap_or_else(|| default.to_owned())
         };

@@ -122,7 +122,8 @@ pub(super) fn members(status: &ClusterStatus) -> AdminTable {
 
 pub(super) fn level(status: &ClusterStatus) -> AdminTable {
     let release = ClusterLevel(status.level).first_release().unwrap_or("a newer release");
-    let next = if status.next_level.is_empty() { "no member supports a higher one" } else { &status.next_level };
+    let next =
+        if status.next_level.is_empty() { "no member supports a higher one" } else { &status.next_level };
     AdminTable {
         heading: &["LEVEL", "READ SINCE RELEASE", "NEXT"],
         rows: vec![vec![status.level.to_string(), release.to_owned(), next.to_owned()]],

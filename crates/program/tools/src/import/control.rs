@@ -89,9 +89,7 @@ impl ImportCluster {
                 return Ok(());
             }
             if tokio::time::Instant::now() >= deadline {
-                return Err(FatalError::failed(
-                    "another import is running: retry when it ends",
-                ));
+                return Err(FatalError::failed("another import is running: retry when it ends"));
             }
             if !told {
                 eprintln!(

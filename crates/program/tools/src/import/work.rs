@@ -46,8 +46,9 @@ impl ImportWork {
         kept_for: KeptFor,
     ) -> Result<Self, FatalError> {
         let settings = state.settings.as_ref();
-        let settings = settings
-            .ok_or_else(|| FatalError::failed("the cluster is not bootstrapped yet: wait until it is ready"))?;
+        let settings = settings.ok_or_else(|| {
+            FatalError::failed("the cluster is not bootstrapped yet: wait until it is ready")
+        })?;
         let SourceListing { found: mut blocks, mut left_out, refused } = listing;
         let is_done =
             |unit: &ImportUnit| !flags.again && state.catalogue.import(unit) == Some(&ImportState::Done);

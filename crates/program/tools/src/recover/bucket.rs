@@ -21,8 +21,8 @@ pub(super) async fn run(flags: &RecoverBucketFlags, out: &mut dyn Write) -> Resu
         objstore_file: flags.objstore_file.clone(),
         ..PlaceFlags::default()
     };
-    let objects =
-        open_objects(&place)?.ok_or_else(|| FatalError::usage("missing object store: give --objstore.dir"))?;
+    let objects = open_objects(&place)?
+        .ok_or_else(|| FatalError::usage("missing object store: give --objstore.dir"))?;
     if flags.keep_disks {
         return keep_disks(flags, &*objects, out).await;
     }

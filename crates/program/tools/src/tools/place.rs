@@ -75,7 +75,8 @@ impl BlockStore {
             }
         };
         if objects.is_none() && catalogue.is_none() {
-            let advice = "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
+            let advice =
+                "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
             return Err(FatalError::usage(advice).into());
         }
         Ok(Self { objects, catalogue })
