@@ -113,7 +113,7 @@ impl DataDir {
             Ok(Some(identity)) => {
                 let DiskLevel { level, release } = identity.level.clone().unwrap_or_default();
                 let readable = ClusterLevel::NEWEST.check_reads(level, &release, "what lies there");
-                readable.map_err(|reason| fail(&reason, None))?;
+                readable.map_err(|error| fail(&error.to_string(), None))?;
                 identity
             }
             Ok(None) => new_identity(path).map_err(|e| fail("cannot be written", Some(e)))?,
@@ -339,7 +339,7 @@ fn random_id() -> [u8; 16] {
     (u128::from(high) << 64 | u128::from(low)).to_be_bytes()
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
+fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

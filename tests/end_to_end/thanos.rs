@@ -1,5 +1,5 @@
 //! Thanos reads Norn, and Norn reads stores of Thanos. Norn's own store stands in for one of Thanos, since both speak the same; a real
-//! Querier is asked too where `NORN_TEST_THANOS` names Thanos 0.42.
+//! Querier is asked too.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 
 use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::RunningProgram;
+use crate::real_programs::{RunningProgram, THANOS, required_path};
 
 /// Starts a cluster of one process, and returns it with the address at which others ask.
 async fn start_cluster(dir: &Path, name: &str) -> (NornProcess, String) {
@@ -81,7 +81,7 @@ async fn same_answers(ours: &ApiClient, theirs: &ApiClient, end_ms: i64) {
 }
 
 #[tokio::test]
-async fn both_read_each_other() {
+async fn a_store_is_read_by_the_store_api() {
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, address) = start_cluster(dir.path(), "eu").await;
     let end_ms = now_ms() / 1000 * 1000;
@@ -89,16 +89,20 @@ async fn both_read_each_other() {
     let ours =
         start_querier(dir.path(), &format!("{{thanos: [{{name: old, addresses: ['{address}']}}]}}")).await;
     same_answers(&ours.api(), &eu.api(), end_ms).await;
+}
 
-    let Some(thanos) = std::env::var_os("NORN_TEST_THANOS") else {
-        eprintln!("\n==== SKIPPED: NORN_TEST_THANOS names no Thanos; only Norn's own side is checked ====\n");
-        return;
-    };
+#[tokio::test]
+#[ignore = "needs Thanos"]
+async fn a_real_querier_reads_norn() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (eu, address) = start_cluster(dir.path(), "eu").await;
+    let end_ms = now_ms() / 1000 * 1000;
+    write(&eu, end_ms, 1).await;
+    let thanos = required_path(THANOS);
     let port = free_ports(2);
     let http = format!("127.0.0.1:{port}");
     let listen = [format!("--http-address={http}"), format!("--grpc-address=127.0.0.1:{}", port + 1)];
     let endpoint = format!("--endpoint={address}");
-    let thanos = thanos.to_string_lossy();
     for more in [
         "--query.mode=local",
         "--query.mode=distributed",
@@ -106,7 +110,7 @@ async fn both_read_each_other() {
         "--grpc.proxy-strategy=lazy",
     ] {
         let arguments = ["query", &listen[0], &listen[1], &endpoint, more];
-        let Some(_querier) = RunningProgram::start(&thanos, &arguments, dir.path()) else { return };
+        let _querier = RunningProgram::start(&thanos, &arguments, dir.path());
         let theirs = ApiClient::new(&http);
         until("a Querier that knows Norn", async || {
             let found = theirs.instant("count(served_total)", Some(end_ms)).await?;

@@ -24,7 +24,7 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 10] = [
+const LAYERS: [&[&str]; 11] = [
     &["route_table"],
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
@@ -42,15 +42,16 @@ const LAYERS: [&[&str]; 10] = [
         "alertmanager",
     ],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
+    &["control"],
     &ROLES,
     &["server"],
     &["tools"],
     &["norn"],
-    &["tests", "simulation", "fuzz"],
+    &["tests", "simulation", "fuzz", "promload"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 6] = [
+const EXCEPTIONS: [LayerException; 9] = [
     LayerException {
         from: "norn",
         to: "tests",
@@ -76,6 +77,24 @@ const EXCEPTIONS: [LayerException; 6] = [
         reason: "its tests need a control group",
     },
     LayerException {
+        from: "ingester",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "querier",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
+        from: "scraper",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "its tests need a control group",
+    },
+    LayerException {
         from: "ruler",
         to: "tests",
         kind: DependencyKind::Dev,
@@ -90,7 +109,9 @@ const EXCEPTIONS: [LayerException; 6] = [
 ];
 
 /// Edges that the layers would allow and that must not be: what a crate must not know.
-const FORBIDDEN: [(&str, &str, &str); 11] = [
+const FORBIDDEN: [(&str, &str, &str); 13] = [
+    ("control", "head", "the control group keeps no samples"),
+    ("control", "block", "the control group keeps no samples"),
     ("api", "head", "the HTTP API sees data only through the storage ports"),
     ("api", "block", "the HTTP API sees data only through the storage ports"),
     ("api", "service", "the HTTP API does not know which process it runs in"),
@@ -115,6 +136,8 @@ const OWNERS: [DependencyOwner; 22] = [
         dependency: "object_store",
         crates: &[
             "block",
+            "control",
+            "tests",
             "ingester",
             "gateway",
             "compactor",
@@ -127,7 +150,18 @@ const OWNERS: [DependencyOwner; 22] = [
     },
     DependencyOwner {
         dependency: "tonic",
-        crates: &["proto", "otlp", "session", "peers", "tracer", "server", "tools", "tests", "simulation"],
+        crates: &[
+            "proto",
+            "otlp",
+            "session",
+            "peers",
+            "control",
+            "tracer",
+            "server",
+            "tools",
+            "tests",
+            "simulation",
+        ],
         roles: true,
     },
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
@@ -143,13 +177,13 @@ const OWNERS: [DependencyOwner; 22] = [
     },
     DependencyOwner {
         dependency: "hyper*",
-        crates: &["http_client", "proto", "service", "tests"],
+        crates: &["http_client", "proto", "service", "tests", "promload"],
         roles: false,
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
-    DependencyOwner { dependency: "reqwest", crates: &[], roles: false },
+    DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
@@ -158,7 +192,7 @@ const OWNERS: [DependencyOwner; 22] = [
         crates: &["service", "session", "discovery", "remote_write", "server"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },
     DependencyOwner { dependency: "anyhow", crates: &["server", "tools", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
