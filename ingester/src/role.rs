@@ -102,7 +102,7 @@ impl IngesterRole {
             founders: if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) },
             level: session.config().software.level,
             lease: config.lease,
-            raise_level_after: config.raise_level_after,
+            raise_level_after: config.raise_level_after(),
             objects: config.objects.clone(),
         };
         let control = ControlPlane::start(control, &host, addresses.clone()).await?;
@@ -238,7 +238,7 @@ impl IngesterRole {
             chunks_dir: self.chunks_dir.clone(),
             metrics: self.metrics.clone(),
             series_max: self.config.series_max,
-            split_series: self.config.split_series,
+            norn: Arc::clone(&self.config.norn),
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
@@ -261,7 +261,7 @@ impl IngesterRole {
         let shutdown = || self.context.shutdown();
         let duties = DutyConfig {
             has_key: self.session.connector().has_key(),
-            replace_after: self.config.replace_after,
+            replace_after: self.config.replace_after(),
             limits: self.limits.clone(),
             first_ingesters: self.config.first_ingesters.clone(),
         };

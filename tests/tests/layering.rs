@@ -4,6 +4,8 @@
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
 //! new edge between crates is therefore a visible change of this file.
 
+#[path = "layering/errors.rs"]
+mod errors;
 #[path = "layering/fields.rs"]
 mod fields;
 #[path = "layering/graph.rs"]
@@ -27,7 +29,7 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 const LAYERS: [&[&str]; 11] = [
     &["route_table"],
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
     &[
         "head",
         "block",
@@ -51,7 +53,13 @@ const LAYERS: [&[&str]; 11] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 9] = [
+const EXCEPTIONS: [LayerException; 10] = [
+    LayerException {
+        from: "config",
+        to: "discovery",
+        kind: DependencyKind::Dev,
+        reason: "its tests read whole files, with the keys of all providers",
+    },
     LayerException {
         from: "norn",
         to: "tests",
@@ -126,7 +134,8 @@ const FORBIDDEN: [(&str, &str, &str); 13] = [
 ];
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
-const OWNERS: [DependencyOwner; 22] = [
+const OWNERS: [DependencyOwner; 23] = [
+    DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
     DependencyOwner { dependency: "parquet*", crates: &["block"], roles: false },
@@ -145,6 +154,7 @@ const OWNERS: [DependencyOwner; 22] = [
             "tools",
             "simulation",
             "http_client",
+            "aws_identity",
         ],
         roles: false,
     },
@@ -182,7 +192,7 @@ const OWNERS: [DependencyOwner; 22] = [
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
+    DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
@@ -269,6 +279,26 @@ fn files_and_functions_keep_their_limits() {
     }
     println!("files of more than {} lines:\n{}", LIMITS.file_lines_noted, noted.join("\n"));
     faults.extend(sizes::check_long_functions(&long, &LONG_FUNCTIONS));
+    assert_none(&faults);
+}
+
+#[test]
+fn errors_that_cross_a_crate_are_typed() {
+    let metadata = metadata();
+    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
+    let mut faults = Vec::new();
+    for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
+        let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
+        let is_test_package =
+            ["tests/", "simulation/", "fuzz/", "bench/"].iter().any(|dir| name.starts_with(dir));
+        if !is_test_package && !sizes::is_test_file(&name) {
+            let lines =
+                errors::string_errors(&fs::read_to_string(&path).expect("a source file is readable text"));
+            faults.extend(
+                lines.iter().map(|line| format!("{name}:{line}: the error is a String: give it a type")),
+            );
+        }
+    }
     assert_none(&faults);
 }
 

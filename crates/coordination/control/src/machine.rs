@@ -109,7 +109,7 @@ impl StateMachine for ControlMachine {
             ControlEntry::RestoredAlerts(_) | ControlEntry::RestorePart(_)
                 if self.state.settings.is_some() =>
             {
-                conflict("the cluster is founded already")
+                conflict("the cluster is already bootstrapped")
             }
             ControlEntry::RestoredAlerts(command) => self.restore_alerts(index, command),
             ControlEntry::RestorePart(part) => self.restore_part(index, part)?,

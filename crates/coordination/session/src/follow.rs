@@ -37,7 +37,7 @@ pub(crate) async fn follow(
                 StateStreamError::Incomplete(_) => {
                     error!(address, reason, "cannot get the control state; trying the next ingester")
                 }
-                StateStreamError::Broken(_) => debug!(address, reason, "control stream broke"),
+                StateStreamError::Broken(_) => debug!(address, reason, "control stream failed"),
             }
         }
         round += 1;

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::{Method, StatusCode};
-use config::{AlertingConfig, Config, RemoteRead, RemoteWrite, ScrapeConfig, ScrapeDefaults, TracingConfig};
+use config::{RemoteRead, RemoteWrite, ScrapeDefaults, TracingConfig};
+use discovery::{AlertingConfig, Config, ScrapeConfig};
 use model::TimestampMs;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;

@@ -61,7 +61,9 @@ use std::sync::Arc;
 use route_table::RouteTable;
 
 pub use self::otlp::{OTLP_ENDPOINTS, OtlpReceiver};
-pub use body::{BodyError, Compression, read_body, read_prefixed_body, request_memory};
+pub use body::{
+    BodyError, Compression, UnsupportedCompression, read_body, read_prefixed_body, request_memory,
+};
 pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;

@@ -15,7 +15,10 @@ impl ControlState {
         first: Vec<FirstIngester>,
     ) -> Result<ControlResponse, StateError> {
         if let Some(founded) = &self.settings {
-            return Err(StateError::Conflict(format!("the cluster {:?} is founded already", founded.name)));
+            return Err(StateError::Conflict(format!(
+                "the cluster {:?} is already bootstrapped",
+                founded.name
+            )));
         }
         let voters = first.iter().map(|first| first.node).take(planner::control_voters(first.len()));
         self.control = GroupPlacement::first(voters.collect());
