@@ -53,7 +53,7 @@ impl ClusterFounder {
                 let Err(error) = self.found().await else { break };
                 let reason = service::chain(&error);
                 if reason != logged {
-                    error!(reason, "the cluster cannot be founded; trying again");
+                    error!(reason, "cannot bootstrap the cluster; retrying");
                 }
                 self.gate.close(reason.clone());
                 logged = reason;
@@ -88,7 +88,7 @@ impl ClusterFounder {
                     self.plane.restore_alerts(alerts).await?;
                 }
                 state.adopt_settings(&self.settings);
-                warn!(version = state.version, "founding the cluster on the blocks of the lost one");
+                warn!(version = state.version, "bootstrapping the cluster from the blocks of the lost one");
                 self.plane.restore(state, &self.settings.uuid, &ingesters).await?;
             }
             BucketState::Lost { state, .. } => {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use axum::Router;
 use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
 use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
 use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
@@ -21,6 +20,7 @@ use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
 use proto::raft::raft_server::RaftServer;
 use proto::store::store_server::StoreServer;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use tokio::sync::watch;
@@ -102,7 +102,7 @@ impl IngesterRole {
             founders: if data.has_seen_cluster() { BTreeSet::new() } else { founders(&config, node) },
             level: session.config().software.level,
             lease: config.lease,
-            raise_level_after: config.raise_level_after,
+            raise_level_after: config.raise_level_after(),
             objects: config.objects.clone(),
         };
         let control = ControlPlane::start(control, &host, addresses.clone()).await?;
@@ -199,7 +199,7 @@ impl IngesterRole {
     }
 
     /// Returns the HTTP write APIs.
-    pub fn http_routes(&self) -> Router {
+    pub fn http_routes(&self) -> RouteTable {
         self.pushes.http_routes()
     }
 
@@ -233,7 +233,7 @@ impl IngesterRole {
             chunks_dir: self.chunks_dir.clone(),
             metrics: self.metrics.clone(),
             series_max: self.config.series_max,
-            split_series: self.config.split_series,
+            norn: Arc::clone(&self.config.norn),
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
@@ -256,7 +256,7 @@ impl IngesterRole {
         let shutdown = || self.context.shutdown();
         let duties = DutyConfig {
             has_key: self.session.connector().has_key(),
-            replace_after: self.config.replace_after,
+            replace_after: self.config.replace_after(),
             limits: self.limits.clone(),
             first_ingesters: self.config.first_ingesters.clone(),
         };

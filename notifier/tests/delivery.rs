@@ -46,7 +46,7 @@ receivers: [{{name: a, webhook_configs: [{{url: "{url}"}}]}}]
 "#
     );
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    let config = config::alertmanager::parse(&text, sources).expect("a valid file");
+    let config = alertmanager::file::parse(&text, sources).expect("a valid file");
     NotifierSetup::new(config, &[]).expect("valid templates")
 }
 
@@ -72,7 +72,7 @@ async fn a_receiver_that_fails_is_told_once_when_it_works() {
     let context = ServiceContext::new("test");
     let notifier =
         NotifierRole::new(NotifierConfig::default(), &context, Arc::new(MemoryBook::default()), setup(&url));
-    let router = notifier.http_routes();
+    let router = notifier.http_routes().into_router();
     notifier.start();
     post_alert(&router, "2100-01-01T00:00:00Z").await;
     let first = next(&mut got).await;

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use axum::Router;
 use discovery::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -88,11 +87,6 @@ impl RulerRole {
         Ok(Self { context, groups, senders, alertmanagers, first, operator })
     }
 
-    /// Returns its own HTTP routes: none yet.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
-    }
-
     /// Returns the service that reports the rules to queriers.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let service = RulesService { groups: Arc::clone(&self.groups), senders: Arc::clone(&self.senders) };
@@ -151,7 +145,10 @@ impl RulerRole {
             warn!(pattern = %pattern.display(), "no rule file matches");
         }
         for file in &rules.files {
-            file.file.warnings.iter().for_each(|warning| warn!(file = file.name, warning, "rule file"));
+            file.file
+                .warnings
+                .iter()
+                .for_each(|warning| warn!(file = file.name, warning, "warning in a rule file"));
         }
         self.groups.set_files(rules.config, rules.files);
     }

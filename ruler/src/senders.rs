@@ -19,9 +19,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::AlertNotice;
-use config::{AlertingConfig, DiscoveryConfig, RelabelRule};
-use discovery::DiscoverySet;
+use config::RelabelRule;
 use discovery::kubernetes::KubernetesClusters;
+use discovery::{AlertingConfig, DiscoveryConfig, DiscoverySet};
 use http_client::{HttpClientSettings, StreamDialer};
 use model::TimestampMs;
 use parking_lot::Mutex;
@@ -131,7 +131,7 @@ impl AlertSenders {
     fn replace(&self, alerting: AlertingConfig, places: AlertmanagerEndpoints) {
         let mut present = self.present.lock();
         for fault in places.faults.iter().filter(|fault| !present.places.faults.contains(fault)) {
-            warn!(fault, "an Alertmanager is left out");
+            warn!(fault, "ignoring an invalid Alertmanager");
         }
         let mut before = std::mem::take(&mut present.senders);
         for place in &places.active {

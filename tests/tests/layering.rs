@@ -4,6 +4,8 @@
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
 //! new edge between crates is therefore a visible change of this file.
 
+#[path = "layering/errors.rs"]
+mod errors;
 #[path = "layering/fields.rs"]
 mod fields;
 #[path = "layering/graph.rs"]
@@ -24,9 +26,10 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 11] = [
+    &["route_table"],
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_profile"],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
     &[
         "head",
         "block",
@@ -43,13 +46,20 @@ const LAYERS: [&[&str]; 9] = [
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
     &["control"],
     &ROLES,
-    &["commands"],
+    &["server"],
+    &["tools"],
     &["norn"],
     &["tests", "simulation", "fuzz", "promload"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 9] = [
+const EXCEPTIONS: [LayerException; 10] = [
+    LayerException {
+        from: "config",
+        to: "discovery",
+        kind: DependencyKind::Dev,
+        reason: "its tests read whole files, with the keys of all providers",
+    },
     LayerException {
         from: "norn",
         to: "tests",
@@ -57,7 +67,7 @@ const EXCEPTIONS: [LayerException; 9] = [
         reason: "the end-to-end tests of the binary need its path, which cargo gives only to its own package, and the S3 server",
     },
     LayerException {
-        from: "commands",
+        from: "server",
         to: "tests",
         kind: DependencyKind::Dev,
         reason: "its tests need certificates",
@@ -124,7 +134,8 @@ const FORBIDDEN: [(&str, &str, &str); 13] = [
 ];
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
-const OWNERS: [DependencyOwner; 22] = [
+const OWNERS: [DependencyOwner; 23] = [
+    DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
     DependencyOwner { dependency: "parquet*", crates: &["block"], roles: false },
@@ -139,9 +150,11 @@ const OWNERS: [DependencyOwner; 22] = [
             "ingester",
             "gateway",
             "compactor",
-            "commands",
+            "server",
+            "tools",
             "simulation",
             "http_client",
+            "aws_identity",
         ],
         roles: false,
     },
@@ -154,7 +167,8 @@ const OWNERS: [DependencyOwner; 22] = [
             "peers",
             "control",
             "tracer",
-            "commands",
+            "server",
+            "tools",
             "tests",
             "simulation",
         ],
@@ -163,10 +177,14 @@ const OWNERS: [DependencyOwner; 22] = [
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "commands"],
+        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write"],
         roles: false,
     },
-    DependencyOwner { dependency: "axum*", crates: &["service", "api", "ui", "commands"], roles: true },
+    DependencyOwner {
+        dependency: "axum*",
+        crates: &["service", "api", "ui", "route_table", "server"],
+        roles: true,
+    },
     DependencyOwner {
         dependency: "hyper*",
         crates: &["http_client", "proto", "service", "tests", "promload"],
@@ -174,18 +192,18 @@ const OWNERS: [DependencyOwner; 22] = [
     },
     DependencyOwner { dependency: "rustls*", crates: &["http_client", "proto", "service"], roles: false },
     DependencyOwner { dependency: "hickory*", crates: &["discovery"], roles: false },
-    DependencyOwner { dependency: "lettre", crates: &["notifier"], roles: false },
+    DependencyOwner { dependency: "lettre", crates: &["alertmanager", "notifier"], roles: false },
     DependencyOwner { dependency: "reqwest", crates: &["promload"], roles: false },
     DependencyOwner { dependency: "kube*", crates: &["discovery"], roles: false },
     DependencyOwner { dependency: "serde-saphyr", crates: &["config"], roles: false },
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "tracer", "commands"],
+        crates: &["service", "session", "discovery", "remote_write", "tracer", "server"],
         roles: true,
     },
-    DependencyOwner { dependency: "clap", crates: &["commands", "promload"], roles: false },
-    DependencyOwner { dependency: "anyhow", crates: &["commands", "tests"], roles: false },
+    DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },
+    DependencyOwner { dependency: "anyhow", crates: &["server", "tools", "tests"], roles: false },
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
 
@@ -265,6 +283,26 @@ fn files_and_functions_keep_their_limits() {
 }
 
 #[test]
+fn errors_that_cross_a_crate_are_typed() {
+    let metadata = metadata();
+    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
+    let mut faults = Vec::new();
+    for path in package_dirs(&metadata).iter().flat_map(|dir| sizes::source_files(dir)) {
+        let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
+        let is_test_package =
+            ["tests/", "simulation/", "fuzz/", "bench/"].iter().any(|dir| name.starts_with(dir));
+        if !is_test_package && !sizes::is_test_file(&name) {
+            let lines =
+                errors::string_errors(&fs::read_to_string(&path).expect("a source file is readable text"));
+            faults.extend(
+                lines.iter().map(|line| format!("{name}:{line}: the error is a String: give it a type")),
+            );
+        }
+    }
+    assert_none(&faults);
+}
+
+#[test]
 fn every_field_of_the_configuration_is_read() {
     let metadata = metadata();
     let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
@@ -284,37 +322,4 @@ fn every_field_of_the_configuration_is_read() {
     let unread = configuration.declared.difference(&others.read);
     let forgotten: Vec<String> = unread.filter(|name| !is_given(name)).cloned().collect();
     assert_none(&forgotten);
-}
-
-/// Returns the paths of `.route("/path", ...)` in a source file.
-fn routes(text: &str) -> impl Iterator<Item = &str> {
-    let calls = text.split(".route(").skip(1).filter_map(|call| call.trim_start().strip_prefix('"'));
-    calls.filter_map(|call| call.split('"').next()).filter(|path| path.starts_with('/'))
-}
-
-/// A route without a rule answers 404, so that nobody opens a door by forgetting it.
-#[test]
-fn every_route_says_who_may_call_it() {
-    let metadata = metadata();
-    let root = PathBuf::from(metadata["workspace_root"].as_str().expect("cargo metadata names the root"));
-    let rules = fs::read_to_string(root.join("crates/program/commands/src/guard/routes.rs"))
-        .expect("the table of rules");
-    let mut found = 0;
-    let mut faults = Vec::new();
-    let files = package_dirs(&metadata).into_iter().flat_map(|dir| sizes::source_files(&dir.join("src")));
-    for path in files.filter(|path| !path.to_string_lossy().contains("tests")) {
-        let text = fs::read_to_string(&path).expect("a source file is readable text");
-        let served = text.split("#[cfg(test)]").next().unwrap_or_default();
-        for route in routes(served) {
-            found += 1;
-            if !rules.contains(&format!("(\"{route}\", ")) {
-                faults.push(format!(
-                    "{}: {route} is not in crates/program/commands/src/guard/routes.rs",
-                    path.display()
-                ));
-            }
-        }
-    }
-    assert!(found > 50, "routes are found, got {found}");
-    assert_none(&faults);
 }

@@ -19,11 +19,11 @@ const PRESENT: &str = "present";
 
 fn router() -> Router {
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
-    let config = config::alertmanager::parse(CONFIG, sources).expect("a valid file");
+    let config = alertmanager::file::parse(CONFIG, sources).expect("a valid file");
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
     let book = Arc::new(MemoryBook::default());
-    NotifierRole::new(NotifierConfig::default(), &context, book, setup).http_routes()
+    NotifierRole::new(NotifierConfig::default(), &context, book, setup).http_routes().into_router()
 }
 
 async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {

@@ -148,13 +148,13 @@ pub(crate) fn put_bytes(labels: &LabelSet, alert: &[u8]) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BookFormatError {
     /// They are damaged.
-    #[error("not a command of the alert book: {0}")]
+    #[error("malformed alert state command: {0}")]
     Malformed(ReadError),
     /// There are this many, which is too many.
-    #[error("a command of the alert book has {0} bytes, more than {COMMAND_BYTES_MAX}")]
+    #[error("an alert state command has {0} bytes, more than {COMMAND_BYTES_MAX}")]
     TooLong(usize),
     /// A newer release wrote them.
-    #[error("commands of the alert book of version {0} are not known")]
+    #[error("unsupported alert state command version {0}")]
     Version(u8),
     /// There are none.
     #[error("an empty command")]
@@ -331,10 +331,10 @@ mod tests {
     fn what_is_no_command_is_refused() {
         for (bytes, expected) in [
             (&b""[..], "an empty command"),
-            (b"{}", "commands of the alert book of version 123 are not known"),
+            (b"{}", "unsupported alert state command version 123"),
             (
                 b"\x01\x09\x00\x00",
-                "not a command of the alert book: malformed at byte 3: an unknown kind of command",
+                "malformed alert state command: malformed at byte 3: an unknown kind of command",
             ),
         ] {
             assert_eq!(BookCommand::decode(bytes).unwrap_err().to_string(), expected);

@@ -80,7 +80,7 @@ impl ClusterSettings {
 #[serde(rename_all = "snake_case")]
 pub enum StateError {
     /// The cluster is not founded yet: retry.
-    #[error("the cluster is not founded yet")]
+    #[error("the cluster is not bootstrapped yet")]
     NotFounded,
     /// The command contradicts the state, for example because another member holds the job.
     #[error("{0}")]

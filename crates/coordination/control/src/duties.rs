@@ -135,7 +135,7 @@ impl ControlLeader {
         let mut commands = Vec::new();
         for (node, epoch) in self.plane.leases.lapsed(state, self.plane.config.lease, now) {
             if let Some(member) = state.members.get(&node) {
-                warn!(role = %member.role, name = member.name, %node, %epoch, "membership lapsed");
+                warn!(role = %member.role, name = member.name, %node, %epoch, "membership expired");
             }
             commands.push(ControlCommand::Expire { node, epoch });
         }
@@ -154,7 +154,7 @@ impl ControlLeader {
                 label = limits.label,
                 series = limits.series,
                 total = limits.total,
-                "setting limits of series"
+                "setting series limits"
             );
             commands.push(ControlCommand::SetSeriesLimits { limits: (*limits).clone() });
         }

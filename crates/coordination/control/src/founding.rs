@@ -44,7 +44,7 @@ impl ControlPlane {
         for command in std::iter::once(Vec::new()).chain(states.commands()) {
             match self.commit(ControlEntry::RestoredAlerts(&command).encode()).await {
                 Err(ProposalError::Refused(fault)) => {
-                    error!(%fault, "a part of the alert states was not restored")
+                    error!(%fault, "alert state only partly restored")
                 }
                 committed => drop(committed?),
             }

@@ -49,7 +49,7 @@ impl AlertProposer {
         let level = self.feed.state().level;
         if level < needed {
             let message = format!(
-                "remembering alerts needs cluster level {needed}, and the cluster has {level}: see norn admin level"
+                "saving alert state needs cluster level {needed}, and the cluster has {level}: see norn admin level"
             );
             return Err(status(ErrorKind::Conflict, message));
         }

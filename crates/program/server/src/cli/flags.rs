@@ -1,0 +1,446 @@
+//! The flags, in groups that commands share.
+//!
+//! A flag that the configuration file can also set is optional here: if given, it overrides the file. The flag's help names the
+//! default for when neither is set.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use config::units::parse_size_bytes;
+use model::TimestampMs;
+use model::time::{format_duration_ms, parse_duration_ms};
+
+use super::web::WebFlags;
+use crate::features::FeatureFlags;
+
+/// The default interval for checking the configuration file, if automatic reload is enabled.
+const AUTO_RELOAD_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How the process logs.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LogFlags {
+    /// Only log messages with the given severity or above
+    #[arg(long = "log.level", value_name = "LEVEL", value_enum, default_value = "info")]
+    pub(crate) level: LogLevel,
+    /// Output format of log messages
+    #[arg(long = "log.format", value_name = "FORMAT", value_enum, default_value = "logfmt")]
+    pub(crate) format: LogFormat,
+}
+
+/// Least severity of log messages.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum LogLevel {
+    Debug,
+    Info,
+    Warn,
+    Error,
+}
+
+impl LogLevel {
+    /// Returns the name that the flag uses.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Debug => "debug",
+            Self::Info => "info",
+            Self::Warn => "warn",
+            Self::Error => "error",
+        }
+    }
+}
+
+/// A format of log lines.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum LogFormat {
+    Logfmt,
+    Json,
+}
+
+impl LogFormat {
+    /// Returns the name that the flag uses.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Logfmt => "logfmt",
+            Self::Json => "json",
+        }
+    }
+}
+
+/// Where samples are kept, and how long.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct StorageFlags {
+    /// Time range of one block; fixed when the cluster is bootstrapped [default: 2h]
+    #[arg(long = "storage.block-duration", value_name = "DURATION", value_parser = duration)]
+    pub(crate) block_duration: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) bucket: BucketUseFlags,
+    #[command(flatten)]
+    pub(crate) retention: RetentionFlags,
+    #[command(flatten)]
+    pub(crate) downsampling: DownsamplingFlags,
+    /// Object store configuration in Thanos's format (S3 or FILESYSTEM) [default: norn.objstore; for standalone and cluster, a
+    /// directory under --data.dir]
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_file: Option<PathBuf>,
+}
+
+/// What is written to the bucket besides blocks.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct BucketUseFlags {
+    /// Interval of log shipping to the bucket, which bounds the data lost if all disks fail; 0s disables it [default: 1m]
+    #[arg(long = "storage.log-shipping-interval", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) log_shipping_interval: Option<Duration>,
+    /// Start from another cluster's bucket without writing to it, for recovery drills
+    #[arg(long = "storage.read-only-bucket")]
+    pub(crate) is_read_only: bool,
+}
+
+/// How long samples are kept: for compactors.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct RetentionFlags {
+    /// Retention of raw samples; 0d keeps them forever [default: the cluster's current retention, initially 15d]
+    #[arg(
+        long = "storage.tsdb.retention.time",
+        aliases = ["retention.resolution-raw", "storage.tsdb.retention"],
+        value_name = "DURATION",
+        value_parser = duration_or_zero
+    )]
+    pub(crate) time: Option<Duration>,
+    /// Maximum total size of blocks, excluding replicas and heads; the oldest are deleted first [default: no limit]
+    #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", value_parser = size_bytes)]
+    pub(crate) size_bytes: Option<u64>,
+    /// Retention of data downsampled to 5m; 0d keeps it forever [default: the raw retention]
+    #[arg(long = "retention.resolution-5m", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) five_minutes: Option<Duration>,
+    /// Retention of data downsampled to 1h; 0d keeps it forever [default: the raw retention]
+    #[arg(long = "retention.resolution-1h", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) hour: Option<Duration>,
+    /// How long expired or deleted data can be restored; at least 1d [default: 48h]
+    #[arg(long = "retention.undo-window", value_name = "DURATION", value_parser = duration)]
+    pub(crate) undo_window: Option<Duration>,
+    /// Interval at which each block is read and verified; 0d disables scrubbing [default: 30d]
+    #[arg(long = "storage.scrub-interval", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) scrub_interval: Option<Duration>,
+}
+
+/// When samples are downsampled: for compactors.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct DownsamplingFlags {
+    /// Age at which raw samples are downsampled to 5m; 0d disables it [default: 40h]
+    #[arg(long = "downsampling.5m-after", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) five_minutes_after: Option<Duration>,
+    /// Age at which 5m data is downsampled to 1h; 0d disables it [default: 10d]
+    #[arg(long = "downsampling.1h-after", value_name = "DURATION", value_parser = duration_or_zero)]
+    pub(crate) hour_after: Option<Duration>,
+}
+
+/// What one query may cost.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct QueryFlags {
+    /// Maximum time a query may take before being aborted
+    #[arg(long = "query.timeout", value_name = "DURATION", value_parser = duration, default_value = "2m")]
+    pub(crate) timeout: Duration,
+    /// Maximum number of samples a single query can load into memory
+    #[arg(long = "query.max-samples", value_name = "COUNT", default_value_t = 50_000_000)]
+    pub(crate) samples_max: u64,
+    /// Maximum number of series a single selector can match
+    #[arg(long = "query.max-series", value_name = "COUNT", default_value_t = 1_000_000)]
+    pub(crate) series_max: usize,
+    /// Maximum memory a single query can hold, as 500MB or in bytes [default: half of what all queries can hold]
+    #[arg(long = "query.max-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
+    pub(crate) memory_bytes_max: Option<u64>,
+    /// Maximum memory all queries of this process can hold [default: 40 % of the memory this process may use]
+    #[arg(long = "query.max-total-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
+    pub(crate) memory_bytes_total_max: Option<u64>,
+    /// Size of the result cache for range queries; 0 disables it
+    #[arg(long = "query.result-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
+    pub(crate) result_cache_bytes_max: u64,
+    /// Maximum number of concurrent queries; rules, and queries that read blocks or remote clusters, are counted separately
+    #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
+    pub(crate) concurrency_max: usize,
+    /// Maximum number of queued queries; each waits up to its timeout
+    #[arg(long = "query.max-queued", value_name = "COUNT", default_value_t = 512)]
+    pub(crate) queued_max: usize,
+    /// How far back an instant selector looks for the latest sample
+    #[arg(long = "query.lookback-delta", value_name = "DURATION", value_parser = duration, default_value = "5m")]
+    pub(crate) lookback: Duration,
+    /// Maximum staleness of data served, with a warning, while a shard has no leader; 0s disables stale reads
+    #[arg(long = "query.max-staleness", value_name = "DURATION", value_parser = duration_or_zero, default_value = "5s")]
+    pub(crate) staleness_max: Duration,
+    /// Default of partial_response: skip unavailable clusters, stores and shards with a warning; does not apply to rules
+    #[arg(
+        long = "query.partial-response",
+        value_name = "BOOL",
+        default_value_t = false,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    pub(crate) partial_response: bool,
+    /// Timeout for a remote cluster in queries with partial_response=true
+    #[arg(long = "query.cluster-timeout", alias = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
+    pub(crate) cluster_timeout: Duration,
+    /// Push parts of queries down to where the samples are stored; a request can opt out with pushdown=false
+    #[arg(long = "query.pushdown", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    pub(crate) pushdown: bool,
+}
+
+impl QueryFlags {
+    /// Returns the flags that pass these settings to another process.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
+        let mut arguments = vec![
+            format!("--query.timeout={}", ms(self.timeout)),
+            format!("--query.max-samples={}", self.samples_max),
+            format!("--query.max-series={}", self.series_max),
+            format!("--query.result-cache-size={}", self.result_cache_bytes_max),
+            format!("--query.max-concurrency={}", self.concurrency_max),
+            format!("--query.max-queued={}", self.queued_max),
+            format!("--query.lookback-delta={}", ms(self.lookback)),
+            format!("--query.max-staleness={}", ms(self.staleness_max)),
+            format!("--query.partial-response={}", self.partial_response),
+            format!("--query.cluster-timeout={}", ms(self.cluster_timeout)),
+            format!("--query.pushdown={}", self.pushdown),
+        ];
+        let sizes = [
+            ("query.max-memory-bytes", self.memory_bytes_max),
+            ("query.max-total-memory-bytes", self.memory_bytes_total_max),
+        ];
+        arguments.extend(sizes.iter().filter_map(|(name, size)| Some(format!("--{name}={}", (*size)?))));
+        arguments
+    }
+}
+
+/// How alerts are remembered and told: for rulers, and for the built-in Alertmanager.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AlertFlags {
+    /// Configuration file (alertmanager.yml) of the built-in Alertmanager [default: norn.alertmanager.config_file]
+    #[arg(long = "alertmanager.config-file", value_name = "FILE")]
+    pub(crate) alertmanager_file: Option<PathBuf>,
+    /// Maximum number of queued alerts per Alertmanager
+    #[arg(long = "alertmanager.notification-queue-capacity", value_name = "COUNT", default_value_t = 10_000)]
+    pub(crate) queue_capacity: usize,
+    /// Minimum interval before an alert is resent to Alertmanagers
+    #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", value_parser = duration, default_value = "1m")]
+    pub(crate) resend_delay: Duration,
+    /// Longest outage after which the state of pending alerts is restored
+    #[arg(
+        long = "rules.alert.for-outage-tolerance",
+        value_name = "DURATION",
+        value_parser = duration_or_zero,
+        default_value = "1h"
+    )]
+    pub(crate) outage_tolerance: Duration,
+    /// Minimum time an alert stays pending after an outage, for rules whose `for` is at least this long
+    #[arg(
+        long = "rules.alert.for-grace-period",
+        value_name = "DURATION",
+        value_parser = duration_or_zero,
+        default_value = "10m"
+    )]
+    pub(crate) grace_period: Duration,
+}
+
+impl AlertFlags {
+    /// Returns the flags that pass these settings to a ruler.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
+        vec![
+            format!("--alertmanager.notification-queue-capacity={}", self.queue_capacity),
+            format!("--rules.alert.resend-delay={}", ms(self.resend_delay)),
+            format!("--rules.alert.for-outage-tolerance={}", ms(self.outage_tolerance)),
+            format!("--rules.alert.for-grace-period={}", ms(self.grace_period)),
+        ]
+    }
+}
+
+/// When a process reads its configuration again.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ReloadFlags {
+    /// Interval at which a changed configuration file is reloaded [default: never; 30s with --enable-feature=auto-reload-config]
+    #[arg(long = "config.auto-reload-interval", value_name = "DURATION", value_parser = duration)]
+    pub(crate) auto_reload_interval: Option<Duration>,
+    /// Enable reload via HTTP request
+    #[arg(long = "web.enable-lifecycle")]
+    pub(crate) lifecycle_api: bool,
+}
+
+impl ReloadFlags {
+    /// Returns how often the file is checked for changes.
+    pub(crate) fn interval(&self, features: &[String]) -> Option<Duration> {
+        let by_feature = FeatureFlags::new(features).auto_reload().then_some(AUTO_RELOAD_INTERVAL);
+        self.auto_reload_interval.or(by_feature)
+    }
+
+    /// Returns the flags that pass these settings to another process.
+    pub(crate) fn arguments(&self, features: &[String]) -> Vec<String> {
+        let interval = self.interval(features).map(|interval| interval.as_millis() as u64);
+        let interval = interval.map(|ms| format!("--config.auto-reload-interval={}", format_duration_ms(ms)));
+        interval.into_iter().chain(self.lifecycle_api.then(|| "--web.enable-lifecycle".to_owned())).collect()
+    }
+}
+
+/// What every command that runs a process takes.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ProcessFlags {
+    #[command(flatten)]
+    pub(crate) query: QueryFlags,
+    #[command(flatten)]
+    pub(crate) logs: LogFlags,
+    #[command(flatten)]
+    pub(crate) reload: ReloadFlags,
+    #[command(flatten)]
+    pub(crate) alerts: AlertFlags,
+    #[command(flatten)]
+    pub(crate) web: WebFlags,
+    /// Comma-separated feature flags; Prometheus's names are accepted
+    #[arg(long = "enable-feature", value_name = "NAME")]
+    pub(crate) features: Vec<String>,
+    /// Enable API endpoints for admin control actions
+    #[arg(long = "web.enable-admin-api")]
+    pub(crate) admin_api: bool,
+    /// Always on; accepted as Prometheus has it
+    #[arg(long = "web.enable-remote-write-receiver", hide = true)]
+    pub(crate) _remote_write_receiver: bool,
+    /// Always on; accepted as Prometheus has it
+    #[arg(long = "web.enable-otlp-receiver", hide = true)]
+    pub(crate) _otlp_receiver: bool,
+}
+
+/// Flags of `norn standalone`.
+#[derive(Args, Clone, Debug)]
+pub struct StandaloneFlags {
+    /// Prometheus configuration file; without it Norn scrapes itself
+    #[arg(long = "config.file", value_name = "FILE")]
+    pub(crate) config_file: Option<PathBuf>,
+    /// Address of the HTTP API, remote write included
+    #[arg(long = "web.listen-address", value_name = "ADDRESS", default_value = "0.0.0.0:9090")]
+    pub(crate) listen_address: String,
+    /// Listen address for gRPC, used by norn import, admin and backup [default: none]
+    #[arg(long = "grpc.listen-address", value_name = "ADDRESS")]
+    pub(crate) grpc_listen_address: Option<String>,
+    /// Listen address for OTLP over gRPC, usually :4317 [default: none]
+    #[arg(long = "otlp.listen-address", value_name = "ADDRESS")]
+    pub(crate) otlp_listen_address: Option<String>,
+    /// Data directory
+    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data")]
+    pub(crate) data_dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+    /// Set by `norn cluster`: die with the process of this id
+    #[arg(long = "launcher.pid", hide = true)]
+    pub(crate) launcher_pid: Option<u32>,
+}
+
+/// Flags of `norn cluster`.
+#[derive(Args, Clone, Debug)]
+pub struct ClusterFlags {
+    /// Prometheus configuration file; without it Norn scrapes itself
+    #[arg(long = "config.file", value_name = "FILE")]
+    pub(crate) config_file: Option<PathBuf>,
+    /// Address of the querier's HTTP API
+    #[arg(long = "web.listen-address", value_name = "ADDRESS", default_value = "127.0.0.1:9090")]
+    pub(crate) listen_address: String,
+    /// First port of the other processes on 127.0.0.1; each uses two ports, an ingester three
+    #[arg(long = "cluster.base-port", value_name = "PORT", default_value_t = 19100)]
+    pub(crate) base_port: u16,
+    /// Start this many single-process clusters and a global querier instead
+    #[arg(long = "clusters", value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
+    pub(crate) clusters: Option<u16>,
+    /// `norn.cluster.key_file` of the configuration file, as an absolute path.
+    #[arg(skip)]
+    pub(crate) key_file: Option<PathBuf>,
+    /// Data directory
+    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR", default_value = "data")]
+    pub(crate) data_dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+}
+
+/// Flags of a command that runs one role.
+#[derive(Args, Clone, Debug)]
+pub struct RoleFlags {
+    /// Configuration file; its `norn` section identifies the cluster and this node
+    #[arg(long = "config.file", value_name = "FILE", required = true)]
+    pub(crate) config_file: PathBuf,
+    /// Prometheus configuration file, used for everything except the `norn` section
+    #[arg(long = "config.prometheus-file", value_name = "FILE")]
+    pub(crate) prometheus_file: Option<PathBuf>,
+    /// Name of this process, unique within its role [default: norn.node.name]
+    #[arg(long = "node.name", value_name = "NAME")]
+    pub(crate) node_name: Option<String>,
+    /// Availability zone; the replicas of a shard are spread across zones [default: norn.node.zone]
+    #[arg(long = "node.zone", value_name = "ZONE")]
+    pub(crate) node_zone: Option<String>,
+    /// Host that this process advertises to the cluster [default: norn.node.advertise_address]
+    #[arg(long = "node.advertise-address", value_name = "HOST")]
+    pub(crate) advertise_address: Option<String>,
+    /// StatefulSet of this pod, for draining on scale-down and taking unreachable pods out of Services
+    #[arg(long = "kubernetes.stateful-set", value_name = "NAME")]
+    pub(crate) stateful_set: Option<String>,
+    /// Address of the HTTP server [default: norn.node.http_listen_address, then 0.0.0.0:9090]
+    #[arg(long = "web.listen-address", value_name = "ADDRESS")]
+    pub(crate) listen_address: Option<String>,
+    /// Address of the gRPC server [default: norn.node.grpc_listen_address, then 0.0.0.0:9095]
+    #[arg(long = "grpc.listen-address", value_name = "ADDRESS")]
+    pub(crate) grpc_listen_address: Option<String>,
+    /// Listen address for OTLP over gRPC [default: norn.node.otlp_listen_address, then port 4317 of the gRPC server's host, if it is
+    /// free]
+    #[arg(long = "otlp.listen-address", value_name = "ADDRESS")]
+    pub(crate) otlp_listen_address: Option<String>,
+    /// Data directory [default: norn.storage.path, then data]
+    #[arg(long = "data.dir", alias = "storage.tsdb.path", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) storage: StorageFlags,
+    #[command(flatten)]
+    pub(crate) process: ProcessFlags,
+    /// HTTP client configuration, in promtool's format, for forwarding to ingesters; tls_config enables HTTPS. Writes keep the
+    /// sender's credentials
+    #[arg(long = "http.config.file", value_name = "FILE")]
+    pub(crate) http_config_file: Option<PathBuf>,
+    /// Set by `norn cluster`: a file with the job that scrapes the cluster itself
+    #[arg(long = "launcher.jobs", hide = true)]
+    pub(crate) launcher_jobs: Option<PathBuf>,
+    /// Set by `norn cluster`: die with the process of this id
+    #[arg(long = "launcher.pid", hide = true)]
+    pub(crate) launcher_pid: Option<u32>,
+}
+
+/// Reads a time: `now`, seconds since 1970, or RFC 3339.
+pub fn time_ms(text: &str) -> Result<TimestampMs, String> {
+    if text == "now" {
+        return Ok(TimestampMs::now());
+    }
+    if let Ok(seconds) = text.parse::<f64>() {
+        let ms = (seconds * 1000.0).round();
+        let in_range = ms.abs() < 9e15;
+        return if in_range { Ok(TimestampMs(ms as i64)) } else { Err("time out of range".to_owned()) };
+    }
+    let time: Result<jiff::Timestamp, _> = text.parse();
+    time.map(|time| TimestampMs(time.as_millisecond()))
+        .map_err(|_| "expected RFC 3339 or Unix seconds".to_owned())
+}
+
+/// Reads a size: a number of bytes, or a number with a unit.
+pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
+    text.parse().or_else(|_| parse_size_bytes(text)).map_err(|error| error.to_string())
+}
+
+/// Reads a duration such as `1h30m`.
+pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
+    Ok(Duration::from_millis(parse_duration_ms(text)?))
+}
+
+/// Reads a duration above zero.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    match parse_duration_ms(text)? {
+        0 => Err("the duration must be above zero".to_owned()),
+        ms => Ok(Duration::from_millis(ms)),
+    }
+}

@@ -1,0 +1,41 @@
+//! Reads the `alertmanager.yml` of this process again, with its templates.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use notifier::{NotifierRole, NotifierSetup};
+use tracing::{error, info};
+
+use super::ReloadResult;
+
+/// The file, and the notifier that uses it.
+pub(super) struct AlertmanagerFile {
+    pub(super) file: PathBuf,
+    pub(super) notifier: Arc<NotifierRole>,
+    /// The last fault, which is logged once unless a reload is requested.
+    pub(super) fault: Option<String>,
+}
+
+impl AlertmanagerFile {
+    /// Applies the file if it has changed, or if a reload was requested. An invalid file changes nothing.
+    pub(super) fn reload(&mut self, is_asked: bool) -> ReloadResult {
+        match NotifierSetup::read(&self.file, &|name| std::env::var(name).ok()) {
+            Ok(setup) => {
+                if self.fault.take().is_some() || is_asked || !self.notifier.has(&setup) {
+                    self.notifier.replace(setup);
+                    info!(file = %self.file.display(), "Completed loading of configuration file");
+                }
+                Ok(())
+            }
+            Err(fault) => {
+                let fault = fault.to_string();
+                self.notifier.reload_failed();
+                if is_asked || self.fault.as_ref() != Some(&fault) {
+                    error!(fault, "invalid Alertmanager configuration; keeping the previous one");
+                }
+                self.fault = Some(fault.clone());
+                Err(fault)
+            }
+        }
+    }
+}

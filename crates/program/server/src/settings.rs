@@ -1,0 +1,420 @@
+//! The settings of this process: the command line and the files it names, checked and merged.
+//!
+//! A flag overrides the file. Nothing is opened here but the configuration files; the error for a missing setting names its key.
+
+mod in_force;
+pub(crate) mod launcher_jobs;
+mod node;
+mod retention;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::ShownConfig;
+use block::ObjectStoreConfig;
+use cluster::MemberRole;
+use cluster::command::FirstIngester;
+use config::objstore::ObjstoreSource;
+use config::{HttpClient, NornConfig, ValueSources};
+use discovery::Config;
+use ingester::bucket::BucketConfig;
+use model::{Matcher, NodeId};
+use parking_lot::RwLock;
+use querier::ClusterStanding;
+use service::http::WebPaths;
+use tracing::warn;
+
+use crate::cli::{
+    AccessFlags, AlertFlags, BucketUseFlags, LogLevel, ProcessFlags, QueryFlags, RoleFlags, StandaloneFlags,
+    StorageFlags,
+};
+use crate::client::read_http_config;
+use crate::fault::FatalError;
+use crate::features::FeatureFlags;
+pub(crate) use node::NodeSettings;
+pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
+
+/// The length of a window by default.
+const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
+/// How many exemplars a cluster keeps, as with Prometheus.
+const EXEMPLARS_MAX: u32 = 100_000;
+/// How many shards a cluster of processes is founded with by default.
+const SHARDS: u32 = 4;
+/// How many replicas a shard of a cluster has.
+const REPLICAS: u32 = 3;
+/// The name of a cluster by default.
+pub const CLUSTER_NAME: &str = "norn";
+/// Where a standalone process keeps its objects by default, below its data directory.
+pub const OBJECTS_DIR: &str = "objects";
+/// The name of the one process of a standalone cluster, and its address in place of a socket's.
+pub(crate) const STANDALONE: &str = "standalone";
+
+/// Which roles run in this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ProcessMode {
+    /// All roles in one process.
+    Standalone,
+    /// One role of a cluster.
+    Role(MemberRole),
+}
+
+impl ProcessMode {
+    /// Returns the name for metrics and logs.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Standalone => STANDALONE,
+            Self::Role(role) => role.as_str(),
+        }
+    }
+}
+
+/// The settings of one process.
+pub(crate) struct ProcessSettings {
+    pub(crate) mode: ProcessMode,
+    /// The Prometheus part of the configuration.
+    pub(crate) config: Config,
+    /// The configuration that the API shows.
+    pub(crate) shown: Arc<RwLock<ShownConfig>>,
+    /// Whether there is no configuration file, and the process scrapes itself.
+    pub(crate) scrapes_itself: bool,
+    pub(crate) cluster: ClusterSettings,
+    /// Whether this process belongs to a cluster, or only reads others.
+    pub(crate) standing: ClusterStanding,
+    pub(crate) node: NodeSettings,
+    pub(crate) web: WebPaths,
+    pub(crate) access: AccessFlags,
+    /// The client by which a querier calls ingesters over HTTP.
+    pub(crate) http_client: HttpClient,
+    /// The URL under which clients reach this process, without a slash at the end; empty if not configured.
+    pub(crate) external_url: String,
+    /// A matcher of origins whose web pages may send requests; `None` for all.
+    pub(crate) cors_origin: Option<Arc<Matcher>>,
+    pub(crate) request_memory_bytes_max: u64,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) retention: RetentionSettings,
+    pub(crate) downsampling: DownsamplingSettings,
+    /// `None` for roles that touch no objects.
+    pub(crate) objects: Option<ObjectStoreConfig>,
+    pub(crate) bucket: BucketConfig,
+    pub(crate) cache_dir: PathBuf,
+    pub(crate) gateway: config::norn::GatewayConfig,
+    pub(crate) query: QueryFlags,
+    pub(crate) alerts: AlertFlags,
+    pub(crate) features: FeatureFlags,
+    /// The log level if the configuration sets none.
+    pub(crate) log_level: LogLevel,
+    /// Whether series may be deleted over HTTP.
+    pub(crate) admin_api: bool,
+    /// Whether a reload may be requested over HTTP.
+    pub(crate) lifecycle_api: bool,
+    /// The file with the jobs.
+    pub(crate) scrape_file: Option<PathBuf>,
+    /// The file with the section `norn`, if that is a separate file.
+    pub(crate) node_file: Option<PathBuf>,
+    /// File in which `norn cluster` notes its jobs; see [`launcher_jobs`].
+    pub(crate) launcher_jobs: Option<PathBuf>,
+    /// How often that file is checked for changes; `None` for never.
+    pub(crate) reload_interval: Option<Duration>,
+    /// The command line, to be shown.
+    pub(crate) flags: BTreeMap<String, String>,
+}
+
+impl ProcessSettings {
+    /// Returns the listen address for the queriers of other clusters, if this process has a querier that serves them.
+    pub(crate) fn cluster_listen_address(&self) -> Option<&str> {
+        let has_querier =
+            matches!(self.mode, ProcessMode::Standalone | ProcessMode::Role(MemberRole::Querier));
+        self.config.norn.global.listen_address.as_deref().filter(|_| has_querier)
+    }
+
+    /// Returns the configuration file of the built-in Alertmanager, if it is enabled.
+    pub(crate) fn alertmanager_file(&self) -> Option<&Path> {
+        self.alerts.alertmanager_file.as_deref().or(self.config.norn.alertmanager_file.as_deref())
+    }
+}
+
+/// The settings for founding the cluster.
+pub(crate) struct ClusterSettings {
+    pub(crate) name: String,
+    pub(crate) shards: u32,
+    pub(crate) replicas: u32,
+    pub(crate) block_duration_ms: u64,
+    /// `--storage.block-duration`, if it is given.
+    pub(crate) block_duration_flag_ms: Option<u64>,
+    pub(crate) out_of_order_window_ms: u64,
+    pub(crate) exemplars_max: u32,
+    pub(crate) first_ingesters: Vec<FirstIngester>,
+    /// How long a stop of this ingester waits for others to take over its replicas.
+    pub(crate) drain_on_stop: Duration,
+    /// The StatefulSet of this ingester's pod.
+    pub(crate) stateful_set: Option<String>,
+}
+
+/// Reads a configuration file, and those with further jobs that it names.
+///
+/// # Errors
+/// The file's name, the position and the fault.
+pub fn read(file: &Path) -> Result<Config, FatalError> {
+    let text = config::read_text(file).map_err(|error| {
+        FatalError::usage(format!(
+            "cannot read the configuration file {}: {error}: correct --config.file",
+            file.display()
+        ))
+    })?;
+    let base_dir = file.parent().unwrap_or(Path::new("."));
+    let variable = |name: &str| std::env::var(name).ok();
+    let sources = ValueSources { base_dir, variable: &variable };
+    let fault = |file: &Path, error: &dyn std::fmt::Display| {
+        FatalError::usage(format!("configuration file {}: {error}", file.display()))
+    };
+    let mut config = Config::parse(&text, sources).map_err(|error| fault(file, &error))?;
+    for pattern in std::mem::take(&mut config.scrape_config_files) {
+        let files = service::files::expand(&pattern);
+        for more in files.map_err(|error| fault(file, &format!("scrape_config_files: {error}")))? {
+            let text = config::read_text(&more).map_err(|error| fault(&more, &error))?;
+            let base_dir = more.parent().unwrap_or(Path::new("."));
+            let added = config.add_scrape_file(&text, ValueSources { base_dir, ..sources });
+            added.map_err(|error| fault(&more, &error))?;
+        }
+    }
+    Ok(config)
+}
+
+/// Logs the settings of a configuration that have no effect.
+pub(crate) fn report(config: &Config) {
+    for warning in &config.warnings {
+        warn!(warning, "configuration");
+    }
+}
+
+/// Sets the log level from the configuration, or else from the command line.
+pub(crate) fn set_log_level(configured: Option<config::LogLevel>, usual: LogLevel) {
+    let level = configured.map_or(usual.as_str(), config::LogLevel::as_str);
+    service::logs::set_level(level).expect("both name levels that there are");
+}
+
+/// Makes the settings of `norn standalone`.
+pub(crate) fn standalone(
+    flags: &StandaloneFlags,
+    shown: BTreeMap<String, String>,
+) -> Result<ProcessSettings, FatalError> {
+    let config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
+    let norn = &config.norn;
+    if !norn.cluster.ingesters.is_empty() {
+        return Err(FatalError::usage(
+            "norn.cluster.ingesters: norn standalone is its own ingester: remove the key, or run norn ingester",
+        ));
+    }
+    let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?
+        .unwrap_or_else(|| ObjectStoreConfig::Local { dir: flags.data_dir.join(OBJECTS_DIR) });
+    let node = NodeSettings::standalone(
+        &flags.listen_address,
+        flags.grpc_listen_address.as_deref(),
+        flags.otlp_listen_address.as_deref(),
+    );
+    let place = ProcessPlace {
+        mode: ProcessMode::Standalone,
+        node,
+        data_dir: flags.data_dir.clone(),
+        objects: Some(objects),
+        scrape_file: flags.config_file.clone(),
+    };
+    Ok(merge(place, config, &flags.storage, &flags.process, shown))
+}
+
+/// Reads the section `norn` of a role's own file, and the rest, which may be in a Prometheus file.
+fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
+    let mut config = read(&flags.config_file)?;
+    if let Some(file) = &flags.prometheus_file {
+        let node = std::mem::replace(&mut config, read(file)?);
+        config.take_norn_from(node);
+    }
+    launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;
+    Ok(config)
+}
+
+/// Returns whether a process belongs to a cluster. A querier without one may read others.
+fn standing_of(role: MemberRole, norn: &NornConfig) -> ClusterStanding {
+    let reads_others = !norn.global.clusters.is_empty()
+        || !norn.global.cluster_files.is_empty()
+        || !norn.global.thanos.is_empty();
+    let is_tier = role == MemberRole::Querier && norn.cluster.ingesters.is_empty() && reads_others;
+    if is_tier { ClusterStanding::Tier } else { ClusterStanding::Member }
+}
+
+/// Makes the settings of `norn <role>`.
+pub(crate) fn role(
+    role: MemberRole,
+    flags: &RoleFlags,
+    shown: BTreeMap<String, String>,
+) -> Result<ProcessSettings, FatalError> {
+    let config = config_of_role(flags)?;
+    let norn = &config.norn;
+    let missing = |key: &str, advice: &str| {
+        FatalError::usage(format!("{}: {key} is missing: {advice}", flags.config_file.display()))
+    };
+    let standing = standing_of(role, norn);
+    if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
+        return Err(missing(
+            "norn.cluster.ingesters",
+            "list the bootstrap ingesters of the cluster, each as {name, address}",
+        ));
+    }
+    let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?;
+    if objects.is_none() && matches!(role, MemberRole::Ingester | MemberRole::Gateway | MemberRole::Compactor)
+    {
+        return Err(missing("norn.objstore", "configure the object store, or give --objstore.config-file"));
+    }
+    let data_dir =
+        flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));
+    let node = NodeSettings::of_role(role, standing, flags, &norn.node)
+        .map_err(|(key, advice)| missing(key, advice))?;
+    let scrape_file = Some(flags.prometheus_file.as_ref().unwrap_or(&flags.config_file).clone());
+    let place = ProcessPlace { mode: ProcessMode::Role(role), node, data_dir, objects, scrape_file };
+    let mut settings = merge(place, config, &flags.storage, &flags.process, shown);
+    settings.standing = standing;
+    settings.cluster.stateful_set = flags.stateful_set.clone();
+    settings.http_client = read_http_config(flags.http_config_file.as_deref())?;
+    settings.node_file = flags.prometheus_file.as_ref().map(|_| flags.config_file.clone());
+    settings.launcher_jobs = flags.launcher_jobs.clone();
+    Ok(settings)
+}
+
+/// What a standalone process and a single role each determine in their own way.
+struct ProcessPlace {
+    mode: ProcessMode,
+    node: NodeSettings,
+    data_dir: PathBuf,
+    objects: Option<ObjectStoreConfig>,
+    scrape_file: Option<PathBuf>,
+}
+
+/// Merges the file with the flags that all servers have.
+fn merge(
+    place: ProcessPlace,
+    config: Config,
+    storage: &StorageFlags,
+    process: &ProcessFlags,
+    shown: BTreeMap<String, String>,
+) -> ProcessSettings {
+    let ProcessPlace { mode, node, data_dir, objects, scrape_file } = place;
+    let norn = &config.norn;
+    ProcessSettings {
+        mode,
+        shown: Arc::default(),
+        scrapes_itself: scrape_file.is_none(),
+        cluster: cluster_settings(mode, &config, storage.block_duration),
+        standing: ClusterStanding::Member,
+        node,
+        web: process.web.paths(),
+        access: process.web.access.clone(),
+        http_client: HttpClient::default(),
+        external_url: process.web.external_url(),
+        cors_origin: process.web.cors_origin.clone(),
+        request_memory_bytes_max: process.web.request_memory_bytes_max(),
+        cache_dir: norn.gateway.cache_path.clone().unwrap_or_else(|| data_dir.join("cache")),
+        data_dir,
+        retention: RetentionSettings::new(&storage.retention, &config, objects.as_ref()),
+        downsampling: DownsamplingSettings::new(storage.downsampling, &config),
+        objects,
+        bucket: bucket_use(storage.bucket, norn),
+        gateway: norn.gateway.clone(),
+        query: process.query.clone(),
+        alerts: process.alerts.clone(),
+        features: FeatureFlags::new(&process.features),
+        log_level: process.logs.level,
+        admin_api: process.admin_api,
+        lifecycle_api: process.reload.lifecycle_api,
+        scrape_file,
+        node_file: None,
+        launcher_jobs: None,
+        reload_interval: process.reload.interval(&process.features),
+        flags: shown,
+        config,
+    }
+}
+
+fn cluster_settings(mode: ProcessMode, config: &Config, block_duration: Option<Duration>) -> ClusterSettings {
+    let norn = &config.norn;
+    let (shards, replicas, first_ingesters, drain_on_stop_ms) = match mode {
+        ProcessMode::Standalone => {
+            let name = STANDALONE.to_owned();
+            (1, 1, vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
+        }
+        ProcessMode::Role(_) => (SHARDS, REPLICAS, first_ingesters(norn), norn.node.drain_on_stop_ms),
+    };
+    let block_duration_ms = block_duration_ms(block_duration, norn);
+    ClusterSettings {
+        name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
+        shards: norn.cluster.shards.unwrap_or(shards),
+        replicas,
+        block_duration_flag_ms: ms(block_duration),
+        block_duration_ms,
+        out_of_order_window_ms: out_of_order_window_ms(config, block_duration_ms),
+        exemplars_max: config.exemplars_max.unwrap_or(EXEMPLARS_MAX),
+        first_ingesters,
+        drain_on_stop: Duration::from_millis(drain_on_stop_ms.unwrap_or_default()),
+        stateful_set: None,
+    }
+}
+
+fn first_ingesters(norn: &NornConfig) -> Vec<FirstIngester> {
+    let numbered = (1u64..).zip(&norn.cluster.ingesters);
+    let first = |(node, ingester): (u64, &config::norn::IngesterConfig)| FirstIngester {
+        node: NodeId(node),
+        name: ingester.name.clone(),
+        grpc_address: ingester.address.clone(),
+    };
+    numbered.map(first).collect()
+}
+
+fn block_duration_ms(flag: Option<Duration>, norn: &NornConfig) -> u64 {
+    ms(flag).or(norn.storage.block_duration_ms).unwrap_or(BLOCK_DURATION_MS)
+}
+
+fn bucket_use(flags: BucketUseFlags, norn: &NornConfig) -> BucketConfig {
+    let given =
+        flags.log_shipping_interval.or(norn.storage.log_shipping_interval_ms.map(Duration::from_millis));
+    let interval = given.unwrap_or(BucketConfig::SHIPPING_INTERVAL);
+    BucketConfig {
+        is_read_only: flags.is_read_only || norn.storage.is_bucket_read_only,
+        shipping_interval: (!interval.is_zero()).then_some(interval),
+    }
+}
+
+/// Reads the object store's settings: from the flag's file, else from the configuration or the file that it names.
+pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectStoreConfig>, FatalError> {
+    let given = match &norn.objstore {
+        Some(ObjstoreSource::File(file)) => Some(file.as_path()),
+        _ => None,
+    };
+    let (place, text) = match (flag.or(given), &norn.objstore) {
+        (Some(file), _) => {
+            let text = config::read_text(file);
+            let cannot = |error| {
+                FatalError::usage(format!("cannot read the object store's file {}: {error}", file.display()))
+            };
+            (file.display().to_string(), text.map_err(cannot)?)
+        }
+        (None, Some(ObjstoreSource::Inline(objstore))) => {
+            ("norn.objstore".to_owned(), objstore.thanos_yaml())
+        }
+        (None, _) => return Ok(None),
+    };
+    let objects = ObjectStoreConfig::from_thanos_yaml(&text);
+    objects.map(Some).map_err(|error| FatalError::usage(format!("{place}: {error}")))
+}
+
+fn out_of_order_window_ms(config: &Config, block_duration_ms: u64) -> u64 {
+    config.out_of_order_window_ms().unwrap_or(block_duration_ms / cluster::settings::OUT_OF_ORDER_PART as u64)
+}
+
+/// Returns the milliseconds of a flag.
+fn ms(duration: Option<Duration>) -> Option<u64> {
+    duration.map(|duration| duration.as_millis() as u64)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! The client by which commands that run no role read and change a cluster's control state.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use cluster::{ControlCommand, ControlResponse, ControlState};
+use config::NornConfig;
+use proto::connect::{CallCredentials, Connector};
+use server::fault::FatalError;
+use server::first_contact::FirstContact;
+use server::{access, settings};
+use session::{ControlClient, StateStream, StateStreamError, StateUpdate};
+use tonic::{Code, Status};
+
+use crate::cli::ClusterPlace;
+
+/// How long an ingester may be silent while it sends the control state.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where commands look when nothing names a cluster: at an ingester's default address, then at those of `norn cluster`.
+const USUAL_ADDRESSES: [&[&str]; 2] =
+    [&["127.0.0.1:9095"], &["127.0.0.1:19100", "127.0.0.1:19102", "127.0.0.1:19104"]];
+/// The configuration of an ingester of `norn cluster`, relative to the directory that it was started in.
+const LOCAL_CONFIG: &str = "data/cluster/ingester-0/norn.yml";
+/// How long a port of this machine may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A cluster, known by the gRPC addresses of some of its ingesters.
+pub(crate) struct ClusterContact {
+    addresses: Vec<String>,
+    pub(crate) connector: Connector,
+    client: ControlClient,
+    first_contact: FirstContact,
+}
+
+/// Why no ingester returned the control state.
+#[derive(Debug, thiserror::Error)]
+enum ContactError {
+    #[error("{0}: norn cluster keeps its key in data/cluster/key, below the directory it was started in")]
+    Refused(String),
+    #[error("no ingester answered ({0}): correct --cluster.address or start the cluster")]
+    Unreachable(String),
+}
+
+impl ClusterContact {
+    pub(crate) fn new(addresses: Vec<String>, credentials: CallCredentials) -> Self {
+        let connector = Connector::new(credentials);
+        let client = ControlClient::new(connector.clone(), addresses.clone());
+        Self { addresses, connector, client, first_contact: FirstContact::default() }
+    }
+
+    /// Returns the cluster that the flags name.
+    ///
+    /// # Errors
+    /// One line when a file that they name cannot be read.
+    pub(crate) fn of(place: &ClusterPlace) -> Result<Self, FatalError> {
+        let file = place.config_file.clone().or_else(access::config_of_environment);
+        let norn = match file {
+            Some(file) => settings::read(&file)?.norn,
+            None => local_cluster(&place.addresses).unwrap_or_default(),
+        };
+        let credentials = access::of_command(place.key_file.as_deref(), &norn)?;
+        let mut addresses = place.addresses.clone();
+        if addresses.is_empty() {
+            addresses = norn.cluster.ingesters.into_iter().map(|ingester| ingester.address).collect();
+        }
+        if addresses.is_empty() {
+            // Never both: they may be two clusters.
+            let found =
+                USUAL_ADDRESSES.into_iter().find(|usual| usual.iter().any(|address| listens(address)));
+            let usual = found.map_or_else(|| USUAL_ADDRESSES.concat(), <[&str]>::to_vec);
+            addresses = usual.into_iter().map(str::to_owned).collect();
+        }
+        Ok(Self::new(addresses, credentials))
+    }
+
+    /// Returns the control state of the first ingester that answers. The first call retries for a limited time.
+    ///
+    /// # Errors
+    /// One line that says what each of them answered.
+    pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
+        let state =
+            self.first_contact.call(|| self.ask_all(), |error| matches!(error, ContactError::Unreachable(_)));
+        state.await.map_err(FatalError::failed)
+    }
+
+    async fn ask_all(&self) -> Result<ControlState, ContactError> {
+        let mut reasons = Vec::new();
+        let mut refusal = None;
+        for address in &self.addresses {
+            match self.ask(address).await {
+                Ok(state) => return Ok(state),
+                Err(status) => {
+                    if status.code() == Code::Unauthenticated {
+                        refusal = Some(format!("{address} refused the command ({})", status.message()));
+                    }
+                    reasons.push(format!("{address}: {}", status.message()));
+                }
+            }
+        }
+        Err(refusal.map_or_else(|| ContactError::Unreachable(reasons.join("; ")), ContactError::Refused))
+    }
+
+    async fn ask(&self, address: &str) -> Result<ControlState, Status> {
+        let channel = self.connector.channel(address).map_err(Status::invalid_argument)?;
+        let first = async { StateStream::open(channel, 0, ANSWER_TIMEOUT).await?.receive().await };
+        let state = match first.await {
+            Ok(StateUpdate::Snapshot(state)) => *state,
+            Ok(_) => ControlState::default(),
+            Err(StateStreamError::Broken(status) | StateStreamError::Incomplete(status)) => {
+                return Err(status);
+            }
+            Err(StateStreamError::Unreadable(error)) => return Err(Status::data_loss(error.to_string())),
+        };
+        if state.settings.is_none() || state.shard_map.shards.is_empty() {
+            return Err(Status::unavailable(
+                "the cluster is not bootstrapped, or its shards are not placed yet",
+            ));
+        }
+        Ok(state)
+    }
+
+    /// Holds the cluster's level, or has it raised as soon as all members read a higher one.
+    ///
+    /// # Errors
+    /// One line that says why it failed.
+    pub(crate) async fn hold_level(&self, state: &ControlState, hold: bool) -> Result<(), FatalError> {
+        self.client.hold_level(state, hold).await.map_err(|error| FatalError::failed(service::chain(&error)))
+    }
+
+    /// Has the control group carry out a command.
+    ///
+    /// # Errors
+    /// One line that says why it failed.
+    pub(crate) async fn propose(
+        &self,
+        state: &ControlState,
+        command: &ControlCommand,
+    ) -> Result<ControlResponse, FatalError> {
+        self.client.propose(state, command).await.map_err(|error| FatalError::failed(service::chain(&error)))
+    }
+}
+
+/// Returns the configuration of the `norn cluster` of this directory, if it runs and no other cluster is asked for.
+fn local_cluster(asked: &[String]) -> Option<NornConfig> {
+    let norn = settings::read(Path::new(LOCAL_CONFIG)).ok()?.norn;
+    let is_meant = |address: &String| (asked.is_empty() || asked.contains(address)) && listens(address);
+    norn.cluster.ingesters.iter().any(|ingester| is_meant(&ingester.address)).then_some(norn)
+}
+
+fn listens(address: &str) -> bool {
+    address.parse().is_ok_and(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
+}
