@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use axum::Router;
 use cluster::{GroupName, SeriesLimits, WantedSettings, planner};
 use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
 use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
 use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
-use proto::connect::{InProcessStore, MESSAGE_BYTES_MAX};
+use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::GroupStatus;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
 use proto::raft::raft_server::RaftServer;
 use proto::store::store_server::StoreServer;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use tokio::sync::watch;
@@ -175,11 +175,6 @@ impl IngesterRole {
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
     }
 
-    /// Returns the service that reads the heads, for a querier in the same process.
-    pub fn store(&self) -> InProcessStore {
-        self.store.clone()
-    }
-
     /// Reloads the series limits; they apply once this node leads the control group.
     pub fn set_limits(&self, limits: SeriesLimits) {
         self.limits.store(Arc::new(limits));
@@ -204,7 +199,7 @@ impl IngesterRole {
     }
 
     /// Returns the HTTP write APIs.
-    pub fn http_routes(&self) -> Router {
+    pub fn http_routes(&self) -> RouteTable {
         self.pushes.http_routes()
     }
 

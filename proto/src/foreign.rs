@@ -9,9 +9,12 @@ use service::files::FollowedValue;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
-use crate::connect::{Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc};
+use crate::connect::{
+    AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc,
+};
 use crate::link::PeerConnection;
 use crate::tls::{Dialer, dial, explain};
+use crate::traced::CallEnd;
 
 /// The first byte of a TLS alert record; no initial HTTP/2 frame begins with it.
 const ALERT_RECORD: u8 = 0x15;
@@ -46,12 +49,12 @@ impl Fault {
 /// Returns the channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
 ///
 /// # Errors
-/// A message when the address is not `host:port`.
+/// When the address is not `host:port`.
 pub fn channel(
     address: &str,
     tls: Option<Arc<FollowedValue<Dialer>>>,
     pings: Pings,
-) -> Result<Channel, String> {
+) -> Result<Channel, AddressError> {
     let mut endpoint = endpoint(address)?;
     if pings == Pings::Sent {
         endpoint =
@@ -69,7 +72,7 @@ pub fn channel(
     });
     let channel = endpoint.connect_with_connector_lazy(connector);
     let channel = channel.map_err(move |error| fault.explain(error)).map_result(|answer| only_grpc(answer?));
-    Ok(BoxCloneSyncService::new(channel))
+    Ok(BoxCloneSyncService::new(CallEnd::Client.traced(channel)))
 }
 
 async fn connect(address: &str, tls: Option<&Dialer>, fault: Fault) -> io::Result<PeerConnection> {

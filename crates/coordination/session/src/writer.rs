@@ -11,16 +11,19 @@ use model::{ErrorKind, MetricMetadata, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use proto::error::kind_of_name;
+use proto::append::AppendError;
+use proto::ingest::AppendRequest;
 use proto::ingest::append_response::Result as Answer;
-use proto::ingest::{AppendRequest, Failure};
+use service::spans;
 use storage::{AppendOutcome, Appender, LimitRefusal, StorageError, WriteRequest};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, field, info_span};
 
 use crate::append_stream::AppendStream;
+use crate::budget::WriterBudget;
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::identity::StoredForm;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
@@ -41,7 +44,7 @@ const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 pub struct WriterConfig {
     /// How long [`Appender::append`] is retried, including elections, before it fails with kind `Unavailable`.
     pub deadline: Duration,
-    /// Maximum bytes of batches in flight; further appends wait, and fail with `LimitExceeded` at the deadline.
+    /// Maximum bytes of batches in flight, of which each shard has a share; further appends wait, and fail with `LimitExceeded` at the deadline.
     pub in_flight_bytes_max: usize,
 }
 
@@ -76,7 +79,7 @@ pub struct ShardWriter {
     drives: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
     pending_drives: Mutex<Option<mpsc::UnboundedReceiver<BoxFuture<'static, ()>>>>,
     leaders: GroupLeaders<ShardId>,
-    in_flight: Semaphore,
+    budget: WriterBudget,
     pushes: PushedSeriesPlaces,
 }
 
@@ -115,7 +118,7 @@ impl ShardWriter {
         let (drives, pending) = mpsc::unbounded_channel();
         Arc::new(Self {
             session,
-            in_flight: Semaphore::new(config.in_flight_bytes_max),
+            budget: WriterBudget::new(config.in_flight_bytes_max, metrics.in_flight_bytes.clone()),
             config,
             metrics,
             streams: Mutex::default(),
@@ -297,10 +300,20 @@ impl ShardWriter {
         origin: SampleOrigin,
         deadline: Instant,
     ) -> Result<BatchAnswer, StorageError> {
-        let size = batch.len().clamp(1, self.config.in_flight_bytes_max);
-        let permit = timeout_at(deadline, self.in_flight.acquire_many(size as u32)).await;
-        let _permit = permit.map_err(|_| buffers_full(shard))?.expect("the semaphore is never closed");
-        self.metrics.in_flight_bytes.inc_by(size as i64);
+        let span = info_span!(
+            target: spans::TARGET,
+            "append",
+            otel.kind = "client",
+            otel.status_description = field::Empty,
+            shard = i64::from(shard.0),
+            bytes = batch.len() as i64,
+        );
+        let fail = |error: &StorageError| {
+            span.record("otel.status_description", &error.message);
+        };
+        let shards = self.session.state().shard_map.shards.len();
+        let room = timeout_at(deadline, self.budget.take(shard, shards, batch.len())).await;
+        let _room = room.map_err(|_| buffers_full(shard)).inspect_err(fail)?;
         let attempt = |address: String| {
             let batch = batch.clone();
             async move {
@@ -317,15 +330,15 @@ impl ShardWriter {
                 answer
             }
         };
-        let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt).await;
-        self.metrics.in_flight_bytes.dec_by(size as i64);
-        sent.map_err(|error| match error {
+        let sent = self.leaders.call(shard, || self.replicas_of(shard), deadline, attempt);
+        let sent = sent.instrument(span.clone()).await.map_err(|error| match error {
             LeaderError::Final(error) => error,
             LeaderError::NoLeader(last) => StorageError::new(
                 ErrorKind::Unavailable,
                 format!("shard {shard} has no leader that answers (last: {last})"),
             ),
-        })
+        });
+        sent.inspect_err(fail)
     }
 
     /// Makes one attempt to send a batch to one replica.
@@ -353,6 +366,7 @@ impl ShardWriter {
             is_packed,
             recoveries: Some(recoveries),
             is_scraped: origin == SampleOrigin::Scraped,
+            trace_context: spans::trace_context(),
         };
         let append_stream = match self.stream_to(address) {
             Ok(append_stream) => append_stream,
@@ -379,7 +393,7 @@ impl ShardWriter {
                     LeaderAnswer::Final(StorageError::with_source(ErrorKind::Internal, text, fault))
                 }
             },
-            Some(Answer::Failure(failure)) => judge(shard, failure),
+            Some(Answer::Failure(failure)) => judge(shard, failure.into()),
             None => LeaderAnswer::Retry("empty response".to_owned()),
         }
     }
@@ -425,7 +439,7 @@ impl ShardWriter {
         if let Some(append_stream) = streams.get(address).filter(|append_stream| !append_stream.is_dead()) {
             return Ok(append_stream.clone());
         }
-        let invalid = |message| StorageError::new(ErrorKind::Internal, message);
+        let invalid = |error| StorageError::new(ErrorKind::Internal, error);
         let channel = self.session.connector().channel(address).map_err(invalid)?;
         let (append_stream, drive) = AppendStream::new(address.to_owned(), channel);
         self.drives
@@ -451,23 +465,20 @@ impl Appender for ShardWriter {
 }
 
 /// Decides what follows from a shard's refusal of a whole batch.
-fn judge(shard: ShardId, failure: Failure) -> SendAttempt {
-    if failure.newest_shard != 0 {
-        return LeaderAnswer::Done(BatchAnswer::Misplaced(ShardId(failure.newest_shard)));
-    }
-    // Retrying here would hold the buffers that up-to-date senders need.
-    if failure.is_late_full {
-        return LeaderAnswer::Final(StorageError::new(ErrorKind::Unavailable, failure.message));
-    }
-    match kind_of_name(&failure.kind) {
-        ErrorKind::NotLeader | ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::LimitExceeded => {
-            if failure.leader_address.is_empty() {
-                LeaderAnswer::Retry(failure.message)
-            } else {
-                LeaderAnswer::Redirect(failure.leader_address)
-            }
+fn judge(shard: ShardId, error: AppendError) -> SendAttempt {
+    use ErrorKind::{LimitExceeded, Timeout, Unavailable};
+    match error {
+        AppendError::Misplaced(newest) => LeaderAnswer::Done(BatchAnswer::Misplaced(newest)),
+        // Retrying here would hold the buffers that up-to-date senders need.
+        AppendError::LateFull(message) => LeaderAnswer::Final(StorageError::new(Unavailable, message)),
+        AppendError::NotLeader { leader_address: Some(leader), .. } => LeaderAnswer::Redirect(leader),
+        AppendError::NotLeader { message, .. }
+        | AppendError::Failed { kind: Unavailable | Timeout | LimitExceeded, message } => {
+            LeaderAnswer::Retry(message)
         }
-        kind => LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {}", failure.message))),
+        AppendError::Failed { kind, message } => {
+            LeaderAnswer::Final(StorageError::new(kind, format!("shard {shard}: {message}")))
+        }
     }
 }
 
@@ -481,7 +492,7 @@ fn set_places(shard: ShardId, declared: &[SeriesHandle], outcome: &BatchOutcome)
 fn buffers_full(shard: ShardId) -> StorageError {
     StorageError::new(
         ErrorKind::LimitExceeded,
-        format!("too many bytes in flight to shard {shard} and others"),
+        format!("too many bytes in flight to shard {shard}: retry later"),
     )
 }
 

@@ -1,0 +1,68 @@
+//! The ruler of this process.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerConfig, RulerRole};
+use alerts::AlertTimes;
+use cluster::MemberRole;
+use discovery::{Config, OperatorFollower};
+use remote_write::ForwardingAppender;
+use route_table::RouteTable;
+
+use super::{BuiltRole, RoleBuilder};
+use crate::fault::FatalError;
+use crate::settings::ProcessSettings;
+
+pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
+    let settings = builder.settings;
+    let session = builder.session(builder.session_config(MemberRole::Ruler));
+    let writer = builder.writer(&session);
+    let operator = settings.config.norn.operator.as_ref().filter(|config| config.rules.objects.is_some());
+    let operator = operator.map(|config| OperatorFollower::new(config.clone(), builder.clusters()));
+    let config = with_file(&by_flags(settings), &settings.config);
+    let appender = Arc::new(ForwardingAppender::new(writer, builder.remotes()?));
+    let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
+    let ruler = RulerRole::build(config, builder.context, session, appender, alertmanagers, operator).await;
+    let ruler = Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {error}")))?);
+    builder.reloaded().ruler = Some(Arc::clone(&ruler));
+    Ok(BuiltRole {
+        http: RouteTable::default(),
+        grpc: ruler.grpc_routes(),
+        clusters: None,
+        role: Box::new(ruler),
+        ingester: None,
+    })
+}
+
+/// Returns the ruler's settings from the flags.
+pub(crate) fn by_flags(settings: &ProcessSettings) -> RulerConfig {
+    let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+    let flags = &settings.alerts;
+    let times = AlertTimes {
+        lookback_ms: ms(settings.query.lookback),
+        outage_tolerance_ms: ms(flags.outage_tolerance),
+        grace_ms: ms(flags.grace_period),
+        resend_delay_ms: ms(flags.resend_delay),
+    };
+    let external_url = settings.external_url.clone();
+    let external_labels = settings.config.global.external_labels.clone();
+    RulerConfig {
+        syntax: RuleSyntax { parser: settings.features.parser(), ..RuleSyntax::default() },
+        query_timeout: settings.query.timeout,
+        alerts: AlertSettings { times, queue_capacity: flags.queue_capacity, external_url, external_labels },
+        ..RulerConfig::default()
+    }
+}
+
+/// Adds the ruler's settings from a configuration file.
+pub(crate) fn with_file(by_flags: &RulerConfig, config: &Config) -> RulerConfig {
+    RulerConfig {
+        rule_files: config.rule_files.clone(),
+        evaluation_interval: Duration::from_millis(config.global.evaluation_interval_ms),
+        query_offset: Duration::from_millis(config.global.rule_query_offset_ms),
+        alerting: config.alerting.clone(),
+        reads: config.norn.rules,
+        ..by_flags.clone()
+    }
+}
