@@ -1,0 +1,12 @@
+# Offers each counter NAME_requests_total of a pod to HorizontalPodAutoscalers as NAME_requests_per_second.
+prometheus-adapter:
+  enabled: true
+  rules:
+    # The default rules list every series of the cluster each minute.
+    default: false
+    custom:
+      - seriesQuery: '{__name__=~".+_requests_total",namespace!="",pod!=""}'
+        resources:
+          overrides: {namespace: {resource: namespace}, pod: {resource: pod}}
+        name: {matches: "^(.+)_total$", as: "${1}_per_second"}
+        metricsQuery: sum by (<<.GroupBy>>) (rate(<<.Series>>{<<.LabelMatchers>>}[2m]))

@@ -1,0 +1,3 @@
+# One pod of Norn, without a bucket.
+norn:
+  mode: single

@@ -1,0 +1,64 @@
+# Each section takes all values of the chart with its name. Installation and recipes: docs/stack.md.
+
+norn:
+  # The addresses below rely on this name.
+  fullnameOverride: norn
+  scrape:
+    # The ServiceMonitor of kube-prometheus-stack does it, and drops buckets that no rule reads.
+    apiserver: false
+    # A target with both annotations and a monitor, such as CoreDNS, would be scraped twice.
+    annotations: false
+  metaMonitoring:
+    prometheusRule: {enabled: true}
+    dashboards: {enabled: true}
+  alertmanager:
+    # Notifies nobody until the receiver `default` gets an integration, as in values-teams.yaml.
+    config:
+      route:
+        receiver: default
+        group_by: [namespace, alertname]
+        routes:
+          - {receiver: nobody, matchers: ['alertname=~"Watchdog|InfoInhibitor"']}
+      receivers: [{name: default}, {name: nobody}]
+      # The Kubernetes rules are written for these: one alert at several severities, and infos that matter only beside a warning.
+      inhibit_rules:
+        - {source_matchers: [severity=critical], target_matchers: ['severity=~"warning|info"'], equal: [namespace, alertname]}
+        - {source_matchers: [alertname=InfoInhibitor], target_matchers: [severity=info], equal: [namespace]}
+
+kube-prometheus-stack:
+  # Norn does the work of these three. The operator's CRDs are still installed.
+  prometheus: {enabled: false}
+  alertmanager: {enabled: false}
+  prometheusOperator: {enabled: false}
+  defaultRules:
+    rules: {prometheus: false, alertmanager: false, prometheusOperator: false, configReloaders: false}
+  additionalPrometheusRulesMap:
+    # In Norn, rules see external labels. The upstream rule of this name then matches nothing, and this one takes its place.
+    external-labels:
+      groups:
+        - name: external-labels
+          rules:
+            - record: cluster:node_cpu:ratio
+              expr: (cluster:node_cpu:sum_rate5m unless vector(0)) / scalar(count(node_cpu_seconds_total{mode="idle"}))
+  # This monitor needs a Service that the operator maintains. Norn finds kubelets through the nodes.
+  kubelet:
+    serviceMonitor: {enabled: false}
+  # Most clusters hide these from pods, so their "down" alerts would always fire.
+  kubeControllerManager: {enabled: false}
+  kubeScheduler: {enabled: false}
+  kubeProxy: {enabled: false}
+  kubeEtcd: {enabled: false}
+  grafana:
+    sidecar:
+      datasources:
+        name: Norn
+        url: http://norn:9090
+        # Keep it equal to norn.scrapeInterval: Grafana derives the ranges of rates from it.
+        defaultDatasourceScrapeInterval: 30s
+        customQueryParameters: partial_response=true
+        extraJsonData: {prometheusType: Prometheus, prometheusVersion: 3.5.0}
+        alertmanager: {url: "http://norn:9090"}
+
+prometheus-adapter:
+  enabled: false
+  prometheus: {url: "http://norn", port: 9090}
