@@ -11,6 +11,7 @@ RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi
     cargo build --release --locked --package norn --target "$HOST" && \
     mkdir /image && mv "target/$HOST/release/norn" /image/ && \
     mkdir -p /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ && \
+    mkdir -m 1777 /image/tmp /image/data && \
     echo 'norn:x:65532:65532::/:' >/image/etc/passwd
 
 FROM scratch

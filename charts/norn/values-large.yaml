@@ -26,6 +26,7 @@ scraper:
     limits: {memory: 4Gi}
 compactor:
   replicas: 2
+  scratchSize: 10Gi
   resources:
     requests: {cpu: 500m, memory: 4Gi}
     limits: {memory: 8Gi}

@@ -1,6 +1,6 @@
 # Norn with an S3-compatible store of its own, for trials: one disk, no copy.
 #
-#   helm install norn charts/norn -n monitoring --create-namespace -f charts/norn/values-minio.yaml
+#   helm install norn charts/norn -n monitoring --create-namespace -f charts/norn/values-minio.yaml --set image.repository=REGISTRY/norn
 objectStore:
   bucket: norn
 minio:

@@ -1,8 +1,13 @@
-# Norn on Kubernetes. Only objectStore.bucket must be given.
+# Norn on Kubernetes. Give image.repository, objectStore.bucket and objectStore.region.
 #
 # As it stands: three pods with all roles, for a million series. values-large.yaml gives each role pods of its own.
 
+# -- cluster; single: one pod, which needs no bucket; hub: only queriers, over otherClusters; spoke: one pod that scrapes and sends by
+# remote write. Each has a file values-MODE.yaml. Samples do not move when the mode of a release changes
+mode: cluster
+
 image:
+  # -- The image in your registry. The default works only on nodes that it was loaded into
   repository: norn
   # -- [default: the chart's appVersion]
   tag: ""
@@ -34,7 +39,7 @@ objectStore:
   bucket: ""
   # -- host or host:port [default: Amazon's S3 in the region]
   endpoint: ""
-  # -- [default: AWS_REGION, which EKS gives to pods with a role]
+  # -- Without it and an endpoint, S3's global endpoint is used, which fails in newer regions
   region: ""
   # -- Put before all names, so that several clusters share a bucket
   prefix: ""
@@ -42,6 +47,31 @@ objectStore:
   insecure: false
   # -- Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Not needed for pods with a role (IRSA, EKS Pod Identity)
   existingSecret: ""
+  # -- More keys of `config` in Thanos's object store file, such as sse_config. Files that they name come from extraVolumes
+  extraConfig: {}
+  # -- Or a Secret with that whole file and the files that it names, mounted as /etc/norn/objstore. Restart the pods after a change
+  configSecret: ""
+  configSecretKey: objstore.yml
+
+# A class of volumes that can grow, and are made in the zone of their pod. Claims that name no class use it. It outlives the release.
+storageClass:
+  create: false
+  name: gp3
+  # -- ebs.csi.eks.amazonaws.com with EKS Auto Mode
+  provisioner: ebs.csi.aws.com
+  parameters: {type: gp3, encrypted: "true"}
+
+# norn doctor runs at each installation and upgrade. Before it: config, rules, alertmanager, storage-class, zones. After it, and in
+# helm test: credentials, bucket, clusters.
+doctor:
+  enabled: true
+  # -- Checks that do not fail the release. An autoscaler may yet add nodes in other zones, and a far outage should not block an upgrade
+  warnOnly: [zones, clusters]
+  skip: []
+# The pods of hooks, tests and recovery. They run on the nodes that ingesters may use.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
 
 # The account of the pods that touch the bucket; eks.amazonaws.com/role-arn among its annotations names their role.
 serviceAccount:
@@ -68,8 +98,11 @@ scrape:
   # -- The kubelets: their own metrics, and those of containers
   kubelet: true
   apiserver: true
-  # -- Pods and services with the annotation prometheus.io/scrape: "true"
+  # -- Pods and services with the annotation prometheus.io/scrape or prometheus.io/scrape-slow: "true", and services with
+  # prometheus.io/probe: pushgateway
   annotations: true
+  # -- host:port of a blackbox exporter, which then probes services with prometheus.io/probe: "true"
+  blackboxExporter: ""
   # -- Norn itself
   norn: true
 
@@ -100,6 +133,8 @@ alertmanagerConfigNamespaceSelector: {}
 alertmanagerConfigMatcherStrategy: OnNamespace
 # -- Label that gets the namespace of such a resource on all its targets, samples and results of rules, whatever it says itself
 enforcedNamespaceLabel: ""
+# -- Resources that it leaves alone, each {resource, namespace, name}; a list replaces the default [default: all in the release's namespace]
+excludedFromEnforcement: null
 # -- The most samples of one scrape, and targets of one job, that such a resource can have; 0 for no limit
 enforcedSampleLimit: 0
 enforcedTargetLimit: 0
@@ -125,21 +160,38 @@ clusterTls:
 # -- Give each role pods of its own, as values-large.yaml does. Otherwise each ingester's pod has a container for each role
 separateRoles: false
 
-# Each role takes: replicas, resources, extraArgs (a map of flags without dashes), extraEnv, podAnnotations, podLabels, nodeSelector,
-# tolerations, affinity, priorityClassName. Without separateRoles the ingester's hold for the whole pod, and the others'
-# resources, extraArgs and extraEnv for their containers.
+# -- Put the compactor's scratch space, and the gateway's cache in shared pods, on volumes that come and go with the pod instead of
+# the node's disk
+ephemeralClaims: false
+# -- For all of Norn's containers, and the Jobs that use the bucket
+extraVolumes: []
+extraVolumeMounts: []
+
+# Each role takes, wherever it runs:
+#   resources, extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
+#   extraArgs                       flags without dashes, as a map; they replace the chart's own
+# and for its pods, where without separateRoles only the ingester's count:
+#   replicas, podAnnotations, podLabels, nodeSelector, tolerations, affinity, priorityClassName
+#   topologySpreadConstraints       replace the chart's; one without labelSelector gets that of the pods
+#   preStopSeconds                  how long a stopping pod goes on serving, until load balancers have dropped it [default: 5]
+#   terminationGracePeriodSeconds   [default: preStopSeconds and 295 for ingesters, 55 for others]
 ingester:
   # -- At least 3. Raise and lower it as you like: replicas move before a pod goes
   replicas: 3
   # -- How many shards a new cluster has; they split by themselves
   shards: 3
   persistentVolume:
-    # -- A million series fill 2.7 GB an hour until blocks are in the bucket
+    # -- A million series fill about 0.7 GB an hour until blocks are in the bucket. To change size or class later:
+    # docs/kubernetes/operate.md
     size: 50Gi
     # -- [default: the cluster's default class]
     storageClass: ""
-  # -- DoNotSchedule keeps replicas in different zones whatever happens; nodes must have zones then
+  # -- DoNotSchedule spreads pods evenly over the zones that have a node for them; nodes must have zones then
   zoneSpread: ScheduleAnyway
+  # -- With DoNotSchedule: pods wait for nodes in this many zones rather than share one; 0 for any number
+  minZones: 0
+  # -- With DoNotSchedule: pods wait rather than share a node
+  onePerNode: false
   resources:
     requests: {cpu: 500m, memory: 2Gi}
     limits: {memory: 4Gi}
@@ -152,6 +204,8 @@ gateway:
   replicas: 2
   # -- Disk for cached parts of blocks
   cacheSize: 10Gi
+  # -- With separateRoles or ephemeralClaims [default: the cluster's default class]
+  storageClass: ""
   resources:
     requests: {cpu: 50m, memory: 256Mi}
     limits: {memory: 1Gi}
@@ -162,6 +216,10 @@ scraper:
     limits: {memory: 1Gi}
 compactor:
   replicas: 1
+  # -- Disk for the output of a merge. On the node's disk it is a request, not a limit
+  scratchSize: 4Gi
+  # -- With ephemeralClaims [default: the cluster's default class]
+  storageClass: ""
   resources:
     requests: {cpu: 50m, memory: 256Mi}
     limits: {memory: 2Gi}
@@ -170,6 +228,13 @@ ruler:
   resources:
     requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 512Mi}
+# The one process of the modes single and spoke. It takes the keys of a role, except replicas.
+standalone:
+  # -- Mode single. With a bucket it also holds gateway.cacheSize
+  persistentVolume: {size: 20Gi, storageClass: ""}
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+    limits: {memory: 1536Mi}
 
 # Tells people of alerts, so that no other Alertmanager is needed. It runs when it has a configuration.
 alertmanager:
@@ -209,9 +274,10 @@ otherClusters:
   tls: {}
   # -- Serve that port without tls.client_ca_file although the queriers' web.yml asks for credentials: a service mesh or networkPolicy.clustersFrom guards it
   allowUnauthenticated: false
-  # -- How that Service is reached from outside, such as {type: LoadBalancer}
+  # -- How that Service is reached from outside, such as {type: LoadBalancer}. It takes internal, loadBalancerSourceRanges and
+  # loadBalancerClass as `service` does
   service: {type: ClusterIP, annotations: {}}
-  # -- Clusters that are read beside this one, as norn.global.clusters has them
+  # -- Clusters that are read beside this one, as norn.global.clusters has them. A change restarts nothing
   clusters: []
   # -- Stores of Thanos that are read, as norn.global.thanos has them
   thanos: []
@@ -221,6 +287,11 @@ service:
   # -- [default: the full name of the release]
   name: ""
   type: ClusterIP
+  # -- Keep a LoadBalancer off the internet, on AWS, Azure and Google Cloud [default: unless callers need credentials, or an
+  # annotation asks for a public one]
+  internal: null
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
   port: 9090
   annotations: {}
   # -- Keeps traffic within a zone, which costs nothing there; null spreads it over all
@@ -273,6 +344,8 @@ minio:
   args: [server, /data, "--address=:9000"]
   size: 20Gi
   storageClass: ""
+  nodeSelector: {}
+  tolerations: []
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 

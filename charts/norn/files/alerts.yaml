@@ -66,7 +66,7 @@ groups:
           summary: "A shorter retention removed {{ $value | humanizePercentage }} of the samples; correct it now to bring them back"
       - alert: NornDiskAlmostFull
         expr: |
-          kubelet_volume_stats_available_bytes{persistentvolumeclaim=~"ingester-.+-ingester-[0-9]+"}
+          kubelet_volume_stats_available_bytes{persistentvolumeclaim=~"ingester-.+-ingester-[0-9]+|standalone-.+-standalone-0"}
             / kubelet_volume_stats_capacity_bytes < 0.2
         for: 5m
         labels: {severity: critical}

@@ -3,17 +3,19 @@
 {{/* norn.yml: which cluster this is, and where its blocks are. */}}
 {{- define "norn.config" -}}
 {{- $name := include "norn.fullname" . -}}
-{{- $store := .Values.objectStore -}}
-{{- if not $store.bucket }}{{ fail "objectStore.bucket is missing: name the S3 bucket for the blocks, or try values-minio.yaml" }}{{ end -}}
-{{- if and .Values.minio.enabled $store.endpoint }}{{ fail "objectStore.endpoint and minio.enabled exclude one another" }}{{ end -}}
+{{- $mode := include "norn.mode" . -}}
 norn:
+  {{- if ne $mode "hub" }}
   cluster:
     name: {{ include "norn.clusterName" . | quote }}
+  {{- end }}
+  {{- if eq $mode "cluster" }}
+    {{- $set := include "norn.setName" (dict "root" . "component" "ingester") }}
     shards: {{ .Values.ingester.shards }}
     # Who founded the cluster and whom to ask for it: these three for ever, however many there are.
     ingesters:
       {{- range until 3 }}
-      - {name: {{ $name }}-ingester-{{ . }}, address: "{{ $name }}-ingester-{{ . }}.{{ $name }}-ingester:9095"}
+      - {name: {{ $set }}-{{ . }}, address: "{{ $set }}-{{ . }}.{{ $name }}-ingester:9095"}
       {{- end }}
     key_file: /etc/norn/cluster-key/key
     {{- with .Values.clusterTls }}
@@ -25,6 +27,8 @@ norn:
       optional: {{ .optional }}
     {{- end }}
     {{- end }}
+  {{- end }}
+  {{- if has $mode (list "cluster" "single") }}
   storage:
     path: /data
     {{- with .Values.recovery.logShippingInterval }}
@@ -48,11 +52,23 @@ norn:
     {{- with .Values.retention.size }}
     retention_size: {{ . }}
     {{- end }}
-  objstore_file: objstore.yml
+  {{- end }}
+  {{- if include "norn.hasBucket" . }}
+  objstore_file: {{ include "norn.objstoreFile" . | trimPrefix "/etc/norn/config/" }}
   gateway:
     cache_size: {{ include "norn.cacheSize" . }}
+  {{- end }}
   {{- include "norn.global" . | nindent 2 }}
+  {{- if ne $mode "hub" }}
   {{- include "norn.operator" . | nindent 2 }}
+  {{- end }}
+{{- end }}
+
+{{/* Changes with the settings that take a new process. prometheus.yml and the list of other clusters are reloaded. */}}
+{{- define "norn.checksum" -}}
+{{- $norn := (include "norn.config" . | fromYaml).norn -}}
+{{- if not (include "norn.isOldImage" .) }}{{ $_ := set $norn "global" (omit ($norn.global | default dict) "clusters") }}{{ end -}}
+{{ print (toJson $norn) (include "norn.objstore" .) | sha256sum }}
 {{- end }}
 
 {{/* 15d if prometheusConfig has a shorter retention. The chart of 0.2.0 overrode that with 15d, so obeying it now would delete samples. */}}
@@ -68,7 +84,7 @@ norn:
 {{/* norn.global: which other clusters are read, and whether they may ask this one; nothing where there are none. */}}
 {{- define "norn.global" -}}
 {{- $others := .Values.otherClusters -}}
-{{- $global := dict -}}
+{{- $global := eq (include "norn.mode" .) "hub" | ternary (dict "clusters" list) dict -}}
 {{- if $others.served }}{{ $_ := set $global "listen_address" ":9096" }}{{ end -}}
 {{- if $others.allowUnauthenticated }}{{ $_ := set $global "allow_unauthenticated" true }}{{ end -}}
 {{- range $key := list "tls" "clusters" "thanos" }}
@@ -92,6 +108,12 @@ norn:
 
 {{/* objstore.yml, as Thanos has it. */}}
 {{- define "norn.objstore" -}}
+{{- $extra := .Values.objectStore.extraConfig | default dict -}}
+{{- if or $extra.secret_key $extra.session_token }}{{ fail "objectStore.extraConfig has a secret, which would end in a ConfigMap: use objectStore.existingSecret or configSecret" }}{{ end -}}
+{{ mergeOverwrite (include "norn.plainObjstore" . | fromYaml) (dict "config" $extra) | toYaml }}
+{{- end }}
+
+{{- define "norn.plainObjstore" -}}
 {{- $store := .Values.objectStore -}}
 type: S3
 config:
@@ -112,7 +134,7 @@ config:
   {{- if and $store.region (not .Values.minio.enabled) }}
   region: {{ $store.region }}
   {{- end }}
-  {{- if $store.insecure }}
+  {{- if and $store.insecure (not .Values.minio.enabled) }}
   insecure: true
   {{- end }}
 {{- with $store.prefix }}
@@ -127,7 +149,7 @@ prefix: {{ . | quote }}
 {{- range $key, $value := dict "service_monitor" "serviceMonitor" "pod_monitor" "podMonitor" "probe" "probe" "scrape_config" "scrapeConfig" "rule" "rule" "alertmanager_config" "alertmanagerConfig" }}
 {{- $objects := index $values (printf "%sSelector" $value) -}}
 {{- $namespaces := index $values (printf "%sNamespaceSelector" $value) -}}
-{{- if not (kindIs "invalid" $objects) }}
+{{- if not (or (kindIs "invalid" $objects) (and (eq $key "rule") (eq (include "norn.mode" $) "spoke"))) }}
 {{- $selectors = set $selectors (printf "%s_selector" $key) $objects }}
 {{- if not (kindIs "invalid" $namespaces) }}
 {{- $selectors = set $selectors (printf "%s_namespace_selector" $key) $namespaces }}
@@ -140,6 +162,7 @@ prefix: {{ . | quote }}
 {{- end }}
 {{- if $selectors }}
 {{- with $values.enforcedNamespaceLabel }}{{ $selectors = set $selectors "enforced_namespace_label" . }}{{ end }}
+{{- if kindIs "slice" $values.excludedFromEnforcement }}{{ $selectors = set $selectors "excluded_from_enforcement" $values.excludedFromEnforcement }}{{ end }}
 {{- with $values.enforcedSampleLimit }}{{ $selectors = set $selectors "enforced_sample_limit" (int64 .) }}{{ end }}
 {{- with $values.enforcedTargetLimit }}{{ $selectors = set $selectors "enforced_target_limit" (int64 .) }}{{ end }}
 {{- with $values.fileNamespaces }}{{ $selectors = set $selectors "file_namespaces" . }}{{ end }}
@@ -186,7 +209,7 @@ prefix: {{ . | quote }}
 {{- $jobs := list -}}
 {{- $defaults := fromYaml (tpl (.Files.Get "files/scrape-jobs.yaml") .) -}}
 {{- with $defaults.Error }}{{ fail . }}{{ end -}}
-{{- range $key := list "norn" "apiserver" "kubelet" "annotations" }}
+{{- range $key := eq (include "norn.mode" .) "hub" | ternary list (list "norn" "apiserver" "kubelet" "annotations" "blackboxExporter") }}
 {{- /* A ServiceMonitor finds Norn as well, and Norn reads those. */}}
 {{- if and (index $.Values.scrape $key) (not (and (eq $key "norn") $.Values.metaMonitoring.serviceMonitor.enabled)) }}
 {{- range index $defaults $key }}

@@ -33,7 +33,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 
-{{/* The start of an object. Takes root, name, and component if it belongs to one. */}}
+{{/* The start of an object. Takes root, name, component if it belongs to one, and isHook if a hook needs it. */}}
 {{- define "norn.metadata" -}}
 name: {{ .name }}
 namespace: {{ .root.Release.Namespace }}
@@ -42,6 +42,9 @@ labels:
   {{- with .component }}
   app.kubernetes.io/component: {{ . }}
   {{- end }}
+{{- if .isHook }}
+{{ include "norn.beforeHooks" . }}
+{{- end }}
 {{- end }}
 
 {{/* Kubernetes 1.35 has another name for PreferClose, and warns of the old one. */}}
@@ -67,11 +70,21 @@ default
 {{- end }}
 {{- end }}
 
-{{/* Which roles run, as JSON; an Alertmanager only with a configuration. */}}
-{{- define "norn.roles" -}}
-{{- $roles := list "ingester" "querier" "gateway" "scraper" "compactor" "ruler" -}}
-{{- if include "norn.alertmanagerSecret" . }}{{ $roles = append $roles "alertmanager" }}{{ end -}}
-{{ toJson $roles }}
+{{/* The address for everybody. */}}
+{{- define "norn.url" -}}
+{{ include "norn.scheme" . }}://{{ default (include "norn.fullname" .) .Values.service.name }}.{{ .Release.Namespace }}:{{ .Values.service.port }}
+{{- end }}
+
+{{- define "norn.alertmanagerFile" -}}
+/etc/norn/alertmanager/{{ and .Values.alertmanager.existingSecret .Values.alertmanager.existingSecretKey | default "alertmanager.yml" }}
+{{- end }}
+
+{{- define "norn.objstoreFile" -}}
+{{- if .Values.objectStore.configSecret -}}
+/etc/norn/objstore/{{ .Values.objectStore.configSecretKey | default "objstore.yml" }}
+{{- else -}}
+/etc/norn/config/objstore.yml
+{{- end }}
 {{- end }}
 
 {{/* The Secret with alertmanager.yml; empty where nobody notifies. */}}

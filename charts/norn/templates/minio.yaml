@@ -41,13 +41,7 @@ spec:
         app.kubernetes.io/component: minio
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "norn.podBasics" (dict "root" . "values" .Values.minio) | nindent 6 }}
       containers:
         - name: minio
           image: {{ .Values.minio.image | quote }}
@@ -77,13 +71,5 @@ spec:
             - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: tmp, emptyDir: {}}
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.minio.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources: {requests: {storage: {{ .Values.minio.size }}}}
+  {{- include "norn.claimTemplates" (dict "root" . "component" "minio" "name" "data") | nindent 2 }}
 {{- end }}

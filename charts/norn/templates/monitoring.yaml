@@ -85,7 +85,7 @@ data:
       - name: {{ $name | quote }}
         type: prometheus
         access: proxy
-        url: {{ include "norn.scheme" $ }}://{{ default (include "norn.fullname" $) $.Values.service.name }}.{{ $.Release.Namespace }}:{{ $.Values.service.port }}
+        url: {{ include "norn.url" $ }}
         jsonData:
           httpMethod: POST
           prometheusType: Prometheus

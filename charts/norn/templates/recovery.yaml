@@ -7,36 +7,7 @@ metadata:
 spec:
   backoffLimit: 3
   template:
-    metadata:
-      labels:
-        {{- include "norn.selector" . | nindent 8 }}
-        app.kubernetes.io/component: recovery
-    spec:
-      restartPolicy: Never
-      serviceAccountName: {{ include "norn.account" (dict "root" . "role" "ingester") }}
-      automountServiceAccountToken: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile: {type: RuntimeDefault}
-      containers:
-        - name: recover
-          image: "{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [recover, bucket, --objstore.config-file=/etc/norn/config/objstore.yml, --yes]
-          {{- with include "norn.bucketSecret" . }}
-          envFrom:
-            - secretRef: {name: {{ . }}}
-          {{- end }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 512Mi}}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: config, mountPath: /etc/norn/config}
-      volumes:
-        - {name: config, configMap: {name: {{ include "norn.fullname" . }}}}
+    {{- $args := list "recover" "bucket" (printf "--objstore.config-file=%s" (include "norn.objstoreFile" .)) "--yes" }}
+    {{- $mounts := print (include "norn.configMounts" (dict "root" . "name" (include "norn.fullname" .))) (include "norn.bucketMounts" .) }}
+    {{- include "norn.commandPod" (dict "root" . "component" "recovery" "args" $args "mounts" $mounts "usesBucket" true) | nindent 4 }}
 {{- end }}

@@ -23,6 +23,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
+{{- if ne (include "norn.mode" .) "hub" }}
 ---
 # What scrapers, rulers and Alertmanagers look at to find targets, rules and routes. Not nodes/proxy, which runs commands in pods.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -52,6 +53,8 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $namespace }}-{{ $name }}-discovery}
 subjects:
   - {kind: ServiceAccount, name: {{ $scraper }}, namespace: {{ $namespace }}}
+{{- end }}
+{{- if include "norn.isCluster" . }}
 ---
 # An ingester asks whether its pod comes back, and says which pods nobody reaches.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -59,7 +62,7 @@ kind: Role
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" (printf "%s-ingester" $name) "component" "ingester") | nindent 2 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}-ingester], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "norn.setName" (dict "root" . "component" "ingester") }}], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [get]}
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
 ---
@@ -70,6 +73,8 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-ingester}
 subjects:
   - {kind: ServiceAccount, name: {{ $main }}, namespace: {{ $namespace }}}
+{{- end }}
+{{- if or (include "norn.isCluster" .) (.Values.storageClass).create }}
 ---
 # The zone of its node, where the pod does not have it as a label.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -80,6 +85,10 @@ metadata:
     {{- include "norn.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  {{- if (.Values.storageClass).create }}
+  # norn doctor looks for the driver of the release's class.
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses, csidrivers], verbs: [list]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -90,6 +99,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $namespace }}-{{ $name }}-zones}
 subjects:
   - {kind: ServiceAccount, name: {{ $main }}, namespace: {{ $namespace }}}
+{{- end }}
 {{- range .Values.secretNamespaces }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

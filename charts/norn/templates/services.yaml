@@ -5,20 +5,15 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" (default $name $service.name) "component" "querier") | nindent 2 }}
-  {{- with $service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ $service.type }}
+  {{- include "norn.exposed" (dict "root" . "key" "service") }}
   {{- with include "norn.trafficDistribution" . }}
   trafficDistribution: {{ . }}
   {{- end }}
   selector:
-    {{- include "norn.selector" . | nindent 4 }}
-    app.kubernetes.io/component: {{ .Values.separateRoles | ternary "querier" "ingester" }}
+    {{- include "norn.selectorOf" (dict "root" . "role" "querier") | nindent 4 }}
   ports:
-    - {name: http, port: {{ $service.port }}, targetPort: http-querier}
+    - {name: http, port: {{ $service.port }}, targetPort: {{ include "norn.portName" (include "norn.containerOf" (dict "root" . "role" "querier")) }}}
+{{- if has (include "norn.mode" .) (list "cluster" "single") }}
 ---
 # Straight to the ingesters, for those who write much.
 apiVersion: v1
@@ -30,13 +25,15 @@ spec:
   trafficDistribution: {{ . }}
   {{- end }}
   selector:
-    {{- include "norn.selector" . | nindent 4 }}
-    app.kubernetes.io/component: ingester
+    {{- include "norn.selectorOf" (dict "root" . "role" "ingester") | nindent 4 }}
   ports:
-    - {name: http, port: 9090, targetPort: http-ingester}
+    - {name: http, port: 9090, targetPort: {{ include "norn.portName" (include "norn.containerOf" (dict "root" . "role" "ingester")) }}}
+    {{- if include "norn.isCluster" . }}
     - {name: grpc, port: 9095, targetPort: grpc-ingester}
+    {{- end }}
     - {name: grpc-otlp, port: 4317, targetPort: grpc-otlp}
-{{- range $component := .Values.separateRoles | ternary (list "ingester" "gateway") (list "ingester") }}
+{{- end }}
+{{- range $component := include "norn.sets" . | fromJsonArray }}
 ---
 # Gives each pod a name of its own.
 apiVersion: v1
@@ -52,7 +49,9 @@ spec:
     app.kubernetes.io/component: {{ $component }}
   ports:
     - {name: http, port: {{ include "norn.port" $component }}, targetPort: {{ include "norn.portName" $component }}}
+    {{- if include "norn.isCluster" $ }}
     - {name: grpc, port: {{ add (include "norn.port" $component) 5 }}, targetPort: grpc-{{ $component }}}
+    {{- end }}
 {{- end }}
 {{- if include "norn.alertmanagerSecret" . }}
 ---
@@ -63,10 +62,9 @@ metadata:
   {{- include "norn.metadata" (dict "root" . "name" (printf "%s-alertmanager" $name) "component" "alertmanager") | nindent 2 }}
 spec:
   selector:
-    {{- include "norn.selector" . | nindent 4 }}
-    app.kubernetes.io/component: {{ .Values.separateRoles | ternary "alertmanager" "ingester" }}
+    {{- include "norn.selectorOf" (dict "root" . "role" "alertmanager") | nindent 4 }}
   ports:
-    - {name: http, port: 9093, targetPort: {{ include "norn.portName" "alertmanager" }}}
+    - {name: http, port: 9093, targetPort: {{ include "norn.portName" (include "norn.containerOf" (dict "root" . "role" "alertmanager")) }}}
 {{- end }}
 {{- if .Values.otherClusters.served }}
 {{- $others := .Values.otherClusters.service }}
@@ -76,18 +74,12 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" (printf "%s-clusters" $name) "component" "querier") | nindent 2 }}
-  {{- with $others.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ $others.type }}
+  {{- include "norn.exposed" (dict "root" . "key" "otherClusters.service") }}
   {{- if eq $others.type "ClusterIP" }}
   clusterIP: None
   {{- end }}
   selector:
-    {{- include "norn.selector" . | nindent 4 }}
-    app.kubernetes.io/component: {{ .Values.separateRoles | ternary "querier" "ingester" }}
+    {{- include "norn.selectorOf" (dict "root" . "role" "querier") | nindent 4 }}
   ports:
     - {name: grpc, port: 9096, targetPort: grpc-clusters}
 {{- end }}

@@ -1,42 +1,39 @@
 {{- $name := include "norn.fullname" . }}
 {{- $all := include "norn.roles" . | fromJsonArray }}
-{{- if lt (int .Values.ingester.replicas) 3 }}{{ fail (printf "ingester.replicas is %v: a cluster needs 3, so that it survives the loss of one" .Values.ingester.replicas) }}{{ end }}
-{{- $components := .Values.separateRoles | ternary $all (list "ingester") }}
+{{- $components := .Values.separateRoles | ternary $all (list (include "norn.mainComponent" .)) }}
 {{- if .Values.adminApi.enabled }}{{ $components = append $components "admin" }}{{ end }}
 {{- range $component := $components }}
 {{- $values := index $.Values $component }}
 {{- $roles := $.Values.separateRoles | ternary (list $component) $all }}
 {{- if eq $component "admin" }}{{ $values = dict "replicas" 1 }}{{ $roles = list "querier" }}{{ end }}
-{{- $isSet := has $component (list "ingester" "gateway") }}
+{{- $isSet := has $component (include "norn.sets" $ | fromJsonArray) }}
+{{- $set := dict "root" $ "component" $component "name" $component }}
+{{- $keepsPlacement := include "norn.keepsPlacement" $set }}
 ---
 apiVersion: apps/v1
 kind: {{ $isSet | ternary "StatefulSet" "Deployment" }}
 metadata:
-  {{- include "norn.metadata" (dict "root" $ "name" (printf "%s-%s" $name $component) "component" $component) | nindent 2 }}
+  {{- include "norn.metadata" (dict "root" $ "name" (and $isSet (include "norn.setName" $set) | default (printf "%s-%s" $name $component)) "component" $component) | nindent 2 }}
+  {{- if and (eq $component "ingester") (not $keepsPlacement) }}
+  annotations: {norn/placement-rules: "true"}
+  {{- end }}
 spec:
-  replicas: {{ $values.replicas }}
+  replicas: {{ $values.replicas | default 1 }}
   minReadySeconds: {{ eq $component "ingester" | ternary 10 0 }}
   selector:
     matchLabels:
       {{- include "norn.selector" $ | nindent 6 }}
       app.kubernetes.io/component: {{ $component }}
   template:
-    {{- include "norn.pod" (dict "root" $ "component" $component "roles" $roles) | nindent 4 }}
+    {{- include "norn.pod" (dict "root" $ "component" $component "roles" $roles "keepsPlacement" $keepsPlacement) | nindent 4 }}
   {{- if $isSet }}
-  {{- $claim := dict "size" $values.cacheSize }}
-  {{- if eq $component "ingester" }}{{ $claim = $values.persistentVolume }}{{ end }}
   serviceName: {{ $name }}-{{ $component }}
   # Ingesters wait for one another, at the first start as after a loss of power everywhere.
   podManagementPolicy: Parallel
-  volumeClaimTemplates:
-    - metadata:
-        name: {{ $component }}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with $claim.storageClass }}
-        storageClassName: {{ . }}
-        {{- end }}
-        resources: {requests: {storage: {{ $claim.size }}}}
+  {{- include "norn.claimTemplates" $set | nindent 2 }}
+  {{- else if eq $component "standalone" }}
+  # Two spokes at once would send each series twice.
+  strategy: {type: Recreate}
   {{- else }}
   strategy:
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
@@ -48,7 +45,9 @@ metadata:
   {{- include "norn.metadata" (dict "root" $ "name" (printf "%s-%s" $name $component) "component" $component) | nindent 2 }}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # In a shared pod any container makes the pod unready, while its ingester may still be part of a majority.
+  {{- $isShared := and (eq $component "ingester") (or (gt (len $roles) 1) $values.extraContainers $values.initContainers) }}
+  unhealthyPodEvictionPolicy: {{ if $isShared }}IfHealthyBudget{{ else }}AlwaysAllow{{ end }}
   selector:
     matchLabels:
       {{- include "norn.selector" $ | nindent 6 }}

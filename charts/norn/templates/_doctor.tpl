@@ -1,0 +1,102 @@
+{{/* The arguments and mounts of `norn doctor`, as YAML lists. */}}
+
+{{/* What all its runs share. Takes root and skip. */}}
+{{- define "norn.doctorArgs" }}
+{{- $values := .root.Values }}
+{{- $doctor := $values.doctor | default dict }}
+- doctor
+- --config.file=/etc/norn/config/norn.yml
+{{- if ne (include "norn.mainComponent" .root) "standalone" }}
+- --config.prometheus-file=/etc/norn/prometheus/prometheus.yml
+{{- end }}
+{{- range include "norn.roles" .root | fromJsonArray }}
+{{- with get ((index $values .).extraArgs | default dict) "enable-feature" }}
+- --enable-feature={{ . }}
+{{- end }}
+{{- end }}
+- --skip={{ concat .skip ($doctor.skip | default list) | uniq | join "," }}
+{{- with dig "warnOnly" (list "zones" "clusters") $doctor }}
+- --warn-only={{ join "," . }}
+{{- end }}
+{{- end }}
+
+{{/* Before anything is installed or changed: what needs neither the release's account nor a Secret. */}}
+{{- define "norn.preflightArgs" }}
+{{- $values := .Values }}
+{{- include "norn.doctorArgs" (dict "root" . "skip" (list "credentials" "bucket" "clusters")) }}
+{{- if $values.alertmanager.config }}
+- --alertmanager.config-file={{ include "norn.alertmanagerFile" . }}
+{{- end }}
+{{- $claiming := include "norn.sets" . | fromJsonArray }}
+{{- if $values.minio.enabled }}{{ $claiming = append $claiming "minio" }}{{ end }}
+{{- if and $values.ephemeralClaims (include "norn.isCluster" .) }}{{ $claiming = concat $claiming (list "gateway" "compactor") }}{{ end }}
+{{- /* The release itself may bring a class, and installed sets have their volumes. */}}
+{{- if not (contains "StorageClass" (toJson $values.extraObjects)) }}
+{{- range $claiming }}
+{{- $set := dict "root" $ "component" . }}
+{{- $class := (include "norn.wantedClaim" $set | fromJson).storageClass }}
+{{- if not (or (include "norn.installedSet" $set | fromJson) (and ($values.storageClass).create (eq $class $values.storageClass.name))) }}
+- --kubernetes.storage-class={{ $class }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if include "norn.isCluster" . }}
+- --kubernetes.zones={{ $values.ingester.minZones | default 3 }}
+{{- with include "norn.nodeSelector" $values.ingester }}
+- {{ printf "--kubernetes.node-selector=%s" . | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* A role's nodeSelector and required node affinity as a label selector, which cannot express alternative terms. */}}
+{{- define "norn.nodeSelector" -}}
+{{- $parts := list -}}
+{{- range $key, $value := .nodeSelector }}{{ $parts = append $parts (printf "%s=%v" $key $value) }}{{ end -}}
+{{- $terms := (((.affinity).nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms | default list -}}
+{{- if eq (len $terms) 1 -}}
+{{- range (first $terms).matchExpressions -}}
+{{- $set := printf "%s %s (%s)" .key (lower .operator) (join "," .values) -}}
+{{- $parts = append $parts (get (dict "In" $set "NotIn" $set "Exists" .key "DoesNotExist" (print "!" .key)) .operator) -}}
+{{- end -}}
+{{- end -}}
+{{ compact $parts | join "," }}
+{{- end }}
+
+{{- define "norn.preflightMounts" }}
+{{- $name := printf "%s-preflight" (include "norn.fullname" .) }}
+{{- include "norn.configMounts" (dict "root" . "name" $name) }}
+{{- include "norn.secretMounts" (dict "root" . "optional" true) }}
+{{- if .Values.ruleFiles }}
+- {name: rules, path: /etc/norn/rules, source: {configMap: {name: {{ $name }}-rules}}}
+{{- end }}
+{{- if .Values.alertmanager.config }}
+- {name: alertmanager, path: /etc/norn/alertmanager, source: {secret: {secretName: {{ $name }}-alertmanager}}}
+{{- end }}
+{{- end }}
+
+{{/* Once the release's objects exist: the rest. Takes root and skip. */}}
+{{- define "norn.installedArgs" }}
+{{- $values := .root.Values }}
+{{- $skip := append .skip "rules" }}
+{{- if $values.recovery.readOnlyBucket }}{{ $skip = append $skip "bucket" }}{{ end }}
+{{- include "norn.doctorArgs" (dict "root" .root "skip" $skip) }}
+{{- if $values.alertmanager.existingSecret }}
+- --alertmanager.config-file={{ include "norn.alertmanagerFile" .root }}
+{{- end }}
+{{- if $values.web.configSecret }}
+- --web.config.file=/etc/norn/web/web.yml
+{{- end }}
+{{- if ($values.storageClass).create }}
+- --kubernetes.storage-class={{ $values.storageClass.name }}
+{{- end }}
+{{- end }}
+
+{{- define "norn.installedMounts" }}
+{{- include "norn.configMounts" (dict "root" . "name" (include "norn.fullname" .)) }}
+{{- include "norn.credentialMounts" (dict "root" . "role" "querier") }}
+{{- include "norn.bucketMounts" . }}
+{{- include "norn.secretMounts" (dict "root" .) }}
+{{- with .Values.alertmanager.existingSecret }}
+- {name: alertmanager, path: /etc/norn/alertmanager, source: {secret: {secretName: {{ . }}}}}
+{{- end }}
+{{- end }}

@@ -1,0 +1,89 @@
+{{/*
+What runs in each mode. A role is a container, a component a workload.
+
+`helm upgrade --reuse-values` gives templates the defaults of the installed chart, so every value that 0.2.0 lacked may be absent.
+*/}}
+
+{{- define "norn.mode" -}}
+{{ .Values.mode | default "cluster" }}
+{{- end }}
+
+{{/* Not empty if there are ingesters, and with them a cluster key. */}}
+{{- define "norn.isCluster" -}}
+{{ if eq (include "norn.mode" .) "cluster" }}true{{ end }}
+{{- end }}
+
+{{- define "norn.hasBucket" -}}
+{{ if or .Values.objectStore.bucket .Values.objectStore.configSecret }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if image.tag names a release without `norn doctor`, which also reads its list of clusters only at the start. */}}
+{{- define "norn.isOldImage" -}}
+{{ if regexMatch `^v?0\.[12]\.` .Values.image.tag }}true{{ end }}
+{{- end }}
+
+{{/* The component whose placement and identity the Jobs share. */}}
+{{- define "norn.mainComponent" -}}
+{{ get (dict "cluster" "ingester" "hub" "querier" "single" "standalone" "spoke" "standalone") (include "norn.mode" .) }}
+{{- end }}
+
+{{/* Which roles run, as JSON; an Alertmanager only with a configuration. */}}
+{{- define "norn.roles" -}}
+{{- $roles := list (include "norn.mainComponent" .) -}}
+{{- if include "norn.isCluster" . -}}
+{{- $roles = list "ingester" "querier" "gateway" "scraper" "compactor" "ruler" -}}
+{{- if include "norn.alertmanagerSecret" . }}{{ $roles = append $roles "alertmanager" }}{{ end -}}
+{{- end -}}
+{{ toJson $roles }}
+{{- end }}
+
+{{/* The components that are StatefulSets, as JSON. */}}
+{{- define "norn.sets" -}}
+{{- $ofCluster := .Values.separateRoles | ternary (list "ingester" "gateway") (list "ingester") -}}
+{{ get (dict "cluster" $ofCluster "single" (list "standalone")) (include "norn.mode" .) | default list | toJson }}
+{{- end }}
+
+{{/* The container that does the work of a role. Takes root and role. */}}
+{{- define "norn.containerOf" -}}
+{{ eq (include "norn.mainComponent" .root) "standalone" | ternary "standalone" .role }}
+{{- end }}
+
+{{/* What selects the pods in which a role runs. Takes root and role. */}}
+{{- define "norn.selectorOf" -}}
+{{ include "norn.selector" .root }}
+app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (include "norn.mainComponent" .root) }}
+{{- end }}
+
+{{/* Fails for values that cannot work, or that the mode would ignore. */}}
+{{- define "norn.validate" -}}
+{{- $values := .Values -}}
+{{- $store := $values.objectStore -}}
+{{- $mode := include "norn.mode" . -}}
+{{- $unused := dict -}}
+{{- if eq $mode "cluster" -}}
+  {{- if not (include "norn.hasBucket" .) }}{{ fail "objectStore.bucket is missing: name the S3 bucket for the blocks, or try values-single.yaml or values-minio.yaml" }}{{ end -}}
+  {{- if lt (int $values.ingester.replicas) 3 }}{{ fail (printf "ingester.replicas is %v: a cluster needs 3, so that it survives the loss of one; values-single.yaml has one pod" $values.ingester.replicas) }}{{ end -}}
+{{- else -}}
+  {{- $unused = dict "separateRoles" $values.separateRoles "adminApi.enabled" $values.adminApi.enabled "clusterTls.enabled" $values.clusterTls.enabled "web.roleSecrets" $values.web.roleSecrets -}}
+{{- end -}}
+{{- if has $mode (list "hub" "spoke") -}}
+  {{- $_ := merge $unused (dict "objectStore" (include "norn.hasBucket" .) "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "seriesLimits" (or $values.seriesLimits.label $values.seriesLimits.total)) -}}
+{{- end -}}
+{{- if eq $mode "hub" }}{{ $_ := set $unused "prometheusConfig.scrape_configs" $values.prometheusConfig.scrape_configs }}{{ end -}}
+{{- if eq $mode "spoke" -}}
+  {{- $_ := set $unused "otherClusters" (include "norn.global" .) -}}
+  {{- if not $values.prometheusConfig.remote_write }}{{ fail "prometheusConfig.remote_write is missing: a spoke stores nothing, so give it the url of the central Norn" }}{{ end -}}
+{{- end -}}
+{{- range $key, $value := $unused }}{{ if $value }}{{ fail (printf "%s has no effect in mode %s: remove it" $key $mode) }}{{ end }}{{ end -}}
+{{- range $key := list "bucket" "endpoint" "region" "prefix" "insecure" "extraConfig" -}}
+  {{- if and $store.configSecret (get $store $key) }}{{ fail (printf "objectStore.%s and objectStore.configSecret exclude one another" $key) }}{{ end -}}
+{{- end -}}
+{{- if and $values.minio.enabled $store.endpoint }}{{ fail "objectStore.endpoint and minio.enabled exclude one another" }}{{ end -}}
+{{- if and $values.minio.enabled (not $store.bucket) }}{{ fail "minio.enabled needs objectStore.bucket" }}{{ end -}}
+{{- if and $values.recovery.takeOverBucket (not (include "norn.hasBucket" .)) }}{{ fail "recovery.takeOverBucket needs objectStore.bucket" }}{{ end -}}
+{{- if and $values.web.roleSecrets (not $values.web.configSecret) }}{{ fail "web.roleSecrets needs web.configSecret, which holds what web.client reads: without it Norn cannot scrape those roles" }}{{ end -}}
+{{- /* Elsewhere, an image of that name may have been loaded into the nodes. */ -}}
+{{- if and .Release.IsInstall (contains "-eks-" .Capabilities.KubeVersion.Version) (eq $values.image.repository "norn") (ne $values.image.pullPolicy "Never") -}}
+  {{- fail "image.repository is missing: push the image to a registry that the nodes can pull from, and name it" -}}
+{{- end -}}
+{{- end }}

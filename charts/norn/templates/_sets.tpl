@@ -1,0 +1,69 @@
+{{/*
+What a StatefulSet keeps from its creation: docs/decisions/0073-what-a-statefulset-keeps.md. All take root and component.
+*/}}
+
+{{/* The StatefulSet called `name` as JSON; {} if there is none, or if Helm has no cluster to ask. */}}
+{{- define "norn.lookupSet" -}}
+{{ lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name | toJson }}
+{{- end }}
+
+{{/* At most 52 characters, so that the pods' revision label fits. A longer name stays if its set has pods, as it can with a short hash. */}}
+{{- define "norn.setName" -}}
+{{- $prefix := include "norn.fullname" .root -}}
+{{- $name := printf "%s-%s" $prefix .component -}}
+{{- if and (gt (len $name) 52) (not ((include "norn.lookupSet" (dict "root" .root "name" $name) | fromJson).status).replicas) -}}
+{{- $name = printf "%s-%s" (trunc (sub 51 (len .component) | int) $prefix | trimSuffix "-") .component -}}
+{{- end -}}
+{{ $name }}
+{{- end }}
+
+{{- define "norn.installedSet" -}}
+{{ include "norn.lookupSet" (dict "root" .root "name" (include "norn.setName" .)) }}
+{{- end }}
+
+{{/* The size and storageClass that the values ask for, as JSON. */}}
+{{- define "norn.wantedClaim" -}}
+{{- $role := index .root.Values .component -}}
+{{- $volume := $role.persistentVolume | default $role -}}
+{{- $created := and (.root.Values.storageClass).create .root.Values.storageClass.name -}}
+{{ dict "size" (or $volume.size $volume.cacheSize $volume.scratchSize) "storageClass" (or $volume.storageClass $created "") | toJson }}
+{{- end }}
+
+{{/* Those of the installed set if there is one, since Kubernetes refuses to change them. */}}
+{{- define "norn.claim" -}}
+{{- with (include "norn.installedSet" . | fromJson).spec -}}
+{{- $spec := (first .volumeClaimTemplates).spec -}}
+{{ dict "size" $spec.resources.requests.storage "storageClass" ($spec.storageClassName | default "") | toJson }}
+{{- else -}}
+{{ include "norn.wantedClaim" . }}
+{{- end -}}
+{{- end }}
+
+{{/* Takes size and storageClass. */}}
+{{- define "norn.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .storageClass }}
+storageClassName: {{ . }}
+{{- end }}
+resources: {requests: {storage: {{ toJson .size }}}}
+{{- end }}
+
+{{/* Also takes name. Argo CD's server-side apply is out of sync without apiVersion and kind. */}}
+{{- define "norn.claimTemplates" -}}
+volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      name: {{ .name }}
+    spec:
+      {{- include "norn.claimSpec" (include "norn.claim" . | fromJson) | nindent 6 }}
+{{- end }}
+
+{{/* Not empty for ingesters that 0.2.0 placed. Volumes tie them to their zones, where stricter rules could leave them Pending. */}}
+{{- define "norn.keepsPlacement" -}}
+{{- if eq .component "ingester" -}}
+{{- with (include "norn.installedSet" . | fromJson).metadata -}}
+{{ if not (hasKey (default dict .annotations) "norn/placement-rules") }}true{{ end }}
+{{- end -}}
+{{- end -}}
+{{- end }}

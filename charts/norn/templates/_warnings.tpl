@@ -1,0 +1,40 @@
+{{/* What the notes say about values that are risky, or not in force. */}}
+{{- define "norn.warnings" }}
+{{- $values := .Values }}
+{{- if eq $values.image.repository "norn" }}
+
+WARNING: image.repository is not set: only nodes that already have the image "norn" can start the pods.
+{{- end }}
+{{- if and $values.objectStore.bucket (not (or $values.objectStore.region $values.objectStore.endpoint $values.minio.enabled)) }}
+
+WARNING: objectStore.region is not set: S3's global endpoint fails for regions opened since 2019, and for bucket names with dots.
+{{- end }}
+{{- range $key := $values.otherClusters.served | ternary (list "service" "otherClusters.service") (list "service") }}
+{{- $service := include "norn.exposure" (dict "root" $ "key" $key) | fromJson }}
+{{- if and (eq $service.type "LoadBalancer") $service.isOpen }}
+
+WARNING: {{ $key }} is a load balancer that asks for no credentials: whoever reaches it reads all data.
+{{- if $service.isInternal }} It is marked internal for AWS,
+Azure and Google Cloud. One that was created public may stay so: delete its Service and upgrade again. {{ $key }}.internal=false removes the mark.
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range concat (include "norn.sets" . | fromJsonArray) ($values.minio.enabled | ternary (list "minio") list) }}
+{{- $set := dict "root" $ "component" . }}
+{{- $name := include "norn.setName" $set }}
+{{- $kept := list }}
+{{- if ne (include "norn.claim" $set) (include "norn.wantedClaim" $set) }}
+{{- $kept = append $kept (printf "its volumes %s instead of %s" (include "norn.claim" $set) (include "norn.wantedClaim" $set)) }}
+{{- end }}
+{{- if and (include "norn.keepsPlacement" $set) (or $values.ingester.minZones $values.ingester.onePerNode (not (or $values.separateRoles $values.ephemeralClaims))) }}
+{{- $kept = append $kept "the placement of 0.2.0, without minZones, onePerNode and requests for the node's disk" }}
+{{- end }}
+{{- with $kept }}
+
+WARNING: StatefulSet {{ $name }} keeps {{ join ",\nand " . }}.
+To apply the values, read docs/kubernetes/operate.md, run this, and upgrade again. The pods keep running:
+
+  kubectl -n {{ $.Release.Namespace }} delete statefulset {{ $name }} --cascade=orphan
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,40 @@
+{{- if and (dig "enabled" true (.Values.doctor | default dict)) (not (include "norn.isOldImage" .)) }}
+{{- $name := printf "%s-preflight" (include "norn.fullname" .) }}
+{{- $rights := printf "%s-%s" .Release.Namespace $name }}
+{{- include "norn.files" (dict "root" . "name" $name "isHook" true) }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $name "component" "preflight" "isHook" true) | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $rights }}
+  {{- include "norn.beforeHooks" . | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [list]}
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses, csidrivers], verbs: [list]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $rights }}
+  {{- include "norn.beforeHooks" . | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $rights }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+---
+{{- $args := include "norn.preflightArgs" . | fromYamlArray | uniq }}
+{{ include "norn.hook" (dict "root" . "component" "preflight" "events" "pre-install,pre-upgrade" "retries" 0 "account" $name "args" $args "mounts" (include "norn.preflightMounts" .)) }}
+---
+{{- $pod := dict "root" . "usesBucket" true "mounts" (include "norn.installedMounts" .) }}
+{{- if (.Values.storageClass).create }}{{ $_ := set $pod "account" (include "norn.account" (dict "root" . "role" "ingester")) }}{{ end }}
+{{- /* The release's own MinIO is still starting. */}}
+{{- $args = include "norn.installedArgs" (dict "root" . "skip" (.Values.minio.enabled | ternary (list "bucket") list)) | fromYamlArray | uniq }}
+{{ include "norn.hook" (merge (dict "component" "doctor" "events" "post-install,post-upgrade" "retries" 0 "args" $args) $pod) }}
+---
+{{- $args = include "norn.installedArgs" (dict "root" . "skip" list) | fromYamlArray | uniq }}
+{{ include "norn.test" (merge (dict "component" "test-doctor" "args" $args) $pod) }}
+{{- end }}

@@ -1,0 +1,6 @@
+# One pod that scrapes its cluster and sends all samples to prometheusConfig.remote_write: docs/kubernetes/fleet.md.
+mode: spoke
+standalone:
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
