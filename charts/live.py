@@ -9,8 +9,8 @@ usage: live.py [--namespace norn-test] [--keep] [--only TEXT] [--two-clusters] [
 
 With --two-clusters there is another one in the namespace NAMESPACE-other, and each query is about both.
 With --kill-node, that command takes the power of a node on which each cluster has a pod; {node} in it is the node's name.
-Needs kubectl, helm, and three nodes. Clients go through the API server, so nothing has to be exposed. Without KUBECONFIG it says so
-and ends. The namespace is deleted at the end, unless --keep is given.
+Needs kubectl, helm, and three nodes. Clients go through the API server, so nothing has to be exposed. Without KUBECONFIG it
+fails. The namespace is deleted at the end, unless --keep is given.
 """
 import argparse, json, os, pathlib, re, shlex, subprocess, sys, threading, time, urllib.error, urllib.parse, urllib.request
 
@@ -183,8 +183,7 @@ def main():
     if bool(options.kill_node) != bool(options.start_node):
         parser.error("--kill-node and --start-node go together")
     if not os.environ.get("KUBECONFIG"):
-        print("\n!!!! SKIPPED: KUBECONFIG names no cluster, so the chart is rendered and not installed\n")
-        return
+        sys.exit("KUBECONFIG is not set: name a cluster with three nodes; test.py checks the chart without one")
     cluster, failed = Cluster(options.namespace), False
     other = Cluster(f"{options.namespace}-other") if options.two_clusters else None
     began = time.time()

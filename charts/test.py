@@ -5,19 +5,20 @@ usage: test.py [NORN]     with the program, it checks the configuration files as
 
 Needs the packages in requirements.txt beside this file.
 """
-import copy, pathlib, re, subprocess, sys, tempfile
+import copy, pathlib, re, subprocess, sys, tempfile, unittest
 from collections.abc import Iterator
 
 import helm_python, kubernetes_validate, yaml
 
-CHARTS = pathlib.Path(__file__).resolve().parent
-CHART, TREE = CHARTS / "norn", CHARTS.parent
+from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
+
+TREE = CHART.parent.parent
+# Tests of single features, in files beside this one.
+SUITES = ["test_hooks", "test_modes", "test_platform", "test_upgrade"]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
 FOREIGN = {"ServiceMonitor", "PrometheusRule", "HTTPRoute", "Issuer", "Certificate"}
-ROLES = {"ingester", "querier", "gateway", "scraper", "compactor", "ruler", "alertmanager"}
-BUCKET = {"objectStore": {"bucket": "blocks"}}
 SECRET_KEYS = re.compile(r"(?m)^[ -]*(password|credentials|bearer_token|client_secret|client_certificate_key|secret_key|access_key|token"
                          r"|session_token|auth_token|application_credential_secret|secrets):\s*\S|PRIVATE KEY|://[^/?#:\s]*:[^/?#\s]+@")
 # Secrets among the settings of any HTTP client, and of discoveries, with what the refusal must say.
@@ -54,29 +55,15 @@ REFUSED = [
     ({**BUCKET, "adminApi": {"enabled": True}}, "adminApi.webConfigSecret is missing"),
     ({**BUCKET, "web": {"roleSecrets": {"querier": "a"}}}, "needs web.configSecret"),
     ({**BUCKET, "web": {"roleSecrets": {"queriers": "a"}}}, "queriers"),
+    ({"mode": "spoke"}, "remote_write is missing"),
+    ({**SPOKE, "ruleFiles": {"a.yml": {"groups": []}}}, "ruleFiles has no effect in mode spoke"),
+    ({**BUCKET, "mode": "hub"}, "objectStore has no effect in mode hub"),
+    ({"mode": "single", "separateRoles": True}, "separateRoles has no effect"),
+    ({"objectStore": {"configSecret": "s", "prefix": "p"}}, "exclude one another"),
+    ({"objectStore": {"bucket": "b", "extraConfig": {"secret_key": "MARKER"}}}, "existingSecret"),
     *(({**BUCKET, "web": {"configSecret": "a", "client": client}}, message) for client, message in CLIENT_SECRETS),
     *(({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message) for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS),
 ]
-
-
-def merged(*layers):
-    out = {}
-    for layer in layers:
-        for key, value in copy.deepcopy(layer).items():
-            both = isinstance(value, dict) and isinstance(out.get(key), dict)
-            out[key] = merged(out[key], value) if both else value
-    return out
-
-
-def render(values, name="norn", suffix=".yaml"):
-    with helm_python.Chart.load(str(CHART)) as chart:
-        chart.validate_schema(values)
-        files = chart.render(values, name=name, namespace="monitoring")
-    return {path: text for path, text in sorted(files.items()) if path.endswith(suffix)}
-
-
-def objects(files):
-    return [one for text in files.values() for one in yaml.safe_load_all(text) if one]
 
 
 def covers(selector, labels):
@@ -98,7 +85,7 @@ def pod_faults(template):
         if spec.get("restartPolicy") != "Never" and not {"livenessProbe", "readinessProbe"} <= container.keys():
             yield f"{name}: has no probes"
         paths = [mount["mountPath"] for mount in container["volumeMounts"]]
-        if container["args"][0] in ROLES and "/etc/norn/cluster-key" not in paths:
+        if any(arg.startswith("--grpc.listen-address=:") or arg in ("compactor", "alertmanager") for arg in container["args"]) and "/etc/norn/cluster-key" not in paths:
             yield f"{name}: does not have the cluster key"
         # A directory cannot be made within a volume that is mounted read-only.
         if any(a != b and b.startswith(a + "/") for a in paths for b in paths):
@@ -118,6 +105,8 @@ def faults(files):
                     kubernetes_validate.validate(one, version, strict=True)
                 except kubernetes_validate.ValidationError as error:
                     yield f"{place}: {version}: {error.message}"
+        if one["kind"] == "Pod":
+            yield from (f"{place}: {fault}" for fault in pod_faults(one))
         if one["kind"] == "ConfigMap" and any(SECRET_KEYS.search(text) for text in one["data"].values()):
             yield f"{place}: holds a secret"
     names = [(one["kind"], one["metadata"].get("namespace"), one["metadata"]["name"]) for one in everything]
@@ -194,7 +183,7 @@ def configuration_faults(files, norn):
         for one in (one for one in objects(files) if one["kind"] == "ConfigMap"):
             for name, text in one["data"].items():
                 (pathlib.Path(directory) / name).write_text(text)
-        for name in ["prometheus.yml", *(path.name for path in pathlib.Path(directory).glob("norn*.yml"))]:
+        for name in (path.name for pattern in ("prometheus.yml", "norn*.yml") for path in pathlib.Path(directory).glob(pattern)):
             checked = subprocess.run([norn, "check", "config", "--syntax-only", f"{directory}/{name}"], capture_output=True, text=True)
             if checked.returncode:
                 yield f"{name}: {checked.stderr.strip() or checked.stdout.strip()}"
@@ -253,8 +242,11 @@ def main():
         **BUCKET, "alertmanager": {"existingSecret": "own", "existingSecretKey": "alertmanager.yaml"}, "secretNamespaces": ["shop"],
         "alertmanagerConfigSelector": {}, "alertmanagerConfigMatcherStrategy": "None",
         "separateRoles": True, "serviceAccount": {"scraperAnnotations": {"eks.amazonaws.com/role-arn": "arn"}}}
+    needs = {"values-single.yaml": {}, "values-hub.yaml": {}, "values-spoke.yaml": SPOKE}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:
-        values[file.name] = merged(BUCKET, yaml.safe_load(file.read_text()))
+        values[file.name] = merged(needs.get(file.name, BUCKET), yaml.safe_load(file.read_text()))
+    values["one pod with everything"] = merged(values["beside other clusters"], values["with an Alertmanager"], preset("single"))
+    values["with a class and claims"] = merged(BUCKET, preset("eks"), {"storageClass": {"create": True}, "ephemeralClaims": True})
     for place, given in values.items():
         files = render(given)
         found += [f"{place}: {fault}" for fault in faults(files)]
@@ -268,6 +260,8 @@ def main():
         found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
     found += retention_faults()
+    if not unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromNames(SUITES)).wasSuccessful():
+        found.append("the tests above failed")
     for given, message in REFUSED:
         try:
             render(given)

@@ -1,0 +1,70 @@
+"""Renders the chart with a real Helm, for the tests beside this file."""
+
+import copy
+from pathlib import Path
+from typing import Any
+
+import helm_python  # type: ignore[import-not-found, unused-ignore]
+import yaml  # type: ignore[import-untyped, unused-ignore]
+
+Tree = dict[str, Any]
+
+CHART = Path(__file__).resolve().parent / "norn"
+BUCKET: Tree = {"objectStore": {"bucket": "blocks"}}
+SPOKE: Tree = {"mode": "spoke", "prometheusConfig": {"remote_write": [{"url": "http://127.0.0.1:1/api/v1/write"}]}}
+
+
+def merged(*layers: Tree) -> Tree:
+    out: Tree = {}
+    for layer in layers:
+        for key, value in copy.deepcopy(layer).items():
+            both = isinstance(value, dict) and isinstance(out.get(key), dict)
+            out[key] = merged(out[key], value) if both else value
+    return out
+
+
+def read(path: Path) -> Tree:
+    return dict(yaml.safe_load(path.read_text()))
+
+
+def preset(name: str, chart: Path = CHART) -> Tree:
+    return read(chart / f"values-{name}.yaml")
+
+
+def render(values: Tree, name: str = "norn", suffix: str = ".yaml", chart: Path = CHART) -> dict[str, str]:
+    with helm_python.Chart.load(str(chart)) as loaded:
+        loaded.validate_schema(values)
+        files = loaded.render(values, name=name, namespace="monitoring")
+    return {path: text for path, text in sorted(files.items()) if path.endswith(suffix)}
+
+
+def objects(files: dict[str, str]) -> list[Tree]:
+    return [one for text in files.values() for one in yaml.load_all(text, yaml.CSafeLoader) if one]
+
+
+class Release:
+    """What the chart makes of layers of values."""
+
+    def __init__(self, *layers: Tree, name: str = "norn", chart: Path = CHART) -> None:
+        files = render(merged(*layers), name, "", chart)
+        self.notes = files.pop("norn/templates/NOTES.txt")
+        self.objects = objects(files)
+
+    def named(self, *kinds: str) -> dict[str, Tree]:
+        return {one["metadata"]["name"]: one for one in self.objects if one["kind"] in kinds}
+
+    def pod(self, workload: str) -> Tree:
+        one = self.named("StatefulSet", "Deployment", "Job", "Pod")[workload]
+        return dict(one["spec"].get("template", one)["spec"])
+
+    def args(self, workload: str) -> list[str]:
+        return list(self.pod(workload)["containers"][0]["args"])
+
+    def mounts(self, workload: str) -> dict[str, Tree]:
+        """Returns the volumes of the first container by path, without those of claim templates."""
+        pod = self.pod(workload)
+        volumes = {volume["name"]: volume for volume in pod["volumes"]}
+        return {one["mountPath"]: volumes[one["name"]] for one in pod["containers"][0]["volumeMounts"] if one["name"] in volumes}
+
+    def file(self, name: str, config_map: str = "norn") -> Tree:
+        return dict(yaml.safe_load(self.named("ConfigMap")[config_map]["data"][name]))

@@ -1,0 +1,57 @@
+"""Hooks, tests and the recovery Job."""
+
+import unittest
+
+from rendering import BUCKET, CHART, SPOKE, Release, preset, read
+
+
+class Hooks(unittest.TestCase):
+    def test_preflight_needs_nothing_that_is_installed_after_it(self) -> None:
+        for values in (read(CHART / "ci/all-values.yaml"), preset("single"), preset("hub"), SPOKE):
+            release = Release(values)
+            early = {
+                (one["kind"], one["metadata"]["name"])
+                for one in release.objects
+                if one["metadata"].get("annotations", {}).get("helm.sh/hook-weight") == "-10"
+            }
+            pod = release.pod("norn-preflight")
+            self.assertIn(("ServiceAccount", pod["serviceAccountName"]), early)
+            self.assertNotIn("envFrom", pod["containers"][0])
+            for volume in pod["volumes"]:
+                if "configMap" in volume:
+                    self.assertIn(("ConfigMap", volume["configMap"]["name"]), early)
+                elif not volume["secret"].get("optional"):
+                    self.assertIn(("Secret", volume["secret"]["secretName"]), early)
+            self.assertEqual(release.file("norn.yml", "norn-preflight"), release.file("norn.yml"))
+
+    def test_a_class_is_checked_once_it_should_exist(self) -> None:
+        for create in (False, True):
+            release = Release(BUCKET, preset("eks"), {"storageClass": {"create": create}})
+            checked = ["--kubernetes.storage-class=gp3" in release.args(job) for job in ("norn-preflight", "norn-doctor")]
+            self.assertEqual(checked, [not create, create])
+
+    def test_zones_of_spot_nodes_do_not_count(self) -> None:
+        selector = "eks.amazonaws.com/capacityType notin (SPOT),karpenter.sh/capacity-type notin (spot)"
+        self.assertIn(f"--kubernetes.node-selector={selector}", Release(BUCKET, preset("eks")).args("norn-preflight"))
+
+    def test_a_drill_writes_no_probe_to_the_bucket(self) -> None:
+        release = Release(BUCKET, {"recovery": {"readOnlyBucket": True}})
+        for name in ("norn-preflight", "norn-doctor", "norn-test-doctor"):
+            self.assertRegex(" ".join(release.args(name)), r"--skip=\S*bucket")
+
+    def test_commands_run_where_and_as_the_ingesters_do(self) -> None:
+        release = Release(read(CHART / "ci/all-values.yaml"), preset("eks"), {"imagePullSecrets": [{"name": "pull"}]})
+        ingester = release.pod("norn-ingester")
+        self.assertEqual(len(release.named("Job", "Pod")), 6)
+        for name in release.named("Job", "Pod"):
+            pod = release.pod(name)
+            for key in ("nodeSelector", "tolerations", "imagePullSecrets"):
+                self.assertEqual(pod[key], ingester[key], name)
+            self.assertEqual(pod["affinity"], {"nodeAffinity": ingester["affinity"]["nodeAffinity"]})
+            if "doctor" in name or "recover" in name:
+                self.assertEqual(pod["serviceAccountName"], ingester["serviceAccountName"])
+                self.assertEqual(pod["containers"][0]["envFrom"], ingester["containers"][0]["envFrom"])
+
+    def test_the_round_trip_follows_a_route_prefix(self) -> None:
+        release = Release(BUCKET, {"querier": {"extraArgs": {"web.external-url": "https://example.com/metrics/"}}})
+        self.assertEqual(release.args("norn-test"), ["check", "round-trip", "--url=http://norn.monitoring:9090/metrics"])

@@ -1,0 +1,101 @@
+"""The modes, and what values add to their pods and configuration."""
+
+import unittest
+
+from rendering import BUCKET, SPOKE, Release, preset
+
+WORKLOADS = ("StatefulSet", "Deployment")
+
+
+class Modes(unittest.TestCase):
+    def test_one_small_pod_has_all_settings_in_one_file(self) -> None:
+        release = Release(preset("single"), {"seriesLimits": {"total": 3000000}, "retention": {"raw": "7d"}})
+        self.assertEqual(list(release.named(*WORKLOADS)), ["norn-standalone"])
+        self.assertEqual(
+            [one["resources"]["requests"]["memory"] for one in release.pod("norn-standalone")["containers"]], ["512Mi"]
+        )
+        config = release.file("norn.yml")
+        self.assertEqual(config["norn"].keys(), {"cluster", "storage", "limits", "operator"})
+        self.assertEqual(repr(config["norn"]["limits"]["series_total"]), "3000000")
+        self.assertIn("kubelet", [job["job_name"] for job in config["scrape_configs"]])
+
+    def test_a_hub_has_only_queriers_and_no_rights(self) -> None:
+        release = Release(preset("hub"), {"doctor": {"enabled": False}})
+        self.assertEqual(list(release.named(*WORKLOADS, "Job", "Role", "ClusterRole")), ["norn-querier"])
+        self.assertEqual(release.file("norn.yml"), {"norn": {"global": {"clusters": []}}})
+
+    def test_a_spoke_has_no_volume_and_no_rules(self) -> None:
+        release = Release(SPOKE)
+        self.assertIn("--agent", release.args("norn-standalone"))
+        self.assertIn("emptyDir", release.mounts("norn-standalone")["/data"])
+        self.assertNotIn("rule_selector", release.file("norn.yml")["norn"]["operator"])
+
+    def test_adding_a_cluster_restarts_nothing(self) -> None:
+        clusters = [{"name": "us", "addresses": ["us:9096"]}]
+        for values in (BUCKET, preset("single"), preset("hub")):
+            before = Release(values).named(*WORKLOADS)
+            after = Release(values, {"otherClusters": {"clusters": clusters}})
+            self.assertEqual(after.file("norn.yml")["norn"]["global"]["clusters"], clusters)
+            self.assertEqual(after.named(*WORKLOADS), before)
+            self.assertNotEqual(Release(values, {"otherClusters": {"thanos": clusters}}).named(*WORKLOADS), before)
+
+
+class Additions(unittest.TestCase):
+    def test_extra_arguments_arrive_whole_and_once(self) -> None:
+        flags = {"query.max-samples": 100000000, "web.cors.origin": "a: b #c", "config.auto-reload-interval": "5s"}
+        args = Release(preset("hub"), {"querier": {"extraArgs": flags}}).args("norn-querier")
+        for flag, value in flags.items():
+            self.assertEqual([arg for arg in args if arg.startswith(f"--{flag}=")], [f"--{flag}={value}"])
+
+    def test_sidecars_and_volumes_follow_their_role(self) -> None:
+        sidecar = {"name": "proxy", "image": "proxy"}
+        volume = {"name": "socket", "emptyDir": {}}
+        mount = {"name": "socket", "mountPath": "/socket"}
+        querier = {"extraContainers": [sidecar], "extraVolumes": [volume], "extraVolumeMounts": [mount]}
+        for separate, workload in ((False, "norn-ingester"), (True, "norn-querier")):
+            pod = Release(BUCKET, {"separateRoles": separate, "querier": querier}).pod(workload)
+            self.assertIn(sidecar, pod["containers"])
+            self.assertIn(volume, pod["volumes"])
+            self.assertEqual([one["name"] for one in pod["containers"] if mount in one.get("volumeMounts", [])], ["querier"])
+
+    def test_whoever_uses_the_bucket_has_its_file_and_a_private_ca(self) -> None:
+        ca = {
+            "extraVolumes": [{"name": "ca", "configMap": {"name": "ca"}}],
+            "extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}],
+        }
+        release = Release(ca, {"separateRoles": True, "objectStore": {"configSecret": "store", "configSecretKey": "thanos.yaml"}})
+        self.assertEqual(release.file("norn.yml")["norn"]["objstore_file"], "/etc/norn/objstore/thanos.yaml")
+        for name in ("norn-ingester", "norn-gateway", "norn-compactor", "norn-doctor"):
+            self.assertEqual(release.mounts(name)["/etc/norn/objstore"]["secret"]["secretName"], "store")
+            self.assertIn("/ca", release.mounts(name))
+        self.assertNotIn("/etc/norn/objstore", release.mounts("norn-scraper"))
+
+    def test_encryption_is_added_to_the_object_store_file(self) -> None:
+        extra = {"sse_config": {"type": "SSE-KMS", "kms_key_id": "key"}}
+        release = Release(BUCKET, {"objectStore": {"endpoint": "s3", "extraConfig": extra}})
+        self.assertEqual(release.file("objstore.yml")["config"], {"bucket": "blocks", "endpoint": "s3", **extra})
+
+    def test_an_empty_list_of_exemptions_differs_from_none(self) -> None:
+        self.assertNotIn("excluded_from_enforcement", Release(BUCKET).file("norn.yml")["norn"]["operator"])
+        release = Release(BUCKET, {"excludedFromEnforcement": [], "enabled": True, "global": {"of": "a parent"}})
+        self.assertEqual(release.file("norn.yml")["norn"]["operator"]["excluded_from_enforcement"], [])
+
+    def test_each_annotation_leads_to_one_job(self) -> None:
+        config = Release(BUCKET, {"scrape": {"blackboxExporter": "blackbox:9115"}}).file("prometheus.yml", "norn-prometheus")
+        for kind, annotations, expected in [
+            ("pod", {"scrape": "true"}, "kubernetes-pods"),
+            ("pod", {"scrape": "true", "scrape_slow": "true"}, "kubernetes-pods-slow"),
+            ("service", {"scrape": "true"}, "kubernetes-service-endpoints"),
+            ("service", {"scrape_slow": "true"}, "kubernetes-service-endpoints-slow"),
+            ("service", {"probe": "true"}, "kubernetes-services"),
+            ("service", {"probe": "pushgateway"}, "prometheus-pushgateway"),
+        ]:
+            labels = {f"__meta_kubernetes_{kind}_annotation_prometheus_io_{key}": value for key, value in annotations.items()}
+            found = []
+            for job in config["scrape_configs"]:
+                rules = [rule for rule in job["relabel_configs"] if rule.get("action") in ("keep", "drop")]
+                if rules and all(
+                    (labels.get(one["source_labels"][0]) == one["regex"]) == (one["action"] == "keep") for one in rules
+                ):
+                    found.append(job["job_name"])
+            self.assertEqual(found, [expected])

@@ -1,0 +1,80 @@
+"""Upgrades from the packaged chart of 0.2.0. A file answers `lookup` in place of the API server; scenarios.py asks a real one."""
+
+import json
+import shutil
+import tempfile
+import unittest
+from pathlib import Path
+
+from rendering import BUCKET, CHART, Release, Tree, preset, read
+
+LOOKUP = 'lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name'
+
+
+def immutable(release: Release) -> Tree:
+    fields = {}
+    for one in release.objects:
+        if one["kind"] in ("StatefulSet", "Deployment", "Service", "RoleBinding", "ClusterRoleBinding"):
+            spec = one.get("spec", one)
+            claims = [(claim["metadata"], claim["spec"]) for claim in spec.get("volumeClaimTemplates", [])]
+            keys = ("selector", "serviceName", "podManagementPolicy", "clusterIP", "roleRef")
+            fields[f"{one['kind']} {one['metadata']['name']}"] = [claims, *map(spec.get, keys)]
+    return fields
+
+
+class Upgrade(unittest.TestCase):
+    def setUp(self) -> None:
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shutil.unpack_archive(CHART.parent / "released/norn-0.2.0.tgz", directory)
+        self.old = directory / "norn"
+        self.new = directory / "new"
+        shutil.copytree(CHART, self.new)
+        sets = self.new / "templates/_sets.tpl"
+        self.assertIn(LOOKUP, sets.read_text())
+        sets.write_text(sets.read_text().replace(LOOKUP, 'get (.root.Files.Get "sets.json" | fromJson) .name | default dict'))
+
+    def upgrade(self, installed: Release, *layers: Tree) -> Release:
+        (self.new / "sets.json").write_text(json.dumps(installed.named("StatefulSet")))
+        return Release(*layers, chart=self.new)
+
+    def assert_applies(self, before: Release, after: Release) -> None:
+        for name, fields in immutable(before).items():
+            self.assertEqual(immutable(after)[name], fields, name)
+
+    def test_the_new_files_of_values_change_nothing_immutable(self) -> None:
+        for names in ([], ["eks"], ["eks", "large", "minio"]):
+            before = Release(BUCKET, *(preset(name, self.old) for name in names), chart=self.old)
+            self.assert_applies(before, self.upgrade(before, BUCKET, *map(preset, names)))
+
+    def test_reused_values_lack_the_new_defaults(self) -> None:
+        shutil.copy(self.old / "values.yaml", self.new)
+        for values in (BUCKET, preset("minio", self.old), read(CHART.parent / "released/all-values-0.2.0.yaml")):
+            before = Release(values, chart=self.old)
+            after = self.upgrade(before, values)
+            self.assert_applies(before, after)
+            self.assertIn("--warn-only=zones,clusters", after.args("norn-preflight"))
+            for name in ("norn.yml", "objstore.yml"):
+                self.assertEqual(after.file(name), before.file(name))
+
+    def test_placed_ingesters_get_no_stricter_rules(self) -> None:
+        release = Release(BUCKET, preset("eks", self.old), chart=self.old)
+        for _ in range(2):
+            release = self.upgrade(release, BUCKET, preset("eks"))
+            self.assertNotRegex(str(release.pod("norn-ingester")), "minDomains|podAntiAffinity|ephemeral-storage")
+            self.assertIn("keeps the placement of 0.2.0", release.notes)
+
+    def test_a_new_installation_keeps_its_rules_and_volumes(self) -> None:
+        before = Release(BUCKET, preset("eks"))
+        self.assertNotIn("cascade=orphan", self.upgrade(before, BUCKET, preset("eks")).notes)
+        after = self.upgrade(before, BUCKET, preset("eks"), {"ingester": {"persistentVolume": {"size": "200Gi"}}})
+        self.assertEqual(after.named("StatefulSet"), before.named("StatefulSet"))
+        self.assertRegex(after.notes, "(?s)50Gi.*instead of.*200Gi.*cascade=orphan")
+
+    def test_risky_values_only_warn(self) -> None:
+        self.assertRegex(Release(BUCKET).notes, "(?s)WARNING: image.repository.*WARNING: objectStore.region")
+        self.assertNotIn("WARNING", Release(BUCKET, {"image": {"repository": "a/norn"}, "objectStore": {"region": "a"}}).notes)
+
+    def test_a_pinned_image_gets_no_command_that_it_lacks(self) -> None:
+        release = Release(BUCKET, {"image": {"tag": "0.2.0"}})
+        self.assertEqual(list(release.named("Job", "Pod")), ["norn-cluster-key", "norn-test"])
+        self.assertEqual(release.args("norn-test")[:2], ["check", "ready"])
