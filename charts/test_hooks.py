@@ -34,6 +34,10 @@ class Hooks(unittest.TestCase):
         selector = "eks.amazonaws.com/capacityType notin (SPOT),karpenter.sh/capacity-type notin (spot)"
         self.assertIn(f"--kubernetes.node-selector={selector}", Release(BUCKET, preset("eks")).args("norn-preflight"))
 
+    def test_a_check_only_warns_without_the_files_of_its_role(self) -> None:
+        release = Release(BUCKET, {"ingester": {"extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}]}})
+        self.assertIn("--warn-only=zones,clusters,bucket", release.args("norn-doctor"))
+
     def test_a_drill_writes_no_probe_to_the_bucket(self) -> None:
         release = Release(BUCKET, {"recovery": {"readOnlyBucket": True}})
         for name in ("norn-preflight", "norn-doctor", "norn-test-doctor"):

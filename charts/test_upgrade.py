@@ -52,7 +52,7 @@ class Upgrade(unittest.TestCase):
             before = Release(values, chart=self.old)
             after = self.upgrade(before, values)
             self.assert_applies(before, after)
-            self.assertIn("--warn-only=zones,clusters", after.args("norn-preflight"))
+            self.assertIn("--warn-only=zones,clusters", " ".join(after.args("norn-preflight")))
             for name in ("norn.yml", "objstore.yml"):
                 self.assertEqual(after.file(name), before.file(name))
 

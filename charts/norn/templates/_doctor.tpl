@@ -15,7 +15,15 @@
 {{- end }}
 {{- end }}
 - --skip={{ concat .skip ($doctor.skip | default list) | uniq | join "," }}
-{{- with dig "warnOnly" (list "zones" "clusters") $doctor }}
+{{- $warnOnly := dig "warnOnly" (list "zones" "clusters") $doctor }}
+{{- /* A check only warns if its role has files or variables that the Job may lack. */}}
+{{- range $check, $role := dict "bucket" "ingester" "credentials" "querier" "alertmanager" "alertmanager" }}
+{{- $own := index $values (include "norn.containerOf" (dict "root" $.root "role" $role)) }}
+{{- if or $own.extraVolumeMounts $own.extraContainers $own.initContainers (and (eq $check "alertmanager") (or $own.extraEnv $values.secrets $values.extraVolumeMounts)) }}
+{{- $warnOnly = append $warnOnly $check }}
+{{- end }}
+{{- end }}
+{{- with uniq $warnOnly }}
 - --warn-only={{ join "," . }}
 {{- end }}
 {{- end }}
