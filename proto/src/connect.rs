@@ -6,6 +6,8 @@
 //!
 //! [`serve`] is the server side. Calls over sockets carry this process's [`CallCredentials`], which a [`CallGuard`] checks.
 
+mod in_flight;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,9 +16,10 @@ use std::{fmt, io};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
+use service::connection_limit::ConnectionLimit;
 use service::files::FollowedValue;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tonic::body::Body;
 use tonic::codegen::BoxStream;
 use tonic::service::Routes;
@@ -24,8 +27,10 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
 use tonic::{Response, Status};
 use tower::ServiceExt;
+use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
 
+use self::in_flight::CountedCalls;
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
@@ -69,7 +74,7 @@ impl ChannelError {
     }
 }
 
-/// The maximum number of open connections per listener; more wait. Each uses a file descriptor, and a process that runs out of
+/// The maximum number of open connections per listener. Each uses a file descriptor, and a process that runs out of
 /// them cannot write.
 const CONNECTIONS_MAX: usize = 1024;
 /// How long a new connection may stay silent.
@@ -211,8 +216,8 @@ pub async fn serve(
     guard: Arc<CallGuard>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let incoming = incoming(listener, guard.credentials().tls.clone());
-    let router = server().layer(GuardLayer(guard)).add_routes(routes);
+    let incoming = incoming(listener, guard.credentials().tls.clone(), CONNECTIONS_MAX);
+    let router = server().layer(GuardLayer(guard)).layer(layer_fn(CountedCalls)).add_routes(routes);
     router.serve_with_incoming_shutdown(incoming, shutdown).await
 }
 
@@ -226,25 +231,30 @@ pub async fn serve_public(
     tls: Option<Arc<FollowedValue<Acceptor>>>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    server().add_routes(routes).serve_with_incoming_shutdown(incoming(listener, tls), shutdown).await
+    let router = server().layer(layer_fn(CountedCalls)).add_routes(routes);
+    router.serve_with_incoming_shutdown(incoming(listener, tls, CONNECTIONS_MAX), shutdown).await
 }
 
-/// Accepts connections while there are permits, and yields those that send data.
+/// Accepts connections within a limit, and yields those that send data.
 fn incoming<T: AsRef<Acceptor> + Send + Sync + 'static>(
     listener: TcpListener,
     tls: Option<Arc<FollowedValue<T>>>,
+    connections_max: usize,
 ) -> impl Stream<Item = io::Result<PeerConnection>> {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let port = listener.local_addr().map_or(0, |address| address.port());
+    let description = format!("{connections_max} gRPC connections on port {port}");
+    let limit = ConnectionLimit::new(description, connections_max, Default::default());
     let accept = move |stream: io::Result<TcpStream>| {
         let tls = tls.as_ref().map(|tls| tls.get());
-        let permits = Arc::clone(&permits);
+        let limit = Arc::clone(&limit);
         async move {
-            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
+            let stream = stream?;
+            let slot = limit.admit().await;
             let link = match tls {
-                Some(tls) => (*tls).as_ref().accept(stream?).await?,
-                None => PeerConnection::plain(begun(stream?).await?),
+                Some(tls) => (*tls).as_ref().accept(stream).await?,
+                None => PeerConnection::plain(begun(stream).await?),
             };
-            Ok(link.with_permit(permit))
+            Ok(link.with_slot(slot))
         }
     };
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));

@@ -3,21 +3,24 @@
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use service::connection_limit::{ConnectionActivity, ConnectionSlot};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
+use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
 /// Identity of the peer of an accepted connection; stored in the extensions of its requests.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PeerIdentity {
     pub(crate) address: Option<SocketAddr>,
     /// Role in the peer's certificate, empty if it has none; `None` without a certificate.
     pub(crate) role: Option<&'static str>,
+    pub(crate) activity: Option<Arc<ConnectionActivity>>,
 }
 
 /// Receives the result of the first read: no bytes if the peer closed the connection.
@@ -28,22 +31,23 @@ pub(crate) struct PeerConnection {
     stream: Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>,
     role: Option<&'static str>,
     first_read: Option<FirstRead>,
-    /// Counts against the listener's connection limit.
-    _permit: Option<OwnedSemaphorePermit>,
+    /// The slot at the listener, and its eviction; `None` at the calling side.
+    slot: Option<(ConnectionSlot, Pin<Box<WaitForCancellationFutureOwned>>)>,
 }
 
 impl PeerConnection {
     pub(crate) fn plain(stream: TcpStream) -> Self {
-        Self { stream: Either::Left(stream), role: None, first_read: None, _permit: None }
+        Self { stream: Either::Left(stream), role: None, first_read: None, slot: None }
     }
 
     pub(crate) fn encrypted(stream: TlsStream<BufReader<TcpStream>>, role: Option<&'static str>) -> Self {
-        Self { stream: Either::Right(Box::new(stream)), role, first_read: None, _permit: None }
+        Self { stream: Either::Right(Box::new(stream)), role, first_read: None, slot: None }
     }
 
-    /// Gives a permit back once the connection ends.
-    pub(crate) fn with_permit(self, permit: OwnedSemaphorePermit) -> Self {
-        Self { _permit: Some(permit), ..self }
+    /// Holds a slot until the connection ends, and ends when it is evicted.
+    pub(crate) fn with_slot(self, slot: ConnectionSlot) -> Self {
+        let evicted = Box::pin(slot.activity().evicted());
+        Self { slot: Some((slot, evicted)), ..self }
     }
 
     /// Reports the result of the first read to a callback.
@@ -70,7 +74,8 @@ impl Connected for PeerConnection {
             Either::Left(stream) => stream,
             Either::Right(stream) => stream.get_ref().0.get_ref(),
         };
-        PeerIdentity { address: stream.peer_addr().ok(), role: self.role }
+        let activity = self.slot.as_ref().map(|(slot, _)| slot.activity());
+        PeerIdentity { address: stream.peer_addr().ok(), role: self.role, activity }
     }
 }
 
@@ -80,6 +85,9 @@ impl AsyncRead for PeerConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.slot.as_mut().is_some_and(|(_, evicted)| evicted.as_mut().poll(context).is_ready()) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         let known = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if let Poll::Ready(read) = &read

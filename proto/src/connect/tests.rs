@@ -118,3 +118,16 @@ async fn a_web_server_at_the_address_counts_as_an_unreachable_peer() {
         }
     }
 }
+
+#[tokio::test]
+async fn idle_connections_make_room_for_new_ones() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let router = server().layer(layer_fn(CountedCalls)).add_routes(Routes::new(QueryServer::new(Empty)));
+    tokio::spawn(router.serve_with_incoming(incoming::<Acceptor>(listener, None, 2)));
+    let mut clients: Vec<_> = (0..5).map(|_| QueryClient::new(channel(&address))).collect();
+    // The first client connects again.
+    for index in [0, 1, 2, 3, 4, 0] {
+        clients[index].instant(InstantRequest::default()).await.expect("it is answered");
+    }
+}

@@ -30,9 +30,11 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::ServiceContext;
+use crate::connection_limit::ConnectionLimit;
 use crate::metrics::TextFormat;
 pub use access::{AccessRules, HttpAccess, RateLimiter};
-use connections::{CONNECTIONS_MAX, LimitedListener};
+pub use connections::CONNECTIONS_MAX;
+use connections::LimitedListener;
 pub(crate) use measure::HttpMetrics;
 pub use paths::WebPaths;
 #[cfg(feature = "fuzzing")]
@@ -46,6 +48,8 @@ pub struct HttpSite {
     pub paths: WebPaths,
     /// Authentication of clients.
     pub access: HttpAccess,
+    /// The maximum number of open connections; `None` for [`CONNECTIONS_MAX`].
+    pub connections_max: Option<usize>,
 }
 
 /// Returns the routes of every process: `/-/healthy`, `/-/ready` and `/metrics`.
@@ -90,8 +94,7 @@ async fn metrics(State(context): State<ServiceContext>, headers: HeaderMap) -> R
     }
 }
 
-/// Serves `router` on `listener`, with at most 512 concurrent connections, until the process shuts down and running
-/// requests are answered.
+/// Serves `router` on `listener` until the process shuts down and running requests are answered.
 ///
 /// Run it as a worker: `context.spawn("http", serve(&context, listener, router, site))`.
 ///
@@ -122,7 +125,11 @@ pub fn serve_until(
     let router = router.layer(middleware::from_fn_with_state(metrics.clone(), measure::measure));
     // Otherwise axum builds a route and its layers again for each request.
     let router = router.with_state(());
-    let listener = LimitedListener::new(listener, CONNECTIONS_MAX, metrics.connections.clone());
+    let connections_max = site.connections_max.unwrap_or(CONNECTIONS_MAX);
+    metrics.connections_max.set(connections_max as i64);
+    let description = format!("--web.max-connections={connections_max}");
+    let limit = ConnectionLimit::new(description, connections_max, metrics.evictions.clone());
+    let listener = LimitedListener::new(listener, limit, metrics.connections.clone());
     async move {
         server::run(listener, router, site, over).await;
         Ok(())

@@ -9,6 +9,7 @@
 //! 4. [`ServiceContext::stop`] makes the process not ready, cancels [`ServiceContext::shutdown`], and waits for the workers.
 
 mod blocking;
+pub mod connection_limit;
 pub mod context;
 mod declare;
 pub mod error;

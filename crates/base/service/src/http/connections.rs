@@ -1,7 +1,6 @@
 //! The connections of an HTTP listener, with a maximum number and an idle timeout.
 //!
-//! Further connections wait in the kernel's queue. The defaults are those of Prometheus's `--web.max-connections` and
-//! `--web.read-timeout`.
+//! The defaults are those of Prometheus's `--web.max-connections` and `--web.read-timeout`.
 
 use std::future::Future;
 use std::io;
@@ -15,43 +14,44 @@ use axum::serve::Listener;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-/// Maximum number of connections.
-pub(super) const CONNECTIONS_MAX: usize = 512;
+use crate::connection_limit::{ConnectionActivity, ConnectionLimit, ConnectionSlot};
+
+/// The default maximum number of connections.
+pub const CONNECTIONS_MAX: usize = 512;
 /// Time without data in either direction after which a connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 /// A listener with a connection limit.
 pub(super) struct LimitedListener {
     listener: TcpListener,
-    slots: Arc<Semaphore>,
+    limit: Arc<ConnectionLimit>,
     open: Gauge,
 }
 
 impl LimitedListener {
-    pub(super) fn new(listener: TcpListener, connections_max: usize, open: Gauge) -> Self {
-        Self { listener, slots: Arc::new(Semaphore::new(connections_max)), open }
+    pub(super) fn new(listener: TcpListener, limit: Arc<ConnectionLimit>, open: Gauge) -> Self {
+        Self { listener, limit, open }
     }
 
     /// Waits for the next connection, and for a free slot.
     pub(super) async fn accept(&mut self) -> HttpConnection {
-        let slot = Arc::clone(&self.slots).acquire_owned().await.expect("the semaphore is never closed");
         // Axum's own accept tries again after the errors of single connections.
         let (stream, _) = Listener::accept(&mut self.listener).await;
         // Responses are written in one piece; connections also work without the option.
         let _ = stream.set_nodelay(true);
+        let slot = self.limit.admit().await;
         self.open.inc();
-        let open = OpenConnection { gauge: self.open.clone(), _slot: slot };
-        HttpConnection { stream, idle: Box::pin(tokio::time::sleep(IDLE_MAX)), _open: open }
+        let open = OpenConnection { gauge: self.open.clone(), slot };
+        HttpConnection { stream, idle: Box::pin(tokio::time::sleep(IDLE_MAX)), open }
     }
 }
 
 /// Counts a connection until it is closed.
 struct OpenConnection {
     gauge: Gauge,
-    _slot: OwnedSemaphorePermit,
+    slot: ConnectionSlot,
 }
 
 impl Drop for OpenConnection {
@@ -64,10 +64,14 @@ impl Drop for OpenConnection {
 pub(super) struct HttpConnection {
     stream: TcpStream,
     idle: Pin<Box<Sleep>>,
-    _open: OpenConnection,
+    open: OpenConnection,
 }
 
 impl HttpConnection {
+    pub(super) fn activity(&self) -> Arc<ConnectionActivity> {
+        self.open.slot.activity()
+    }
+
     /// Returns the address at the other end; `None` when it is closed already.
     pub(super) fn peer(&self) -> Option<SocketAddr> {
         self.stream.peer_addr().ok()
@@ -149,7 +153,8 @@ mod tests {
         let open = Gauge::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        (LimitedListener::new(listener, connections_max, open.clone()), address, open)
+        let limit = ConnectionLimit::new(String::new(), connections_max, Default::default());
+        (LimitedListener::new(listener, limit, open.clone()), address, open)
     }
 
     #[tokio::test]

@@ -17,7 +17,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tracing::{Instrument as _, field, info_span};
 
-use super::connections::CONNECTIONS_MAX;
 use crate::{MetricsRegistry, spans};
 
 /// The buckets of Prometheus's own request histogram, in seconds.
@@ -39,21 +38,32 @@ pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<HandlerLabels, Histogram, fn() -> Histogram>,
     pub(super) connections: Gauge,
+    pub(super) connections_max: Gauge,
+    pub(super) evictions: Counter,
 }
 
 impl HttpMetrics {
     pub(crate) fn register(metrics: &MetricsRegistry) -> Self {
         let new_histogram: fn() -> Histogram = || Histogram::new(DURATION_BUCKETS);
         let durations = Family::new_with_constructor(new_histogram);
-        let http = Self { requests: Family::default(), durations, connections: Gauge::default() };
+        let http = Self {
+            requests: Family::default(),
+            durations,
+            connections: Gauge::default(),
+            connections_max: Gauge::default(),
+            evictions: Counter::default(),
+        };
         metrics.register(|registry| {
-            let limit: Gauge = Gauge::default();
-            limit.set(CONNECTIONS_MAX as i64);
             registry.register("norn_http_connections", "Open HTTP connections", http.connections.clone());
             registry.register(
                 "norn_http_connections_max",
                 "The most HTTP connections a listener takes",
-                limit,
+                http.connections_max.clone(),
+            );
+            registry.register(
+                "norn_http_connections_evicted",
+                "Idle HTTP connections that were closed to make room for new ones",
+                http.evictions.clone(),
             );
             registry.register("prometheus_http_requests", "Counter of HTTP requests", http.requests.clone());
             registry.register(

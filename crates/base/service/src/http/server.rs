@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
@@ -25,6 +24,7 @@ use super::paths::RequestPlace;
 use super::requests::RewrittenRequests;
 use super::unread::DrainedBody;
 use super::{HttpSite, tls};
+use crate::connection_limit::{ConnectionActivity, FIRST_REQUEST_WAIT};
 
 /// Maximum number of headers in a request. Go limits only their size; here each has a cost.
 const HEADERS_MAX: usize = 1000;
@@ -32,9 +32,6 @@ const HEADERS_MAX: usize = 1000;
 const HEADERS_BYTES_MAX: u32 = 1 << 20;
 /// Maximum number of concurrent requests on an HTTP/2 connection: Go's limit.
 const STREAMS_MAX: u32 = 250;
-/// How long a new connection may take for its first request while the server closes. Clients repeat a request that
-/// failed on a reused connection, but not on a new one.
-const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 type ConnectionBuilder = auto::Builder<TokioExecutor>;
 
@@ -57,20 +54,21 @@ struct ClientIdentity {
     has_certificate: bool,
 }
 
-/// Decides when a closing server may end a connection.
+/// Decides when a closing or full server may end a connection.
 struct ConnectionEnd {
     closing: CancellationToken,
+    activity: Arc<ConnectionActivity>,
     accepted: Instant,
     first_request: CancellationToken,
 }
 
 impl ConnectionEnd {
-    fn new(closing: CancellationToken) -> Self {
-        Self { closing, accepted: Instant::now(), first_request: CancellationToken::new() }
+    fn new(closing: CancellationToken, activity: Arc<ConnectionActivity>) -> Self {
+        Self { closing, activity, accepted: Instant::now(), first_request: CancellationToken::new() }
     }
 
     async fn due(&self) {
-        self.closing.cancelled().await;
+        self.closing.run_until_cancelled(self.activity.evicted()).await;
         tokio::select! {
             () = self.first_request.cancelled() => {}
             () = tokio::time::sleep_until(self.accepted + FIRST_REQUEST_WAIT) => {}
@@ -96,7 +94,7 @@ pub(super) async fn run(
 }
 
 async fn serve(connection: HttpConnection, served: Arc<ServerShared>) {
-    let end = ConnectionEnd::new(served.closing.clone());
+    let end = ConnectionEnd::new(served.closing.clone(), connection.activity());
     let mut client = ClientIdentity { address: connection.peer(), has_certificate: false };
     let mut builder = ConnectionBuilder::new(TokioExecutor::new());
     builder.http1().max_headers(HEADERS_MAX);
@@ -128,6 +126,7 @@ async fn speak(
     served: Arc<ServerShared>,
 ) {
     let first_request = end.first_request.clone();
+    let activity = Arc::clone(&end.activity);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         first_request.cancel();
         let served = Arc::clone(&served);
@@ -138,7 +137,12 @@ async fn speak(
         if request.version() == Version::HTTP_2 {
             request = request.map(DrainedBody::wrap);
         }
-        async move { Ok::<_, Infallible>(answer(&served, request, client.has_certificate).await) }
+        let in_flight = activity.begin_request();
+        async move {
+            // The body of the response needs no such guard: a graceful shutdown lets it finish.
+            let _in_flight = in_flight;
+            Ok::<_, Infallible>(answer(&served, request, client.has_certificate).await)
+        }
     });
     let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
     let result = tokio::select! {
