@@ -63,6 +63,9 @@ pub enum IngesterError {
     /// The bucket could not be read, so it is unknown whether it is empty.
     #[error("the object store does not say whether it holds the blocks of a cluster")]
     Bucket(#[source] object_store::Error),
+    /// The bucket refused a write before the cluster was founded.
+    #[error("the object store refuses writes (norn doctor checks its rights)")]
+    BucketNotWritable(#[source] object_store::Error),
     /// The Raft host does not open.
     #[error("Raft cannot start")]
     Consensus(#[from] consensus::ConsensusError),

@@ -17,6 +17,8 @@ use crate::bucket::owner::{self, BucketOwner, TakeoverError};
 pub(crate) const MANIFESTS: &str = "manifest";
 /// The name of the mark, which saves listing an empty bucket.
 const MARK: &str = "cluster/founded";
+/// The object that is written to find out whether the bucket accepts writes.
+const WRITE_PROBE: &str = "cluster/probe";
 /// The name of the note.
 const APPROVAL: &str = "recovery/approved";
 /// The prefix of manifests and logs that an operator gave up.
@@ -54,6 +56,18 @@ pub(crate) async fn list_manifests(objects: &dyn ObjectStore) -> object_store::R
 /// Any error from the object store.
 pub(crate) async fn mark(objects: &dyn ObjectStore, cluster: &str) -> object_store::Result<()> {
     objects.put(&Path::from(MARK), PutPayload::from(cluster.as_bytes().to_vec())).await.map(drop)
+}
+
+/// Checks that the bucket accepts writes. A cluster that could never publish a block would look well until its disks are full.
+///
+/// # Errors
+/// Any error of the write.
+pub(crate) async fn check_writable(objects: &dyn ObjectStore) -> object_store::Result<()> {
+    let path = Path::from(WRITE_PROBE);
+    objects.put(&path, PutPayload::from_static(b"probe")).await?;
+    // A cluster works without the right to delete.
+    drop(objects.delete(&path).await);
+    Ok(())
 }
 
 /// Reads the newest manifest of a bucket.

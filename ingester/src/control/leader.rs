@@ -167,9 +167,13 @@ impl ControlLeader {
                 if has_objects(objects, BLOCKS).await.map_err(IngesterError::Bucket)? {
                     return Err(IngesterError::BlocksWithoutManifest);
                 }
+                founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
                 self.propose(ControlCommand::Establish { settings: self.settings.clone(), ingesters }).await;
             }
             BucketState::Lost { mut state, approved } if approved || is_read_only => {
+                if !is_read_only {
+                    founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
+                }
                 Box::pin(self.add_shipped(&mut state)).await?;
                 state.adopt_settings(&self.settings);
                 warn!(version = state.version, "founding the cluster on the blocks of the lost one");

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 /// The switches. All are off at first.
 #[derive(Default)]
 pub struct FaultSwitches {
@@ -12,6 +14,7 @@ pub struct FaultSwitches {
     drop_next: AtomicU64,
     conditions: AtomicU64,
     refuse_deletes: AtomicBool,
+    required_header: Mutex<Option<&'static str>>,
 }
 
 /// How a server treats the conditions of a PUT.
@@ -59,6 +62,11 @@ impl FaultSwitches {
         self.refuse_deletes.store(refused, Ordering::SeqCst);
     }
 
+    /// Answers 403 to each PUT without this header, as a bucket's policy may.
+    pub fn require_put_header(&self, name: &'static str) {
+        *self.required_header.lock() = Some(name);
+    }
+
     /// Switches everything off.
     pub fn clear(&self) {
         self.slow_next.store(0, Ordering::SeqCst);
@@ -67,6 +75,11 @@ impl FaultSwitches {
         self.drop_next.store(0, Ordering::SeqCst);
         self.set_put_conditions(PutConditions::Kept);
         self.refuse_deletes(false);
+        *self.required_header.lock() = None;
+    }
+
+    pub(super) fn refuses_put(&self, headers: &http::HeaderMap) -> bool {
+        self.required_header.lock().is_some_and(|name| !headers.contains_key(name))
     }
 
     pub(super) fn put_conditions(&self) -> PutConditions {

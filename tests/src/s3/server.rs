@@ -76,6 +76,9 @@ async fn answer(
         return error.to_http_response().map_err(|error| HttpError::new(Box::new(error)));
     }
     let is_put = request.method() == Method::PUT;
+    if is_put && shared.faults.refuses_put(request.headers()) {
+        return s3_error!(AccessDenied).to_http_response().map_err(|error| HttpError::new(Box::new(error)));
+    }
     let response = service.call(request.map(Body::from)).await?;
     if is_put && response.status().is_success() && shared.faults.take_drop() {
         shared.counting.add(CountedRequest::Dropped, 1);

@@ -24,6 +24,7 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use tokio::sync::Notify;
 
 use crate::config::{S3Config, s3_builder};
 use crate::error::BlockError;
@@ -41,6 +42,7 @@ pub struct ObjectBucket {
     store: Arc<dyn ObjectStore>,
     /// Whether the store writes an object only if there is none, when it is asked to.
     has_conditions: AtomicBool,
+    write_failed: Notify,
 }
 
 /// Opens a bucket; it is not contacted.
@@ -83,7 +85,37 @@ impl fmt::Display for MissingCapability {
 impl ObjectBucket {
     /// Wraps the client of a store.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, has_conditions: AtomicBool::new(true) }
+        Self { store, has_conditions: AtomicBool::new(true), write_failed: Notify::new() }
+    }
+
+    /// Returns once a write has failed since the last return. For one caller.
+    pub async fn write_failed(&self) {
+        self.write_failed.notified().await;
+    }
+
+    fn note_failure(&self, error: &Error) {
+        if !matches!(error, Error::AlreadyExists { .. } | Error::Precondition { .. }) {
+            self.write_failed.notify_one();
+        }
+    }
+
+    /// Lists, and uploads in parts as for a large block: both need other rights than [`ObjectBucket::probe`].
+    ///
+    /// # Errors
+    /// When the store does not answer, or refuses.
+    pub async fn probe_list_and_multipart(&self, owner: &str) -> Result<()> {
+        self.store.list_with_delimiter(Some(&Path::from(PROBES))).await?;
+        let path = Path::from(format!("{PROBES}/{owner}"));
+        let mut upload = self.store.put_multipart(&path).await?;
+        if let Err(error) = upload.put_part(PutPayload::from_static(b"one part")).await {
+            // The first error says more.
+            drop(upload.abort().await);
+            return Err(error);
+        }
+        upload.complete().await?;
+        // `probe` reports a store that does not delete.
+        drop(self.delete_if_there(&path).await);
+        Ok(())
     }
 
     /// Writes, reads and deletes a small object, and returns what the store cannot do. `owner` names this process among those
@@ -201,10 +233,11 @@ impl fmt::Display for ObjectBucket {
 #[async_trait]
 impl ObjectStore for ObjectBucket {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        match options.mode {
+        let written = match options.mode {
             PutMode::Create => self.put_new(path, payload, options).await,
             _ => self.store.put_opts(path, payload, options).await,
-        }
+        };
+        written.inspect_err(|error| self.note_failure(error))
     }
 
     async fn put_multipart_opts(
@@ -212,7 +245,7 @@ impl ObjectStore for ObjectBucket {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.store.put_multipart_opts(path, options).await
+        self.store.put_multipart_opts(path, options).await.inspect_err(|error| self.note_failure(error))
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
@@ -71,6 +71,8 @@ pub struct S3Options {
     pub authorities_file: Option<PathBuf>,
     /// Whether certificate verification is skipped.
     pub accepts_any_certificate: bool,
+    /// Whether uploads carry a checksum header, which Object Lock demands and some stores refuse.
+    pub sends_checksums: bool,
 }
 
 /// How a bucket encrypts objects.
@@ -166,10 +168,14 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     };
     let builder = builder
         .with_bucket_name(&s3.bucket)
-        .with_endpoint(format!("{scheme}://{host}"))
+        // Unlike `with_endpoint`, this key replaces `AWS_ENDPOINT_URL_S3`.
+        .with_config(AmazonS3ConfigKey::S3Endpoint, format!("{scheme}://{host}"))
         .with_virtual_hosted_style_request(s3.virtual_hosted)
         .with_client_options(client)
         .with_retry(retry);
+    // The signature needs that hash anyway.
+    let builder =
+        if s3.options.sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
     encrypted(builder, s3.options.encryption.as_ref())
 }
 
@@ -254,6 +260,22 @@ mod tests {
         };
         assert_eq!(s3.credentials, S3Credentials::Environment);
         assert_eq!(s3.region.as_deref(), Some("eu-west-1"));
+    }
+
+    #[test]
+    fn uploads_to_aws_have_checksums_unless_the_file_decides() {
+        for (keys, expected) in [
+            ("endpoint: s3.eu-west-1.amazonaws.com", true),
+            ("endpoint: s3.eu-west-1.amazonaws.com, send_checksum: false", false),
+            ("endpoint: 'minio:9000'", false),
+            ("endpoint: 'minio:9000', send_checksum: true", true),
+        ] {
+            let text = format!("type: S3\nconfig: {{bucket: b, {keys}}}");
+            let Ok(ObjectStoreConfig::S3(s3)) = ObjectStoreConfig::from_thanos_yaml(&text) else {
+                panic!("{keys}")
+            };
+            assert_eq!(s3.options.sends_checksums, expected, "{keys}");
+        }
     }
 
     #[test]

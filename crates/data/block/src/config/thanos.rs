@@ -66,6 +66,7 @@ sections! {
         http_config: RawHttp,
         sse_config: RawEncryption,
         sts_endpoint: String,
+        send_checksum: Option<bool>,
     } without_effect {
         _aws_sdk_auth = "aws_sdk_auth",
         _disable_dualstack = "disable_dualstack",
@@ -195,6 +196,7 @@ impl RawS3 {
             encryption: self.sse_config.into_encryption()?,
             authorities_file: Some(&tls.ca_file).filter(|file| !file.is_empty()).map(PathBuf::from),
             accepts_any_certificate: self.http_config.insecure_skip_verify || tls.insecure_skip_verify,
+            sends_checksums: self.send_checksum.unwrap_or_else(|| self.endpoint.contains(".amazonaws.com")),
         };
         let credentials = match (self.access_key.is_empty(), self.secret_key.is_empty()) {
             (true, true) => S3Credentials::Environment,
