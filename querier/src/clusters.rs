@@ -7,7 +7,7 @@
 //!    (`hedge`). `crate::fan_out` merges the answers.
 //! 3. `serve` answers the queriers of other clusters in the same way; `own` is what it announces of the local cluster.
 //! 4. `pages` serves the rules and targets of all clusters.
-//! 5. `files` watches the files that list additional entries.
+//! 5. `files` follows the configuration, and the files that list additional entries.
 //! 6. `rule_scope` chooses the clusters that a rule reads.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
@@ -39,7 +39,7 @@ use remote_read::RemoteReads;
 use service::ServiceContext;
 
 pub(crate) use self::choice::HeldCluster;
-pub(crate) use self::files::{follow, read_all};
+pub use self::files::ClusterList;
 pub(crate) use self::known::KnownCluster;
 use self::known::ways;
 pub(crate) use self::own::OwnCluster;
@@ -198,4 +198,25 @@ impl ClusterSet {
     pub(crate) fn others(&self) -> Vec<OtherCluster> {
         self.parties().1.iter().map(RemoteQuerier::shown).chain(self.thanos.shown()).collect()
     }
+}
+
+/// Connects to all remote clusters and Thanos stores as a querier does, and returns them once each has answered or failed.
+///
+/// # Errors
+/// A message that names an invalid entry or file.
+pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, String> {
+    let context = ServiceContext::new("probe");
+    let _ends_workers = context.shutdown().drop_guard();
+    let no_queries = FanOutLimits { patience: Duration::ZERO, series_max: 0 };
+    let thanos = ThanosStores::new(&context, config, no_queries.patience)?;
+    let clusters = ClusterSet::new(
+        None,
+        Arc::default(),
+        thanos,
+        no_queries,
+        Engine::new(promql::EngineConfig::default()),
+    );
+    clusters.set(&context, files::read_all(config)?)?;
+    clusters.looked_at().await;
+    Ok(clusters.others())
 }

@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::answer::AnyAnswer;
+use crate::gateway_wait::GatewayWait;
 use crate::metrics::QuerierMetrics;
 use crate::owners::{BlockOwners, QueryTurn};
 use crate::plan::{ReadPlan, ShardBlock, assign};
@@ -58,6 +59,7 @@ pub(crate) struct DataFleet {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) metrics: QuerierMetrics,
     pub(crate) owners: BlockOwners,
+    pub(crate) gateway_wait: GatewayWait,
     pub(crate) replicas: KnownReplicas,
     /// How long a shard may be without a replica that answers.
     pub(crate) leader_patience: Duration,
@@ -100,7 +102,14 @@ impl DataFleet {
         owners: BlockOwners,
         leader_patience: Duration,
     ) -> Self {
-        Self { session, metrics, owners, replicas: KnownReplicas::default(), leader_patience }
+        Self {
+            session,
+            metrics,
+            owners,
+            gateway_wait: GatewayWait::default(),
+            replicas: KnownReplicas::default(),
+            leader_patience,
+        }
     }
 
     /// Asks all peers of a plan concurrently.
@@ -171,6 +180,9 @@ impl DataFleet {
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
     {
+        if !blocks.is_empty() && !terms.partial {
+            self.gateway_wait.wait(&self.session).await;
+        }
         let mut pending = blocks.to_vec();
         let mut parts = Vec::new();
         let mut last = "no gateway is live".to_owned();

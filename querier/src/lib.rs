@@ -35,6 +35,7 @@ mod families;
 mod fan_out;
 mod fleet;
 mod forward;
+mod gateway_wait;
 mod heads;
 mod instant;
 mod kept;
@@ -61,7 +62,7 @@ mod thanos;
 mod thanos_stores;
 mod view;
 
-pub use clusters::{ClusterStanding, GlobalQueries};
+pub use clusters::{ClusterList, ClusterStanding, GlobalQueries, probe_clusters};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;
 pub use overview::{cluster_status, ha_pairs};

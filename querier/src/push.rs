@@ -270,6 +270,10 @@ async fn from_blocks(
     memory: &QueryMemory,
 ) -> Result<PeerFrames, StorageError> {
     let ShardGroup { view, gateways, .. } = group;
+    if !view.fleet.gateway_wait.has_gateway(&view.state).await {
+        // The engine then selects the samples itself, which waits for a gateway.
+        return Ok(None);
+    }
     // The gateway chooses among these. Finer blocks right before the range tell it that no slots are needed there.
     let coarsest = view.state.catalogue.active().max_by_key(|meta| meta.resolution_ms);
     let blocks = view.plan(coarsest.map_or(needed, |meta| selection::reach(meta, needed)))?.blocks;

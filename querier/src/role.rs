@@ -20,8 +20,7 @@ use session::ClusterSession;
 use tonic::service::Routes;
 
 use crate::clusters::{
-    AllRules, AllTargets, ClusterSet, ClusterStanding, ClustersService, FanOutLimits, OwnCluster, follow,
-    read_all,
+    AllRules, AllTargets, ClusterList, ClusterSet, ClusterStanding, ClustersService, FanOutLimits, OwnCluster,
 };
 use crate::config::AdminApi;
 use crate::deletes::SeriesDeletes;
@@ -53,6 +52,7 @@ pub struct QuerierRole {
     views: ClusterViews,
     log: Arc<QueryLog>,
     clusters: Arc<ClusterSet>,
+    cluster_list: Arc<ClusterList>,
 }
 
 impl QuerierRole {
@@ -103,8 +103,8 @@ impl QuerierRole {
         let engine_of_own = config.engine.clone();
         let limits = FanOutLimits { patience, series_max: config.series_max };
         let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
-        let configs = read_all(&config.global.config);
-        configs.and_then(|configs| clusters.set(context, configs)).map_err(QuerierError::Clusters)?;
+        let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
+        cluster_list.set(&config.global.config).map_err(QuerierError::Clusters)?;
         let queries = Queries::new(QueryPorts {
             engine,
             views: Arc::clone(&clusters) as _,
@@ -116,7 +116,12 @@ impl QuerierRole {
             Arc::new(SeriesDeletes { fleet, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
         let context = context.clone();
-        Ok(Self { queries, context, config, session, deletes, views, log, clusters })
+        Ok(Self { queries, context, config, session, deletes, views, log, clusters, cluster_list })
+    }
+
+    /// Returns the list of remote clusters, for reloads.
+    pub fn cluster_list(&self) -> Arc<ClusterList> {
+        Arc::clone(&self.cluster_list)
     }
 
     /// Returns this querier's query log.
@@ -229,7 +234,8 @@ impl QuerierRole {
             Ok::<(), Infallible>(())
         });
         self.context.spawn("query log", Arc::clone(&self.log).run(self.context.shutdown()));
-        self.follow_clusters();
+        self.context.spawn("files with clusters", self.cluster_list().follow_files());
+        self.context.spawn("own values of external labels", self.cluster_list().scan_own());
         self.check_clusters();
     }
 
@@ -246,21 +252,6 @@ impl QuerierRole {
             }
             Ok::<(), Infallible>(())
         });
-    }
-
-    fn follow_clusters(&self) {
-        let config = &self.config.global.config;
-        if !config.cluster_files.is_empty() {
-            let follow = follow(Arc::clone(&self.clusters), config.clone(), self.context.clone());
-            self.context.spawn("files with clusters", follow);
-        }
-        let is_global = config.listen_address.is_some()
-            || !config.clusters.is_empty()
-            || !config.cluster_files.is_empty();
-        if let Some(own) = self.clusters.own.as_ref().filter(|_| is_global) {
-            let look = Arc::clone(own).look(self.context.shutdown());
-            self.context.spawn("own values of external labels", look);
-        }
     }
 }
 

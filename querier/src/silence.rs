@@ -32,7 +32,7 @@ pub(crate) async fn gone(address: &str, begun: &Notify) {
     std::future::pending().await
 }
 
-async fn takes_connections(address: SocketAddr) -> bool {
+pub(crate) async fn takes_connections(address: SocketAddr) -> bool {
     matches!(tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 

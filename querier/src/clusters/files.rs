@@ -1,4 +1,4 @@
-//! Files that list additional clusters, reloaded when they change.
+//! The list of remote clusters: those of the configuration, and of the files that it names. Both may change at any time.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::norn::{GlobalConfig, RemoteCluster, parse_clusters};
+use parking_lot::Mutex;
 use service::ServiceContext;
 use service::files::{FileFingerprint, expand, fingerprint};
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::ClusterSet;
@@ -15,11 +17,71 @@ use super::ClusterSet;
 /// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// Keeps the remote clusters of a querier in step with its configuration.
+pub struct ClusterList {
+    clusters: Arc<ClusterSet>,
+    context: ServiceContext,
+    /// Held while the clusters are replaced, so that a changed file cannot bring back an older configuration.
+    config: Mutex<GlobalConfig>,
+    became_global: Notify,
+}
+
+impl ClusterList {
+    pub(crate) fn new(clusters: Arc<ClusterSet>, context: ServiceContext) -> Self {
+        Self { clusters, context, config: Mutex::default(), became_global: Notify::new() }
+    }
+
+    /// Applies `clusters` and `cluster_files`. Clusters that stay are not disturbed.
+    ///
+    /// # Errors
+    /// A message that names the invalid entry or file. Then nothing changes.
+    pub fn set(&self, config: &GlobalConfig) -> Result<(), String> {
+        let mut in_force = self.config.lock();
+        self.clusters.set(&self.context, read_all(config)?)?;
+        in_force.clone_from(config);
+        if config.listen_address.is_some() || !config.clusters.is_empty() || !config.cluster_files.is_empty()
+        {
+            self.became_global.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Scans the own cluster for what it announces, from when it takes part in queries over many clusters until shutdown.
+    pub(crate) async fn scan_own(self: Arc<Self>) -> Result<(), Infallible> {
+        let Some(own) = self.clusters.own.clone() else { return Ok(()) };
+        let shutdown = self.context.shutdown();
+        let scan = async {
+            self.became_global.notified().await;
+            own.look(shutdown.clone()).await
+        };
+        shutdown.run_until_cancelled(Box::pin(scan)).await.unwrap_or(Ok(()))
+    }
+
+    /// Reloads changed files until shutdown. An invalid file changes nothing.
+    pub(crate) async fn follow_files(self: Arc<Self>) -> Result<(), Infallible> {
+        let mut known = looks(&self.config.lock());
+        let shutdown = self.context.shutdown();
+        while shutdown.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
+            let config = self.config.lock();
+            let now = looks(&config);
+            if now == known {
+                continue;
+            }
+            known = now;
+            match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
+                Ok(()) => info!("clusters reloaded"),
+                Err(fault) => warn!(fault, "a file with clusters is not valid, the last ones stay"),
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Returns the clusters of the configuration and of its files.
 ///
 /// # Errors
 /// The first error, with the name of its file.
-pub(crate) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, String> {
+pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, String> {
     let mut clusters = config.clusters.clone();
     for file in files(config)? {
         let in_file = |fault: &dyn std::fmt::Display| format!("{}: {fault}", file.display());
@@ -64,26 +126,4 @@ fn files(config: &GlobalConfig) -> Result<Vec<PathBuf>, String> {
 fn looks(config: &GlobalConfig) -> Vec<(PathBuf, Option<FileFingerprint>)> {
     let look = |file: &Path| fingerprint(file);
     files(config).unwrap_or_default().into_iter().map(|file| (file.clone(), look(&file))).collect()
-}
-
-/// Reloads changed files until shutdown. An invalid file changes nothing.
-pub(crate) async fn follow(
-    clusters: Arc<ClusterSet>,
-    config: GlobalConfig,
-    context: ServiceContext,
-) -> Result<(), Infallible> {
-    let mut known = looks(&config);
-    let shutdown = context.shutdown();
-    while shutdown.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-        let now = looks(&config);
-        if now == known {
-            continue;
-        }
-        known = now;
-        match read_all(&config).and_then(|configs| clusters.set(&context, configs)) {
-            Ok(()) => info!("clusters reloaded"),
-            Err(fault) => warn!(fault, "a file with clusters is not valid, the last ones stay"),
-        }
-    }
-    Ok(())
 }

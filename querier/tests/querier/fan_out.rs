@@ -148,6 +148,28 @@ async fn a_missing_shard_is_named() {
     assert_eq!(cluster.fetch("labels").await.0, 503);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_query_waits_for_a_starting_gateway_but_not_for_ever() {
+    for starts in [true, false] {
+        let (_, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
+        let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
+        cluster.serve("ingester-1", &ingester);
+        cluster.serve("ingester-2", &ingester);
+        cluster.control.apply(block(7, 1, 0, 100_000));
+        cluster.settle().await;
+        let start = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            starts.then(|| cluster.add_gateway("gateway-0", &gateway))
+        };
+        let ((status, body), _) = tokio::join!(cluster.fetch("query?query=sum(up)&time=90"), start);
+        if starts {
+            assert_eq!(body["data"]["result"][0]["value"], json!([90, "7"]), "{body}");
+        } else {
+            assert!(status == 503 && body.to_string().contains("no gateway is live"), "{body}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn blocks_fall_to_the_next_gateway() {
     let (cluster, _, first) = two_shards(&[], QuerierConfig::default()).await;
