@@ -11,9 +11,6 @@ use crate::ScraperError;
 /// The largest body when the job sets no limit.
 pub(crate) const BODY_BYTES_MAX: u64 = 512 << 20;
 
-/// Total size of all bodies being received, in bytes: targets that stream for ever share it.
-pub(crate) const BODIES_BYTES_MAX: usize = 1 << 30;
-
 /// The size to which a body may decode without a share of the common memory, so that huge bodies do not block ordinary ones.
 const USUAL_BYTES: usize = 16 << 20;
 

@@ -12,6 +12,8 @@ use remote_write::RemoteReceivers;
 const WAITING_SAMPLES_MAX: usize = 4_000_000;
 /// The default memory limit for the series of all targets.
 const SERIES_BYTES_MAX: usize = 1 << 30;
+/// The default memory limit for the bodies of all targets.
+const BODIES_BYTES_MAX: usize = 1 << 30;
 /// How long a scrape's samples wait for an append: an outage of this length loses nothing, memory permitting.
 const RETRY_FOR: Duration = Duration::from_secs(300);
 
@@ -30,6 +32,10 @@ pub struct ScraperConfig {
     pub waiting_samples_max: usize,
     /// How many bytes the series of all targets may use; above it, new ones are left out.
     pub series_bytes_max: usize,
+    /// How many bytes the bodies being received may use, and as many again when they are decompressed.
+    pub bodies_bytes_max: usize,
+    /// Whether samples are appended to the shards; an agent only sends them to `remotes`.
+    pub stores_samples: bool,
     /// How long samples wait for an append before they are dropped and counted.
     pub retry_for: Duration,
     /// Remote write to other systems.
@@ -50,6 +56,8 @@ impl ScraperConfig {
             clusters: KubernetesClusters::default(),
             waiting_samples_max: WAITING_SAMPLES_MAX,
             series_bytes_max: SERIES_BYTES_MAX,
+            bodies_bytes_max: BODIES_BYTES_MAX,
+            stores_samples: true,
             retry_for: RETRY_FOR,
             remotes: Arc::default(),
             asks_for_zstd: false,

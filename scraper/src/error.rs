@@ -3,7 +3,6 @@
 use http_client::HttpClientError;
 use scrape::ParseError;
 
-use crate::body::BODIES_BYTES_MAX;
 use crate::reading::VALUE_BYTES_MAX;
 
 /// An error of this crate.
@@ -38,9 +37,12 @@ pub enum ScraperError {
     Parse(#[from] ParseError),
     /// Compressed bodies of this and other targets became too large together.
     #[error(
-        "no memory to undo the body's compression: it and others take more than {BODIES_BYTES_MAX} bytes"
+        "no memory to undo the body's compression: it and others fill their share: give the scraper more memory"
     )]
     NoRoomForBody,
+    /// The body alone is larger than the memory for all bodies, in bytes.
+    #[error("body size limit exceeded: the scraper has {0} bytes for all bodies: give it more memory")]
+    BodyExceedsMemory(usize),
     /// Reading the samples took too long.
     #[error("reading the body took longer than the scrape timeout")]
     TooSlow,

@@ -34,6 +34,7 @@ pub(crate) struct TargetClient {
     /// Space for bodies being received, in bytes, shared by all targets. If it is full, a body waits, up to the scrape
     /// timeout.
     room: Arc<Semaphore>,
+    room_bytes: usize,
     /// Room for decoded bodies; see [`ScraperShared::decoded_bodies`].
     decoded_room: Arc<Semaphore>,
     session: HttpSession,
@@ -60,6 +61,7 @@ impl TargetClient {
         headers.insert("x-prometheus-scrape-timeout-seconds", text(&timeout_seconds));
         Self {
             room: shared.bodies.clone(),
+            room_bytes: shared.bodies_bytes_max,
             decoded_room: shared.decoded_bodies.clone(),
             session: HttpSession::new(target.client.clone()),
             headers,
@@ -97,6 +99,9 @@ impl TargetClient {
             // No encoding makes a body larger than its limit by much; the exact check follows after decoding.
             if (body.len() + data.len()) as u64 > limit {
                 return Err(ScraperError::BodyTooLarge);
+            }
+            if body.len() + data.len() > self.room_bytes {
+                return Err(ScraperError::BodyExceedsMemory(self.room_bytes));
             }
             room.merge(self.take_room(data.len()).await);
             body.extend_from_slice(&data);

@@ -199,7 +199,7 @@ impl ScraperMetrics {
 
     pub(crate) fn count_failure(&self, error: &ScraperError) {
         let counter = match error {
-            ScraperError::BodyTooLarge => &self.body_limit,
+            ScraperError::BodyTooLarge | ScraperError::BodyExceedsMemory(_) => &self.body_limit,
             ScraperError::SampleLimit => &self.sample_limit,
             ScraperError::BucketLimit => &self.bucket_limit,
             ScraperError::LabelLimit(_) => &self.label_limit,

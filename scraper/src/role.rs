@@ -16,7 +16,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::body::BODIES_BYTES_MAX;
 use crate::discovery as follow;
 use crate::failure_log::FailureLogs;
 use crate::metrics::ScraperMetrics;
@@ -41,6 +40,8 @@ pub(crate) struct ScraperShared {
     pub(crate) bodies: Arc<Semaphore>,
     /// Space for decompressed bodies, in bytes.
     pub(crate) decoded_bodies: Arc<Semaphore>,
+    pub(crate) bodies_bytes_max: usize,
+    pub(crate) stores_samples: bool,
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
     pub(crate) failures: FailureLogs,
@@ -89,8 +90,10 @@ impl Scraper {
             remotes: config.remotes,
             metrics,
             cpu: Semaphore::new(processors),
-            bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)),
-            decoded_bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)),
+            bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
+            decoded_bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
+            bodies_bytes_max: config.bodies_bytes_max,
+            stores_samples: config.stores_samples,
             series: SeriesRoom::new(config.series_bytes_max),
             failures: FailureLogs::default(),
             asks_for_zstd: config.asks_for_zstd,

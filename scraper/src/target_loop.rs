@@ -199,7 +199,9 @@ impl TargetLoop {
     /// Passes a scrape on to the shards, and to other systems.
     fn push(&self, scraped: AppendData) {
         self.shared.remotes.push(|| remote_items(&scraped), &scraped.metadata);
-        self.shared.buffer.push(&self.status, scraped);
+        if self.shared.stores_samples {
+            self.shared.buffer.push(&self.status, scraped);
+        }
     }
 }
 

@@ -39,6 +39,7 @@ mod shown;
 mod text;
 pub mod tracing;
 pub mod units;
+mod unused;
 pub mod web;
 mod yaml;
 
@@ -63,6 +64,7 @@ pub use scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 pub use shown::RedactedConfig;
 pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};
+pub use unused::parse_without;
 pub use web::WebConfig;
 pub use yaml::read_yaml;
 

@@ -140,8 +140,10 @@ fn target(
 ) -> Option<model::LabelSet> {
     let interfaces = &instance.network_interfaces.items;
     let ipv6 = || interfaces.iter().flat_map(|interface| &interface.ipv6_addresses.items);
-    let first_ipv6 = ipv6().next().map(|address| address.address.as_str());
-    let address = Some(instance.private_ip.as_str()).filter(|address| !address.is_empty()).or(first_ipv6)?;
+    let default_ipv6 = ipv6().find(|address| address.is_primary).or_else(|| ipv6().next());
+    let default_ipv6 = default_ipv6.map(|address| address.address.as_str());
+    let address =
+        Some(instance.private_ip.as_str()).filter(|address| !address.is_empty()).or(default_ipv6)?;
     let zone = &instance.placement.availability_zone;
     let zone_id = region.zones.iter().find(|(name, _)| name == zone).map_or("", |(_, id)| id);
     let primary_ipv6 = ipv6().filter(|address| address.is_primary);
@@ -160,6 +162,7 @@ fn target(
         ("architecture", &instance.architecture),
         ("availability_zone", zone),
         ("availability_zone_id", zone_id),
+        ("default_ipv6_address", default_ipv6.unwrap_or_default()),
         ("instance_id", &instance.instance_id),
         ("instance_lifecycle", &instance.lifecycle),
         ("instance_state", &instance.state.name),

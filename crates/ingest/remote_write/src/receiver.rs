@@ -99,7 +99,15 @@ impl RemoteReceiver {
         let dropped = items.into_iter().map(|item| lanes.push(item, now)).filter(|taken| !taken).count();
         self.metrics.pending.set(lanes.len() as i64);
         drop(lanes);
-        self.metrics.dropped.inc_by(dropped as u64);
+        let before = self.metrics.dropped.inc_by(dropped as u64);
+        let total = before + dropped as u64;
+        // One line each time the count has doubled.
+        if total.checked_ilog2() != before.checked_ilog2() {
+            warn!(
+                remote = self.config.name,
+                total, "queue full, samples dropped: raise queue_config.capacity"
+            );
+        }
         if self.config.sends_metadata && !metadata.is_empty() {
             self.note_families(metadata);
         }

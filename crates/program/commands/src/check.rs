@@ -3,6 +3,7 @@
 //! Exit codes: 0 for no findings, 1 for invalid input, 2 for a wrong command line, 3 for valid input with problems of style.
 
 mod files;
+mod round_trip;
 mod samples;
 
 use std::io::{Read, Write};
@@ -32,6 +33,7 @@ pub(crate) fn run(command: &CheckCommand) -> Result<(), FatalError> {
         CheckCommand::AlertmanagerConfig(flags) => files::alertmanager_config(flags),
         CheckCommand::Metrics(flags) => metrics(flags),
         CheckCommand::Sd(flags) => discovery(flags),
+        CheckCommand::RoundTrip(flags) => round_trip::run(flags),
         CheckCommand::Healthy(flags) => server(flags, "/-/healthy"),
         CheckCommand::Ready(flags) => server(flags, "/-/ready"),
     }

@@ -3,6 +3,7 @@
 //! The structs of flags are in [`flags`]; this module assigns them to commands, and formats usage errors.
 
 mod admin;
+mod doctor;
 mod flags;
 mod history;
 mod prometheus;
@@ -27,6 +28,7 @@ pub(crate) use admin::{
     AdminCommand, AdminFlags, ClusterPlace, DrainFlags, DrainNode, KeyFlags, LeadFlags, LevelAction,
     NodeFlags, VerifyReplicasFlags,
 };
+pub(crate) use doctor::{DoctorCheck, DoctorFlags, RoundTripFlags};
 pub(crate) use flags::{
     AlertFlags, BucketUseFlags, ClusterFlags, DownsamplingFlags, LogFlags, LogLevel, QueryFlags,
     RetentionFlags, RoleFlags, StandaloneFlags,
@@ -50,7 +52,6 @@ Examples:
   norn standalone --config.file=prometheus.yml      take an existing Prometheus configuration as it is
   norn cluster                                      nine processes on this machine, to try what happens when one dies
   norn query 'sum by (job) (up)'                    ask it
-  norn query 'rate(process_cpu_seconds_total[1m])' --range=15m
 
 'norn <command> --help' lists a command's flags. Flags that Prometheus has are Prometheus's.";
 
@@ -110,6 +111,8 @@ enum RawCommand {
     /// Check files like promtool does
     #[command(subcommand)]
     Check(CheckCommand),
+    /// Check an installation before it starts: configuration, bucket, Kubernetes, remote clusters
+    Doctor(DoctorFlags),
     /// Run unit tests of rules like promtool does
     Test(TestFlags),
     /// Bring blocks of another database into a running cluster
@@ -155,6 +158,8 @@ pub(crate) enum CliCommand {
     Recover(RecoverFlags),
     /// Checks files or a server.
     Check(CheckCommand),
+    /// Checks an installation.
+    Doctor(DoctorFlags),
     /// Runs unit tests of rules.
     Test(TestFlags),
     /// Imports blocks: `norn import tsdb`.
@@ -241,6 +246,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
         RawCommand::Recover(flags) => CliCommand::Recover(flags),
         RawCommand::Key(flags) => CliCommand::Key(flags),
         RawCommand::Check(command) => CliCommand::Check(command),
+        RawCommand::Doctor(flags) => CliCommand::Doctor(flags),
         RawCommand::Test(flags) => CliCommand::Test(flags),
         RawCommand::Import(RawImport::Tsdb(flags)) => CliCommand::Import(flags),
         RawCommand::Export(RawExport::Openmetrics(flags)) => CliCommand::ExportText(flags),

@@ -49,7 +49,7 @@ impl ClusterContact {
     pub(crate) fn of(place: &ClusterPlace) -> Result<Self, FatalError> {
         let file = place.config_file.clone().or_else(access::config_of_environment);
         let norn = match file {
-            Some(file) => settings::read(&file)?.norn,
+            Some(file) => settings::read_for(None, &file)?.0.norn,
             None => local_cluster(&place.addresses).unwrap_or_default(),
         };
         let credentials = access::of_command(place.key_file.as_deref(), &norn)?;

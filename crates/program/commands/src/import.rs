@@ -16,6 +16,7 @@ mod make;
 mod plan;
 pub(crate) mod progress;
 mod retention;
+mod scratch;
 mod source;
 mod transfer;
 mod units;
@@ -123,6 +124,9 @@ struct ImportTarget {
 impl ImportTarget {
     fn of(flags: &ImportFlags) -> Result<Self, FatalError> {
         let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
+        if !flags.dry_run {
+            scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
+        }
         let mut addresses = flags.cluster_addresses.clone();
         if addresses.is_empty() {
             addresses = config.norn.cluster.ingesters.iter().map(|first| first.address.clone()).collect();

@@ -19,12 +19,15 @@
 
 mod access;
 mod admin;
+mod agent;
 mod backup;
+mod bucket_watch;
 mod check;
 mod cli;
 mod clusters_port;
 mod contact;
 mod data_dir;
+mod doctor;
 mod export;
 mod fault;
 mod features;
@@ -83,6 +86,7 @@ fn run(line: CommandLine) -> Result<(), FatalError> {
         CliCommand::Drain(flags) => admin::drain(&flags),
         CliCommand::Recover(flags) => recover::run(&flags),
         CliCommand::Check(command) => check::run(&command),
+        CliCommand::Doctor(flags) => doctor::run(&flags),
         CliCommand::Test(flags) => test_rules::run(&flags),
         CliCommand::Import(flags) => import::run(&flags),
         CliCommand::Key(flags) => key::run(&flags),

@@ -1,10 +1,10 @@
 //! Listening sockets, with errors that say which flag to change.
 
-use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::Instant;
 
 use crate::fault::FatalError;
@@ -13,6 +13,8 @@ use crate::fault::FatalError;
 const FREE_PATIENCE: Duration = Duration::from_secs(1);
 /// The pause between two attempts to bind such a port.
 const FREE_PAUSE: Duration = Duration::from_millis(20);
+/// How many connections may wait in the kernel until they are accepted.
+const BACKLOG: u32 = 1024;
 
 /// Checks that `address` can be bound, at the latest after [`FREE_PATIENCE`].
 ///
@@ -33,8 +35,7 @@ pub(crate) async fn wait_until_free(address: &str, setting: &str) -> Result<(), 
 /// # Errors
 /// One line that names the address and `setting`, the flag or key to change.
 pub(crate) async fn bind(address: &str, setting: &str) -> Result<TcpListener, FatalError> {
-    let full = with_host(address);
-    TcpListener::bind(&full).await.map_err(|error| {
+    open(address).await.map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => {
                 format!("address already in use: stop the other process or choose another {setting}")
@@ -48,18 +49,39 @@ pub(crate) async fn bind(address: &str, setting: &str) -> Result<TcpListener, Fa
             ErrorKind::InvalidInput => format!("not an address of the form host:port: correct {setting}"),
             _ => format!("{error}: choose another {setting}"),
         };
-        FatalError::usage(format!("listen tcp {full}: {advice}"))
+        FatalError::usage(format!("listen tcp {address}: {advice}"))
     })
 }
 
-/// Writes an address without host as all interfaces, as Go does.
-fn with_host(address: &str) -> String {
-    if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
+/// Returns the port of an address that means all interfaces. As in Go, each spelling means both IPv6 and IPv4.
+pub(crate) fn wildcard_port(address: &str) -> Option<u16> {
+    let (host, port) = address.rsplit_once(':')?;
+    port.parse().ok().filter(|_| matches!(host, "" | "0.0.0.0" | "[::]"))
 }
 
-/// Returns how the process that listens on `bound` is reached from this machine.
-pub(crate) fn reachable(bound: SocketAddr) -> String {
-    if bound.ip().is_unspecified() { format!("127.0.0.1:{}", bound.port()) } else { bound.to_string() }
+async fn open(address: &str) -> io::Result<TcpListener> {
+    let Some(port) = wildcard_port(address) else { return TcpListener::bind(address).await };
+    match open_dual_stack(port) {
+        // The machine may have no IPv6.
+        Err(error) if error.kind() != ErrorKind::AddrInUse => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
+        }
+        opened => opened,
+    }
+}
+
+fn open_dual_stack(port: u16) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v6()?;
+    // The default depends on `net.ipv6.bindv6only`.
+    socket2::SockRef::from(&socket).set_only_v6(false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.listen(BACKLOG)
+}
+
+/// Returns how the process that listens on `address` is reached from this machine.
+pub(crate) fn reachable(address: &str) -> String {
+    wildcard_port(address).map_or_else(|| address.to_owned(), |port| format!("127.0.0.1:{port}"))
 }
 
 /// Says who can reach an HTTP port, unless only this machine can.
@@ -98,9 +120,20 @@ mod tests {
 
     #[test]
     fn addresses_without_host_are_all_interfaces() {
-        assert_eq!(with_host(":9090"), "0.0.0.0:9090");
-        assert_eq!(reachable("0.0.0.0:9090".parse().expect("an address")), "127.0.0.1:9090");
-        assert_eq!(reachable("10.0.0.7:80".parse().expect("an address")), "10.0.0.7:80");
+        assert_eq!([":9090", "0.0.0.0:9090", "[::]:9090"].map(reachable), ["127.0.0.1:9090"; 3]);
+        assert_eq!(["10.0.0.0:80", "[fd00::7]:80"].map(reachable), ["10.0.0.0:80", "[fd00::7]:80"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs IPv6"]
+    async fn all_interfaces_are_those_of_both_families() {
+        for address in [":0", "0.0.0.0:0", "[::]:0"] {
+            let listener = bind(address, "--flag").await.expect("a free port");
+            let port = listener.local_addr().expect("bound").port();
+            for host in ["127.0.0.1", "::1"] {
+                tokio::net::TcpStream::connect((host, port)).await.expect(host);
+            }
+        }
     }
 
     #[tokio::test(start_paused = true)]

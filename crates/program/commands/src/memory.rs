@@ -4,6 +4,8 @@
 
 use std::fs;
 
+use crate::settings::ProcessMode;
+
 /// The default memory limit of all queries together, in percent of what the process may use.
 const QUERIES_PERCENT: u64 = 40;
 /// The default memory limit of heads, in percent: together with that of queries it leaves a tenth for everything else.
@@ -13,6 +15,14 @@ const REQUESTS_PERCENT: u64 = 5;
 /// The default memory limit of a scraper's series cache, in percent: if all roles run in one process, caching as many series as
 /// the heads hold takes a quarter.
 const SCRAPED_SERIES_PERCENT: u64 = 25;
+/// The memory limit of the bodies that a scraper receives, in percent; decompressed, they may take as much again.
+const SCRAPED_BODIES_PERCENT: u64 = 15;
+/// Twice the largest body; more would only serve targets that never end their answer.
+const SCRAPED_BODIES_BYTES_MAX: u64 = 1 << 30;
+/// The default memory limit of a gateway's caches, in percent: with that of queries it leaves a fifth.
+const GATEWAY_CACHES_PERCENT: u64 = 40;
+/// The same beside heads in one process.
+const STANDALONE_CACHES_PERCENT: u64 = 12;
 /// The assumed memory limit if the system reports none.
 const UNKNOWN_BYTES: u64 = 8 << 30;
 
@@ -30,6 +40,20 @@ pub(crate) fn for_heads_bytes() -> u64 {
 pub(crate) fn for_scraped_series_bytes(is_alone: bool) -> u64 {
     let percent = if is_alone { HEADS_PERCENT } else { SCRAPED_SERIES_PERCENT };
     share_bytes(percent)
+}
+
+/// Returns the memory limit of the bodies that a scraper receives.
+pub(crate) fn for_scraped_bodies_bytes() -> u64 {
+    share_bytes(SCRAPED_BODIES_PERCENT).min(SCRAPED_BODIES_BYTES_MAX)
+}
+
+/// Returns the default memory limit of a gateway's indexes and pages together.
+pub(crate) fn for_gateway_caches_bytes(mode: ProcessMode) -> u64 {
+    share_bytes(if mode == ProcessMode::Standalone {
+        STANDALONE_CACHES_PERCENT
+    } else {
+        GATEWAY_CACHES_PERCENT
+    })
 }
 
 /// Returns the default memory limit of all incoming requests together.

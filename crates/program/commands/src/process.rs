@@ -7,7 +7,6 @@
 //!
 //! `kill -9` at any moment is safe; a graceful stop only spares the others the wait for a lease.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -15,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
-use block::{ObjectBucket, ObjectStoreConfig};
+use block::ObjectStoreConfig;
 use cluster::MemberRole;
 use object_store::ObjectStore;
 use proto::guard::CallGuard;
@@ -38,8 +37,6 @@ use crate::{guard, listen, reload, request_pool, roles};
 
 /// How long the workers have to end after a signal.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
-/// The pause after a probe of the object store that failed.
-const PROBE_PAUSE: Duration = Duration::from_secs(60);
 /// How often readiness is polled in order to announce it.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -100,7 +97,8 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     };
     let gate = context.gate("roles");
     let scheme = web_access.scheme();
-    let site = HttpSite { paths: settings.web.clone(), access: web_access.access };
+    let connections_max = settings.connections_max.map(|count| count as usize);
+    let site = HttpSite { paths: settings.web.clone(), access: web_access.access, connections_max };
     let early = serve_early(&context, &http, &site)?;
     let mut built = tokio::select! {
         built = roles::build(&settings, place, &context) => built?,
@@ -283,36 +281,7 @@ fn open_objects(
         ProcessMode::Standalone | ProcessMode::Role(MemberRole::Ingester | MemberRole::Compactor)
     ) {
         let owner = format!("{}-{}", settings.mode.as_str(), settings.node.name);
-        context.spawn("object store probe", probe(Arc::clone(&bucket), owner, context.shutdown()));
+        crate::bucket_watch::start(Arc::clone(&bucket), owner, context);
     }
     Ok(Some(bucket))
-}
-
-/// Probes the object store's capabilities as soon as it answers, and logs those that are missing.
-async fn probe(
-    bucket: Arc<ObjectBucket>,
-    owner: String,
-    shutdown: CancellationToken,
-) -> Result<(), Infallible> {
-    let mut last_fault = String::new();
-    loop {
-        match bucket.probe(&owner).await {
-            Ok(missing) if missing.is_empty() => return Ok(()),
-            Ok(missing) => {
-                let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
-                warn!(missing = missing.join("; "), "the object store lacks something");
-                return Ok(());
-            }
-            Err(error) => {
-                let fault = service::chain(&error);
-                if fault != last_fault {
-                    warn!(error = fault, "the object store cannot be written: blocks wait on this disk");
-                    last_fault = fault;
-                }
-            }
-        }
-        if shutdown.run_until_cancelled(tokio::time::sleep(PROBE_PAUSE)).await.is_none() {
-            return Ok(());
-        }
-    }
 }

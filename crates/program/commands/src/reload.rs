@@ -80,6 +80,7 @@ pub(crate) struct ConfigReloader {
     /// The file with the section `norn`, if that is another one.
     node_file: Option<PathBuf>,
     launcher_jobs: Option<PathBuf>,
+    is_agent: bool,
     alertmanager: Option<AlertmanagerFile>,
     /// Global settings currently in effect.
     global: ScrapeDefaults,
@@ -127,6 +128,7 @@ pub(crate) fn prepare(
         file: settings.scrape_file.clone(),
         node_file: settings.node_file.clone(),
         launcher_jobs: settings.launcher_jobs.clone(),
+        is_agent: settings.is_agent,
         alertmanager,
         global: settings.config.global.clone(),
         jobs: settings.config.scrape_configs.clone(),
@@ -142,11 +144,19 @@ pub(crate) fn prepare(
         roles,
         ruler: roles::ruler::by_flags(settings),
         interval: settings.reload_interval,
-        fault: None,
+        fault: settings.ignored_fault.clone(),
         metrics: context.metrics().register(ReloadMetrics::register),
         report,
         requests,
     };
+    if let Some(fault) = &reloader.fault {
+        error!(
+            fault,
+            "the configuration is invalid in a part that this role does not use; starting without it"
+        );
+        reloader.metrics.successful.set(0);
+        reloader.report.refused();
+    }
     let router = if settings.lifecycle_api {
         let only = async || (StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed");
         let route = put(reload).post(reload).fallback(only);
@@ -244,6 +254,9 @@ impl ConfigReloader {
         }
         let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
         added.map_err(|fault| fault.to_string())?;
+        if self.is_agent {
+            crate::agent::check(&config)?;
+        }
         let rules = self.roles.ruler.as_ref().map(|_| {
             let config = roles::ruler::with_file(&self.ruler, &config);
             RuleFiles::read(config).map_err(|fault| format!("rules: {fault}"))
@@ -264,6 +277,9 @@ impl ConfigReloader {
     }
 
     fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
+        if let Some(Err(fault)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
+            return self.failed(fault);
+        }
         let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
         if let Some(Err(fault)) = self.roles.remotes.as_ref().map(set) {
             return self.failed(format!("remote_write: {fault}"));

@@ -14,7 +14,7 @@ mod scraper;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use ::ingester::IngesterRole;
-use ::querier::QueryLog;
+use ::querier::{ClusterList, QueryLog};
 use ::ruler::RulerRole;
 use ::scraper::Scraper;
 use axum::Router;
@@ -83,6 +83,8 @@ pub(crate) struct ReloadableRoles {
     pub(crate) engine: Option<Engine>,
     /// The querier's remote read endpoints.
     pub(crate) remote_reads: Option<Arc<RemoteReads>>,
+    /// The querier's remote clusters, which rules read through it.
+    pub(crate) cluster_list: Option<Arc<ClusterList>>,
     /// The remote write receivers of scraper and ruler.
     pub(crate) remotes: Option<Arc<RemoteReceivers>>,
     /// The notifier, which reads a configuration file of its own.
@@ -188,10 +190,7 @@ pub(crate) async fn build(
         }
         // In this order each role finds those that it calls.
         ProcessMode::Standalone => {
-            let is_wanted = |role: &MemberRole| {
-                *role != MemberRole::Alertmanager || settings.alertmanager_file().is_some()
-            };
-            for role in MemberRole::ALL.into_iter().filter(is_wanted) {
+            for role in MemberRole::ALL.into_iter().filter(|role| runs_in_standalone(*role, settings)) {
                 let part = builder.part(role).await?;
                 if let Some(routes) = &part.grpc {
                     builder.connector.serve_in_process(&in_process_address(role), routes.clone());
@@ -206,10 +205,20 @@ pub(crate) async fn build(
             builder.roles_answer.cancel();
         }
     }
+    if settings.is_agent {
+        built.http = crate::agent::restrict(built.http);
+    }
     built.reloaded = builder.reloaded.into_inner().expect("no code panics under this lock");
     built.reloaded.ingester = built.ingester.clone();
     built.reloaded.session = builder.first_session.into_inner();
     Ok(built)
+}
+
+fn runs_in_standalone(role: MemberRole, settings: &ProcessSettings) -> bool {
+    if settings.is_agent {
+        return crate::agent::ROLES.contains(&role);
+    }
+    role != MemberRole::Alertmanager || settings.alertmanager_file().is_some()
 }
 
 impl BuiltRoles {

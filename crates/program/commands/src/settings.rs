@@ -6,6 +6,7 @@ mod in_force;
 pub(crate) mod launcher_jobs;
 mod node;
 mod retention;
+mod unused;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ use crate::features::FeatureFlags;
 use crate::server::read_http_config;
 pub(crate) use node::NodeSettings;
 pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
+pub(crate) use unused::read_for;
 
 /// The length of a window by default.
 const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
@@ -71,6 +73,10 @@ pub(crate) struct ProcessSettings {
     pub(crate) mode: ProcessMode,
     /// The Prometheus part of the configuration.
     pub(crate) config: Config,
+    /// A fault of the configuration at the start, in a part that this process does not use.
+    pub(crate) ignored_fault: Option<String>,
+    /// Whether a standalone process only scrapes and sends.
+    pub(crate) is_agent: bool,
     /// The configuration that the API shows.
     pub(crate) shown: Arc<RwLock<ShownConfig>>,
     /// Whether there is no configuration file, and the process scrapes itself.
@@ -88,6 +94,7 @@ pub(crate) struct ProcessSettings {
     /// A matcher of origins whose web pages may send requests; `None` for all.
     pub(crate) cors_origin: Option<Arc<Matcher>>,
     pub(crate) request_memory_bytes_max: u64,
+    pub(crate) connections_max: Option<u32>,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
     pub(crate) downsampling: DownsamplingSettings,
@@ -159,6 +166,13 @@ pub(crate) struct ClusterSettings {
 /// # Errors
 /// The file's name, the position and the fault.
 pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
+    read_with(file, &config::parse)
+}
+
+fn read_with(
+    file: &Path,
+    parse: &dyn Fn(&str, ValueSources<'_>) -> Result<Config, config::ConfigError>,
+) -> Result<Config, FatalError> {
     let text = config::read_text(file).map_err(|error| {
         FatalError::usage(format!(
             "cannot read the configuration file {}: {error}: correct --config.file",
@@ -171,7 +185,7 @@ pub(crate) fn read(file: &Path) -> Result<Config, FatalError> {
     let fault = |file: &Path, error: &dyn std::fmt::Display| {
         FatalError::usage(format!("configuration file {}: {error}", file.display()))
     };
-    let mut config = config::parse(&text, sources).map_err(|error| fault(file, &error))?;
+    let mut config = parse(&text, sources).map_err(|error| fault(file, &error))?;
     for pattern in std::mem::take(&mut config.scrape_config_files) {
         let files = service::files::expand(&pattern);
         for more in files.map_err(|error| fault(file, &format!("scrape_config_files: {error}")))? {
@@ -197,18 +211,26 @@ pub(crate) fn set_log_level(configured: Option<config::LogLevel>, usual: LogLeve
     service::logs::set_level(level).expect("both name levels that there are");
 }
 
+fn config_of_standalone(flags: &StandaloneFlags) -> Result<Config, FatalError> {
+    let config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
+    if !config.norn.cluster.ingesters.is_empty() {
+        return Err(FatalError::usage(
+            "norn.cluster.ingesters: norn standalone is its own ingester: remove the key, or run norn ingester",
+        ));
+    }
+    if flags.is_agent {
+        crate::agent::check(&config).map_err(FatalError::usage)?;
+    }
+    Ok(config)
+}
+
 /// Makes the settings of `norn standalone`.
 pub(crate) fn standalone(
     flags: &StandaloneFlags,
     shown: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
-    let config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
+    let config = config_of_standalone(flags)?;
     let norn = config.norn.clone();
-    if !norn.cluster.ingesters.is_empty() {
-        return Err(FatalError::usage(
-            "norn.cluster.ingesters: norn standalone is its own ingester: remove the key, or run norn ingester",
-        ));
-    }
     let storage = &flags.storage;
     let objects = match objstore(storage.objstore_file.as_deref(), &norn)? {
         Some(objects) => objects,
@@ -221,6 +243,9 @@ pub(crate) fn standalone(
         mode: ProcessMode::Standalone,
         shown: Arc::default(),
         scrapes_itself: flags.config_file.is_none(),
+        ignored_fault: None,
+        is_agent: flags.is_agent,
+        connections_max: flags.process.web.connections_max,
         cluster: ClusterSettings {
             name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
             shards: norn.cluster.shards.unwrap_or(1),
@@ -271,21 +296,45 @@ pub(crate) fn standalone(
 }
 
 /// Reads the section `norn` of a role's own file, and the rest, which may be in a Prometheus file.
-fn config_of_role(flags: &RoleFlags) -> Result<Config, FatalError> {
-    let mut config = read(&flags.config_file)?;
+/// Also returns a fault in a part that the role does not use.
+fn config_of_role(role: MemberRole, flags: &RoleFlags) -> Result<(Config, Option<String>), FatalError> {
+    let (mut config, mut ignored) = read_for(Some(role), &flags.config_file)?;
     if let Some(file) = &flags.prometheus_file {
-        let node = std::mem::replace(&mut config, read(file)?);
+        let (main, fault) = read_for(Some(role), file)?;
+        let node = std::mem::replace(&mut config, main);
         config.take_norn_from(node);
+        ignored = fault.or(ignored);
     }
     launcher_jobs::add(&mut config, flags.launcher_jobs.as_deref())?;
-    Ok(config)
+    Ok((config, ignored))
+}
+
+fn uses_bucket(role: MemberRole) -> bool {
+    matches!(role, MemberRole::Ingester | MemberRole::Gateway | MemberRole::Compactor)
+}
+
+fn missing_key(flags: &RoleFlags, key: &str, advice: &str) -> FatalError {
+    FatalError::usage(format!("{}: {key} is missing: {advice}", flags.config_file.display()))
+}
+
+/// Reads the object store's settings. Roles without a bucket only show the retention by them, and need not have their file.
+fn objstore_of_role(
+    role: MemberRole,
+    flags: &RoleFlags,
+    norn: &NornConfig,
+) -> Result<Option<ObjectStoreConfig>, FatalError> {
+    let objects = objstore(flags.objstore_file.as_deref(), norn);
+    if !uses_bucket(role) {
+        return Ok(objects.unwrap_or_default());
+    }
+    let advice = "say where blocks are kept, or give --objstore.config-file";
+    objects?.map(Some).ok_or_else(|| missing_key(flags, "norn.objstore", advice))
 }
 
 /// Returns whether a process belongs to a cluster. A querier without one may read others.
 fn standing_of(role: MemberRole, norn: &NornConfig) -> ClusterStanding {
-    let reads_others = !norn.global.clusters.is_empty()
-        || !norn.global.cluster_files.is_empty()
-        || !norn.global.thanos.is_empty();
+    let reads_others =
+        norn.global.lists_clusters || !norn.global.cluster_files.is_empty() || !norn.global.thanos.is_empty();
     let is_tier = role == MemberRole::Querier && norn.cluster.ingesters.is_empty() && reads_others;
     if is_tier { ClusterStanding::Tier } else { ClusterStanding::Member }
 }
@@ -296,11 +345,9 @@ pub(crate) fn role(
     flags: &RoleFlags,
     shown: BTreeMap<String, String>,
 ) -> Result<ProcessSettings, FatalError> {
-    let config = config_of_role(flags)?;
+    let (config, ignored_fault) = config_of_role(role, flags)?;
     let norn = config.norn.clone();
-    let missing = |key: &str, advice: &str| {
-        FatalError::usage(format!("{}: {key} is missing: {advice}", flags.config_file.display()))
-    };
+    let missing = |key: &str, advice: &str| missing_key(flags, key, advice);
     let standing = standing_of(role, &norn);
     if norn.cluster.ingesters.is_empty() && standing == ClusterStanding::Member {
         return Err(missing(
@@ -308,11 +355,7 @@ pub(crate) fn role(
             "name the first ingesters of the cluster, each as {name, address}",
         ));
     }
-    let objects = objstore(flags.objstore_file.as_deref(), &norn)?;
-    if objects.is_none() && matches!(role, MemberRole::Ingester | MemberRole::Gateway | MemberRole::Compactor)
-    {
-        return Err(missing("norn.objstore", "say where blocks are kept, or give --objstore.config-file"));
-    }
+    let objects = objstore_of_role(role, flags, &norn)?;
     let data_dir =
         flags.data_dir.clone().or_else(|| norn.storage.path.clone()).unwrap_or_else(|| PathBuf::from("data"));
     let block_duration_ms = block_duration_ms(flags.block_duration, &norn);
@@ -320,6 +363,9 @@ pub(crate) fn role(
         mode: ProcessMode::Role(role),
         shown: Arc::default(),
         scrapes_itself: false,
+        ignored_fault,
+        is_agent: false,
+        connections_max: flags.process.web.connections_max,
         cluster: ClusterSettings {
             name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
             shards: norn.cluster.shards.unwrap_or(SHARDS),
@@ -348,7 +394,7 @@ pub(crate) fn role(
         data_dir,
         retention: RetentionSettings::new(&flags.retention, &config, objects.as_ref()),
         downsampling: DownsamplingSettings::new(flags.downsampling, &config),
-        objects,
+        objects: objects.filter(|_| uses_bucket(role)),
         bucket: bucket_use(flags.bucket, &config.norn),
         gateway: norn.gateway,
         query: flags.process.query.clone(),

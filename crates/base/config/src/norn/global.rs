@@ -24,6 +24,8 @@ pub struct GlobalConfig {
     pub allows_unauthenticated: bool,
     /// The clusters that are read, names unique.
     pub clusters: Vec<RemoteCluster>,
+    /// Whether the key `clusters` is there, even with an empty list.
+    pub lists_clusters: bool,
     /// Patterns of files with further clusters, made absolute; read by [`parse_clusters`].
     pub cluster_files: Vec<PathBuf>,
     /// Thanos stores that are read alongside the clusters; names are unique.
@@ -119,6 +121,7 @@ pub(super) fn build(
     let listen_address =
         check_address(given(raw.listen_address), &place.key("listen_address"), HostPart::Optional, faults);
     let tls = tls::listener(raw.tls, &place.key("tls"), base_dir, faults);
+    let lists_clusters = raw.clusters.is_some();
     let clusters = clusters(raw.clusters, &place.key("clusters"), base_dir, faults);
     // Queries choose sources and clusters by the same parameter.
     let names = clusters.iter().map(|cluster| cluster.name.clone()).collect();
@@ -127,6 +130,7 @@ pub(super) fn build(
         tls,
         allows_unauthenticated: raw.allow_unauthenticated.unwrap_or(false),
         clusters,
+        lists_clusters,
         cluster_files: rules::patterns(raw.cluster_files, base_dir),
         thanos: thanos(raw.thanos, names, &place.key("thanos"), base_dir, faults),
         since_ms: since_ms(raw.since, &place.key("since"), faults),

@@ -41,7 +41,12 @@ async fn instances_come_page_by_page() {
         assert!(form.contains("&Filter.1.Name=tag%3AName&Filter.1.Value.1=a&Filter.1.Value.2=b"), "{form}");
         let address = "<privateIpAddress>10.0.0.1</privateIpAddress>";
         if form.contains("&NextToken=t%2F1") {
-            return (StatusCode::OK, page(&instance("i-2", address), ""));
+            let ipv6 = "<networkInterfaceSet><item><ipv6AddressesSet><item><ipv6Address>fd00::1</ipv6Address></item>\
+                <item><ipv6Address>fd00::2</ipv6Address><isPrimaryIpv6>true</isPrimaryIpv6></item></ipv6AddressesSet>";
+            return (
+                StatusCode::OK,
+                page(&instance("i-2", "").replace("<networkInterfaceSet><item>", ipv6), ""),
+            );
         }
         let instances = instance("i-0", "") + &instance("i-1", address);
         (StatusCode::OK, page(&instances, "<nextToken>t/1</nextToken>"))
@@ -74,6 +79,9 @@ async fn instances_come_page_by_page() {
     assert_eq!(ids, ["i-1", "i-2"], "an instance without an address is no target");
     let expected = r#"{__address__="10.0.0.1:9100", __meta_ec2_ami="ami-1", __meta_ec2_availability_zone="eu-west-2a", __meta_ec2_availability_zone_id="euw2-az2", __meta_ec2_instance_id="i-1", __meta_ec2_instance_state="running", __meta_ec2_instance_type="t3.micro", __meta_ec2_owner_id="7", __meta_ec2_primary_subnet_id="s-1", __meta_ec2_private_ip="10.0.0.1", __meta_ec2_region="eu-west-2", __meta_ec2_subnet_id=",s-1,", __meta_ec2_tag_Name="web & more", __meta_ec2_vpc_id="v-1"}"#;
     assert_eq!(found[0].targets[0].to_string(), expected);
+    let of_ipv6 =
+        ["__address__", "__meta_ec2_default_ipv6_address"].map(|name| found[0].targets[1].get(name));
+    assert_eq!(of_ipv6, ["[fd00::2]:9100", "fd00::2"]);
     server.abort();
     let refusal =
         "<Response><Errors><Error><Code>AuthFailure</Code><Message>no</Message></Error></Errors></Response>";

@@ -5,6 +5,9 @@
 //! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
 //! kubelet of a live node corrects it within ten seconds.
 
+use std::time::Duration;
+
+use backon::{ConstantBuilder, Retryable as _};
 use config::discovery::KubernetesServer;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{GetParams, Patch, PatchParams};
@@ -20,9 +23,13 @@ use crate::lenient::lenient;
 /// What `kubectl describe pod` shows beside the condition that is not met.
 const REASON: &str = "NornCannotReachPod";
 /// The label of nodes with their availability zone.
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The status that an API server returns if the object does not exist.
 const NOT_FOUND: u16 = 404;
+pub(super) const FORBIDDEN: u16 = 403;
+/// An ingester waits for its zone before it starts, but must also start while the API server is down.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The fate of a pod that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,10 +94,18 @@ impl OwnSet {
         Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default())
     }
 
+    /// Gets an object, with retries for up to [`RETRY_TIME_MAX`] unless the server refuses.
     async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, String> {
-        let request = Request::new(path).get(name, &GetParams::default());
-        let answer = in_time(self.client.request(request.map_err(|error| error.to_string())?)).await;
-        answer.map_err(|error| reason(&error))
+        let request =
+            Request::new(path).get(name, &GetParams::default()).map_err(|error| error.to_string())?;
+        let attempts = (|| self.client.request::<T>(request.clone()))
+            .retry(ConstantBuilder::new().with_delay(RETRY_PAUSE).without_max_times())
+            .when(
+                |error| !matches!(error, Error::Api(status) if [FORBIDDEN, NOT_FOUND].contains(&status.code)),
+            )
+            .notify(|error, _| tracing::warn!(path, name, error = reason(error), "request failed; retrying"));
+        let answer = tokio::time::timeout(RETRY_TIME_MAX, attempts).await;
+        answer.map_err(|_| format!("{path}/{name}: no answer in time"))?.map_err(|error| reason(&error))
     }
 
     /// Has Services stop sending clients to a pod, until its kubelet says that it is ready.
@@ -188,6 +203,15 @@ mod tests {
         assert!(set.zone().await.is_err(), "there is no such node");
         api.put("nodes", json!({"metadata": {"name": "n1", "labels": {(ZONE_LABEL): "eu-west-1a"}}}));
         assert_eq!(set.zone().await.as_deref(), Ok("eu-west-1a"));
+        api.set_failing(true);
+        let asked = api.requests().len();
+        let recover = async {
+            while api.requests().len() == asked {
+                tokio::task::yield_now().await;
+            }
+            api.set_failing(false);
+        };
+        assert_eq!(tokio::join!(set.zone(), recover).0.as_deref(), Ok("eu-west-1a"), "after a retry");
         api.put("nodes", json!({"metadata": {"name": "n1"}}));
         assert_eq!(set.zone().await.as_deref(), Ok(""));
     }

@@ -318,6 +318,13 @@ pub(crate) struct StandaloneFlags {
     /// Prometheus configuration file; without it Norn scrapes itself
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
+    /// Only scrape and send to remote_write, as Prometheus's agent mode: no stored samples, queries or rules
+    #[arg(
+        long = "agent",
+        requires = "config_file",
+        conflicts_with_all = ["objstore_file", "alertmanager_file", "grpc_listen_address", "otlp_listen_address"]
+    )]
+    pub(crate) is_agent: bool,
     /// Address of the HTTP API, remote write included
     #[arg(long = "web.listen-address", value_name = "ADDRESS", default_value = "0.0.0.0:9090")]
     pub(crate) listen_address: String,

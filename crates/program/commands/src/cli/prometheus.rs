@@ -9,7 +9,7 @@ use super::NoCommand;
 use crate::fault::FatalError;
 
 /// Flags with a value that have no effect. A name that ends in `*` matches all flags with that prefix.
-const VALUES: [&str; 35] = [
+const VALUES: [&str; 34] = [
     "alertmanager.notification-batch-size",
     "alertmanager.timeout",
     "auto-gomemlimit.ratio",
@@ -36,7 +36,6 @@ const VALUES: [&str; 35] = [
     "web.console.libraries",
     "web.console.templates",
     "web.local-assets",
-    "web.max-connections",
     "web.max-notifications-subscribers",
     "web.page-title",
     "web.read-timeout",
@@ -61,10 +60,10 @@ const SWITCHES: [&str; 9] = [
 ];
 
 /// Flags that change what is promised to others, with what to do instead.
-const REFUSED: [(&str, &str); 2] = [
-    ("agent", "run norn scraper with remote_write instead"),
-    ("storage.agent.*", "there is no agent mode: run norn scraper with remote_write instead"),
-];
+const REFUSED: [(&str, &str); 1] = [(
+    "storage.agent.*",
+    "an agent has no write-ahead log: remove the flag, and size queue_config for outages",
+)];
 
 /// Removes the flags without effect from the command line of a command that runs a process, and returns their names.
 ///
@@ -147,9 +146,12 @@ mod tests {
         for (line, expected) in [
             (
                 "--storage.agent.path a",
-                "--storage.agent.path: there is no agent mode: run norn scraper with remote_write instead",
+                "--storage.agent.path: an agent has no write-ahead log: remove the flag, and size queue_config for outages",
             ),
-            ("--agent", "--agent: run norn scraper with remote_write instead"),
+            (
+                "--storage.agent.no-lockfile",
+                "--storage.agent.no-lockfile: an agent has no write-ahead log: remove the flag, and size queue_config for outages",
+            ),
         ] {
             assert_eq!(taken(line), Err(expected.to_owned()));
         }

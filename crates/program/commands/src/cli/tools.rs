@@ -150,6 +150,8 @@ pub(crate) enum CheckCommand {
     Healthy(CheckServerFlags),
     /// Ask a server whether it is ready, and if not, what it waits for
     Ready(CheckServerFlags),
+    /// Write one sample to a server, and read it back
+    RoundTrip(super::RoundTripFlags),
 }
 
 /// `norn check healthy` and `norn check ready`.

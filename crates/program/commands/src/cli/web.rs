@@ -28,6 +28,9 @@ pub(crate) struct WebFlags {
     /// Memory for incoming requests, as 500MB or in bytes; one at a time may exceed it [default: 5 % of the memory this process may use]
     #[arg(long = "web.max-request-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
     request_memory_bytes_max: Option<u64>,
+    /// Maximum number of open HTTP connections; beyond it, the longest idle one is closed [default: 512]
+    #[arg(long = "web.max-connections", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) connections_max: Option<u32>,
     #[command(flatten)]
     pub(crate) access: AccessFlags,
 }
@@ -86,7 +89,11 @@ impl WebFlags {
 
     /// Returns the flags that every process of a local cluster gets.
     pub(crate) fn for_all_roles(&self) -> Self {
-        Self { request_memory_bytes_max: self.request_memory_bytes_max, ..Self::default() }
+        Self {
+            request_memory_bytes_max: self.request_memory_bytes_max,
+            connections_max: self.connections_max,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn request_memory_bytes_max(&self) -> u64 {
@@ -100,7 +107,8 @@ impl WebFlags {
         let origins = self.cors_origin.iter().map(|origins| format!("--web.cors.origin={}", origins.value));
         let memory =
             self.request_memory_bytes_max.map(|bytes| format!("--web.max-request-memory-bytes={bytes}"));
-        external.chain(prefix).chain(origins).chain(memory).collect()
+        let connections = self.connections_max.map(|count| format!("--web.max-connections={count}"));
+        external.chain(prefix).chain(origins).chain(memory).chain(connections).collect()
     }
 }
 

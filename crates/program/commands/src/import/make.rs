@@ -119,7 +119,8 @@ impl OpenUnit {
                 Err(error) => vec![Err(error)],
             }
         });
-        let built = block::build_imported(&self.spec(part, id, settings), series, &std::env::temp_dir())?;
+        let built =
+            block::build_imported(&self.spec(part, id, settings), series, &tempfile::env::temp_dir())?;
         Ok(Some(built).filter(|built| built.meta.samples > 0))
     }
 

@@ -133,7 +133,7 @@ impl ClusterPlan {
         }
         sections.extend(doors.map(|doors| (doors.client_file(), doors.client_config())));
         let querier = nodes.iter().find(|node| node.role == Some(MemberRole::Querier)).expect("there is one");
-        let address = querier.http_address.replace("0.0.0.0", "127.0.0.1");
+        let address = crate::listen::reachable(&querier.http_address);
         let url = format!("{}://{address}{}", scheme(doors), querier.route_prefix);
         if let (Some(file), Some(node)) = (alertmanager, nodes.last_mut()) {
             node.arguments.push(format!("--alertmanager.config-file={}", file.display()));
@@ -319,7 +319,7 @@ fn scrape_itself(nodes: &[PlannedProcess], doors: Option<&WebAccess>) -> String 
     }
     text.push_str("    static_configs:\n");
     for node in nodes {
-        let address = quoted(&node.http_address.replace("0.0.0.0", "127.0.0.1"));
+        let address = quoted(&crate::listen::reachable(&node.http_address));
         let path = quoted(&format!("{}/metrics", node.route_prefix));
         let _ = writeln!(text, "      - {{targets: [{address}], labels: {{__metrics_path__: {path}}}}}");
     }

@@ -63,7 +63,7 @@ async fn ask(
     client: &Arc<HttpClientSettings>,
 ) -> Result<(), String> {
     let (scheme, _) = plan.url.split_once("://").unwrap_or(("http", ""));
-    let address = node.http_address.replace("0.0.0.0", "127.0.0.1");
+    let address = crate::listen::reachable(&node.http_address);
     let server = ServerAddress::with_client(
         &format!("{scheme}://{address}{}", node.route_prefix),
         Arc::clone(client),

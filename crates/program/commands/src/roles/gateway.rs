@@ -9,6 +9,7 @@ use cluster::MemberRole;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fault::FatalError;
+use crate::memory;
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let settings = builder.settings;
@@ -20,6 +21,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         Some(ObjectStoreConfig::Local { dir }) => are_on_one_disk(dir, cache_dir),
         _ => false,
     };
+    let caches_bytes = memory::for_gateway_caches_bytes(settings.mode);
     let config = GatewayConfig {
         cache_dir: (!is_second_copy).then(|| cache_dir.to_owned()),
         cache_size_bytes: given.cache_size_bytes.unwrap_or(default.cache_size_bytes),
@@ -27,9 +29,9 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         cache_memory_bytes: given.cache_memory_bytes.unwrap_or(if is_second_copy {
             0
         } else {
-            default.cache_memory_bytes
+            caches_bytes / 4
         }),
-        open_blocks_bytes_max: given.index_memory_bytes.unwrap_or(default.open_blocks_bytes_max),
+        open_blocks_bytes_max: given.index_memory_bytes.unwrap_or(caches_bytes / 4 * 3),
         replicas: given.replication_factor.map_or(default.replicas, |given| given as usize),
         ..default
     };

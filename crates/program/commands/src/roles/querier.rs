@@ -58,6 +58,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let log = querier.query_log();
     log.write_to(settings.config.global.query_log.clone());
     builder.reloaded().query_log = Some(log);
+    builder.reloaded().cluster_list = Some(querier.cluster_list());
     builder.reloaded().engine = Some(builder.engine.clone());
     let http = match settings.mode {
         ProcessMode::Standalone => querier.http_routes(),

@@ -14,13 +14,16 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let session = builder.session(builder.session_config(MemberRole::Scraper));
     let writer = builder.writer(&session);
     let settings = &builder.settings.config;
-    let is_alone = builder.settings.mode == ProcessMode::Role(MemberRole::Scraper);
+    let is_alone =
+        builder.settings.mode == ProcessMode::Role(MemberRole::Scraper) || builder.settings.is_agent;
     let config = ScraperConfig {
         global: settings.global.clone(),
         operator: settings.norn.operator.clone(),
         clusters: builder.clusters(),
         remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),
+        bodies_bytes_max: memory::for_scraped_bodies_bytes() as usize,
+        stores_samples: !builder.settings.is_agent,
         asks_for_zstd: builder.settings.features.zstd_scrape(),
         ..ScraperConfig::new(settings.scrape_configs.clone())
     };

@@ -100,7 +100,7 @@ impl NodeSettings {
         let grpc = pick(&flags.grpc_listen_address, &config.grpc_listen_address, GRPC_ADDRESS);
         let advertised = given(&flags.advertise_address, &config.advertise_address);
         let called = !matches!(role, MemberRole::Compactor | MemberRole::Alertmanager) && !is_tier;
-        if called && advertised.is_none() && is_unspecified(&grpc) {
+        if called && advertised.is_none() && crate::listen::wildcard_port(&grpc).is_some() {
             return Err((
                 "norn.node.advertise_address",
                 "say under which host the others reach this process",
@@ -128,7 +128,7 @@ impl NodeSettings {
     pub(crate) fn advertised(&self, bound: SocketAddr) -> String {
         match &self.advertised_host {
             Some(host) => format!("{host}:{}", bound.port()),
-            None => crate::listen::reachable(bound),
+            None => crate::listen::reachable(&bound.to_string()),
         }
     }
 }
@@ -143,9 +143,4 @@ fn host_of(address: &str) -> String {
         Some((host, end)) if port(end) => host.to_owned(),
         _ => address.to_owned(),
     }
-}
-
-fn is_unspecified(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    matches!(host, "" | "0.0.0.0" | "[::]")
 }

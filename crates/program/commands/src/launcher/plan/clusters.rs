@@ -50,8 +50,7 @@ impl ClusterPlan {
         }
         let node = global(flags, &directory.join("global"));
         sections.insert(node.directory.join("norn.yml"), entries);
-        let url =
-            format!("http://{}{}", node.http_address.replace("0.0.0.0", "127.0.0.1"), node.route_prefix);
+        let url = format!("http://{}{}", crate::listen::reachable(&node.http_address), node.route_prefix);
         nodes.push(node);
         Ok(Self { nodes, url, sections })
     }

@@ -1,0 +1,113 @@
+//! The checks of files: configuration, rules, Alertmanager, keys and certificates.
+
+use std::path::Path;
+
+use cluster::MemberRole;
+use config::Config;
+use notifier::NotifierSetup;
+use ruler::{RuleFiles, RuleSyntax, RulerConfig};
+use service::ServiceContext;
+use service::files::{FollowedFiles, expand};
+
+use super::Finding;
+use crate::cli::DoctorFlags;
+use crate::features::FeatureFlags;
+use crate::{access, settings, web_access};
+
+const CORRECT: &str = "correct the file";
+
+/// Returns as much of the configuration as can be read, so that a bad scrape job hides no other fault.
+pub(super) fn usable_config(flags: &DoctorFlags) -> Config {
+    let read = |file: &Path| {
+        let read =
+            settings::read_for(Some(MemberRole::Ruler), file).or_else(|_| settings::read_for(None, file));
+        read.map(|(config, _)| config).unwrap_or_default()
+    };
+    let node = flags.config_file.as_deref().map(read).unwrap_or_default();
+    let Some(mut config) = flags.prometheus_file.as_deref().map(read) else { return node };
+    config.take_norn_from(node);
+    config
+}
+
+pub(super) fn config(flags: &DoctorFlags) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for file in flags.config_file.iter().chain(&flags.prometheus_file) {
+        match settings::read(file) {
+            Ok(config) => {
+                findings.push(Finding::Passed(format!("{} is valid", file.display())));
+                findings.extend(config.warnings.into_iter().map(Finding::Warning));
+            }
+            Err(fault) => findings.extend(faults_of_file(&fault.to_string())),
+        }
+    }
+    findings
+}
+
+/// Splits an error that lists several faults below a heading.
+fn faults_of_file(error: &str) -> Vec<Finding> {
+    let Some((heading, faults)) = error.split_once(" faults:\n") else {
+        return vec![Finding::failure(error, CORRECT)];
+    };
+    let place = heading.trim_end_matches(|last: char| last.is_ascii_digit());
+    faults.lines().map(|fault| Finding::failure(format!("{place}{fault}"), CORRECT)).collect()
+}
+
+pub(super) fn rules(flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
+    let parser = FeatureFlags::new(&flags.features).parser();
+    let mut findings = Vec::new();
+    for pattern in &config.rule_files {
+        let syntax = RuleSyntax { parser, ..RuleSyntax::default() };
+        let ruler = RulerConfig { rule_files: vec![pattern.clone()], syntax, ..RulerConfig::default() };
+        let name = pattern.display();
+        match RuleFiles::read(ruler) {
+            Err(error) => findings.extend(faults_of_file(&service::chain(&error))),
+            Ok(_) if expand(pattern).is_ok_and(|files| files.is_empty()) => {
+                findings.push(Finding::warning(
+                    format!("no file matches {name}"),
+                    "correct rule_files if rules are expected",
+                ));
+            }
+            Ok(_) => findings.push(Finding::Passed(format!("{name} is valid"))),
+        }
+    }
+    findings
+}
+
+pub(super) fn alertmanager(flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
+    let Some(file) = flags.alertmanager_file.as_ref().or(config.norn.alertmanager_file.as_ref()) else {
+        return Vec::new();
+    };
+    let setup = match NotifierSetup::read(file, &|name| std::env::var(name).ok()) {
+        Ok(setup) => setup,
+        Err(error) => return faults_of_file(&error.to_string()),
+    };
+    let samples = setup.render_samples();
+    let mut findings: Vec<_> =
+        samples.errors.iter().map(|error| Finding::failure(error, "correct the template")).collect();
+    if findings.is_empty() {
+        findings.push(Finding::Passed(format!("{} is valid", file.display())));
+    }
+    findings.extend(setup.warnings().iter().chain(&samples.warnings).cloned().map(Finding::Warning));
+    findings
+}
+
+pub(super) fn credentials(flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
+    let norn = &config.norn;
+    let mut opened = Vec::new();
+    if norn.cluster.key_file.is_some() || norn.cluster.tls.is_some() {
+        opened.push(("norn.cluster", access::open(norn).err().map(|fault| fault.to_string())));
+    }
+    if norn.global.tls.is_some() {
+        let fault = access::for_other_clusters(norn, &ServiceContext::new("doctor")).err();
+        opened.push(("norn.global.tls", fault.map(|fault| fault.to_string())));
+    }
+    if let Some(file) = &flags.web_config_file {
+        let fault = web_access::read(file, &mut FollowedFiles::default()).err();
+        opened.push(("--web.config.file", fault.map(|fault| format!("{}: {fault}", file.display()))));
+    }
+    let finding = |(setting, fault)| match fault {
+        Some(fault) => Finding::failure(fault, "mount or correct the file"),
+        None => Finding::Passed(format!("the files of {setting} are valid")),
+    };
+    opened.into_iter().map(finding).collect()
+}

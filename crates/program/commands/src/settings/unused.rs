@@ -1,0 +1,46 @@
+//! Lets a process start although its configuration has a fault in a part that only other roles use.
+//!
+//! All roles usually share one file. Without this, a typo in a scrape job would end each ingester at its next restart.
+
+use std::path::Path;
+
+use cluster::MemberRole::{self, Querier, Ruler, Scraper};
+use config::{Config, ValueSources};
+
+use crate::fault::FatalError;
+
+/// The keys that only some roles use.
+const USERS: [(&str, &[MemberRole]); 11] = [
+    ("scrape_configs", &[Scraper]),
+    ("scrape_config_files", &[Scraper]),
+    ("global.scrape_timeout", &[Scraper]),
+    ("global.scrape_protocols", &[Scraper]),
+    ("global.body_size_limit", &[Scraper]),
+    ("global.metric_name_escaping_scheme", &[Scraper]),
+    ("global.rule_query_offset", &[Ruler]),
+    ("rule_files", &[Ruler]),
+    ("alerting", &[Ruler]),
+    ("remote_write", &[Scraper, Ruler]),
+    ("remote_read", &[Querier]),
+];
+
+/// Reads a configuration file for a role, or for a command if `role` is `None`. Also returns the fault that was ignored.
+///
+/// # Errors
+/// Those of [`super::read`], if there is a fault in a part that the caller uses.
+pub(crate) fn read_for(
+    role: Option<MemberRole>,
+    file: &Path,
+) -> Result<(Config, Option<String>), FatalError> {
+    let fault = match super::read(file) {
+        Ok(config) => return Ok((config, None)),
+        Err(fault) => fault,
+    };
+    let unused = USERS.iter().filter(|(_, users)| !role.is_some_and(|role| users.contains(&role)));
+    let unused: Vec<&str> = unused.map(|(key, _)| *key).collect();
+    let parse = |text: &str, sources: ValueSources<'_>| config::parse_without(text, sources, &unused);
+    match super::read_with(file, &parse) {
+        Ok(config) => Ok((config, Some(fault.to_string()))),
+        Err(_) => Err(fault),
+    }
+}

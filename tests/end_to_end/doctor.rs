@@ -1,0 +1,144 @@
+//! `norn doctor` and `norn check round-trip`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+use tests::kube_api::KubeApi;
+use tests::s3::{MemS3, PutConditions};
+
+use crate::harness::{NornProcess, free_ports};
+
+/// Runs a command, and checks its exit code and that it prints lines with these beginnings and words.
+#[track_caller]
+fn check(dir: &Path, arguments: &str, code: i32, lines: &[(&str, &str)]) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_norn"));
+    command.args(arguments.split(' ')).current_dir(dir).env_clear().envs([
+        ("AWS_ACCESS_KEY_ID", tests::s3::ACCESS_KEY),
+        ("AWS_SECRET_ACCESS_KEY", tests::s3::SECRET_KEY),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        // The endpoint of the file wins.
+        ("AWS_ENDPOINT_URL_S3", &format!("http://127.0.0.1:{}", free_ports(1))),
+    ]);
+    let output = command.output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    for (start, words) in lines {
+        assert!(
+            text.lines().any(|line| line.starts_with(start) && line.contains(words)),
+            "{start} {words}:\n{text}"
+        );
+    }
+}
+
+#[test]
+fn one_run_shows_the_faults_of_all_files() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
+    write("rules.yml", "groups: [{name: g, rules: [{alert: A, expr: 'up =='}]}]");
+    write("alertmanager.yml", "route: {receiver: nobody}");
+    let jobs = "scrape_configs: [{job_name: a, scrape_timeout: 9h}, {job_name: b, shceme: http}]";
+    let far = format!("{{clusters: [{{name: eu, addresses: ['127.0.0.1:{}']}}]}}", free_ports(1));
+    write(
+        "norn.yml",
+        &format!("{jobs}\nrule_files: [rules.yml]\nnorn: {{cluster: {{key_file: none}}, global: {far}}}"),
+    );
+    let doctor = "doctor --config.file=norn.yml --alertmanager.config-file=alertmanager.yml";
+    let lines = [
+        ("FAIL  config", "norn.yml: scrape_configs[0]"),
+        ("FAIL  config", "norn.yml: scrape_configs[1]"),
+        ("FAIL  rules", "rules.yml"),
+        ("FAIL  alertmanager", "nobody"),
+        ("FAIL  credentials", "key_file"),
+        ("FAIL  clusters: eu", "listen_address"),
+    ];
+    check(dir.path(), doctor, 1, &lines);
+    let lenient = format!("{doctor} --skip=config,rules,alertmanager,credentials --warn-only=clusters");
+    check(dir.path(), &lenient, 0, &[("warn  clusters", "eu")]);
+    check(dir.path(), "doctor", 2, &[("norn", "nothing to check")]);
+}
+
+#[test]
+fn a_bucket_is_tried_with_the_headers_that_its_policy_demands() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let s3 = MemS3::start().expect("a free port");
+    let doctor = |keys: &str, code, line| {
+        let place = format!(
+            "bucket: {}, region: {}, endpoint: '{}'",
+            tests::s3::BUCKET,
+            tests::s3::REGION,
+            s3.address()
+        );
+        fs::write(
+            dir.path().join("s3.yml"),
+            format!("type: S3\nconfig: {{{place}, insecure: true, {keys}}}"),
+        )
+        .expect("a file");
+        check(dir.path(), "doctor --objstore.config-file=s3.yml", code, &[line]);
+    };
+    s3.faults().require_put_header("x-amz-checksum-sha256");
+    doctor("", 1, ("FAIL  bucket", "s3:PutObject"));
+    doctor("send_checksum: true", 0, ("ok    bucket", "conditional write"));
+    assert!(s3.keys().is_empty(), "{:?}", s3.keys());
+    s3.faults().clear();
+    s3.faults().set_put_conditions(PutConditions::Ignored);
+    doctor("", 0, ("warn  bucket", "If-None-Match"));
+    s3.faults().refuse_deletes(true);
+    doctor("", 1, ("FAIL  bucket", "allow s3:DeleteObject"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_eks_cluster_lacks_class_driver_and_zones() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let api = KubeApi::start().await.expect("a port");
+    let kubeconfig = json!({
+        "current-context": "c",
+        "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+        "clusters": [{"name": "c", "cluster": {"server": api.url()}}],
+    });
+    fs::write(dir.path().join("kube"), kubeconfig.to_string()).expect("a file");
+    let node = |name: &str, zone: &str, is_cordoned: bool| {
+        let metadata = json!({"name": name, "labels": {"topology.kubernetes.io/zone": zone}});
+        api.put("nodes", json!({"metadata": metadata, "spec": {"unschedulable": is_cordoned}}));
+    };
+    node("1", "a", false);
+    node("2", "b", false);
+    node("3", "c", true);
+    api.put("storageclasses", json!({"metadata": {"name": "gp2"}, "provisioner": "kubernetes.io/aws-ebs"}));
+    let doctor = "doctor --kubernetes.kubeconfig=kube --kubernetes.zones=3 --kubernetes.storage-class=gp2";
+    let class = "FAIL  storage-class";
+    let lines = [
+        (class, "aws-ebs-csi-driver"),
+        (class, "no default class"),
+        (class, "no class gp3"),
+        ("FAIL  zones", "3 zones"),
+    ];
+    check(
+        dir.path(),
+        &format!("{doctor} --kubernetes.storage-class= --kubernetes.storage-class=gp3"),
+        1,
+        &lines,
+    );
+    node("4", "c", false);
+    api.put("csidrivers", json!({"metadata": {"name": "ebs.csi.aws.com"}}));
+    check(
+        dir.path(),
+        doctor,
+        0,
+        &[("ok    zones", "\"c\""), ("warn  storage-class", "WaitForFirstConsumer")],
+    );
+    api.forbid("nodes");
+    check(dir.path(), doctor, 0, &[("warn  zones", "not checked")]);
+}
+
+#[tokio::test]
+async fn a_round_trip_passes_only_where_its_own_sample_arrives() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let one = NornProcess::standalone(dirs[0].path(), free_ports(1), &[]).await;
+    let other = NornProcess::standalone(dirs[1].path(), free_ports(1), &[]).await;
+    let command = format!("check round-trip --url=http://{}", one.address);
+    check(dirs[0].path(), &command, 0, &[("SUCCESS", "read it back")]);
+    let elsewhere = format!("{command} --write.url=http://{} --timeout=3s", other.address);
+    check(dirs[0].path(), &elsewhere, 1, &[("norn: cannot", "a sample")]);
+}
