@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
+use control::ControlFeed;
 use head::ExemplarStats;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -68,6 +69,8 @@ service::metrics! {
         level: Gauge = "level",
         /// Raft groups with two replicas in one availability zone
         groups_sharing_zone: Gauge = "groups_sharing_zone",
+        /// Size of the control state as JSON; each member holds it, and each manifest
+        pub(crate) state_bytes: Gauge = "state_bytes",
     }
 }
 
@@ -75,6 +78,31 @@ impl ClusterMetrics {
     pub(crate) fn set(&self, state: &ControlState) {
         self.level.set(i64::from(state.level.0));
         self.groups_sharing_zone.set(state.groups_sharing_zone() as i64);
+    }
+
+    /// Measures the control state after it has changed, until shutdown.
+    pub(crate) async fn measure_state(
+        self,
+        feed: Arc<ControlFeed>,
+        shutdown: CancellationToken,
+    ) -> Result<(), crate::IngesterError> {
+        /// Measuring costs as much as encoding.
+        const PAUSE: Duration = Duration::from_secs(60);
+        let mut states = feed.subscribe();
+        let mut measured = 0;
+        let measure = async {
+            while states.wait_for(|state| state.version > measured && state.settings.is_some()).await.is_ok()
+            {
+                let state = feed.state();
+                measured = state.version;
+                if let Ok(bytes) = service::blocking(move || state.encoded_bytes()).await {
+                    self.state_bytes.set(bytes.cast_signed());
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        shutdown.run_until_cancelled(measure).await;
+        Ok(())
     }
 }
 
@@ -137,10 +165,14 @@ impl IngesterMetrics {
         let own = registry.sub_registry_with_prefix("norn_ingester");
         own.register(
             "unreadable_replicas",
-            "Replicas here that stopped at something that a newer release wrote, or at an old disk in their group",
+            "Local replicas stopped by data of a newer release, or by a stale disk in their group",
             self.unreadable_replicas.clone(),
         );
-        own.register("samples", "Samples that shards led here answered, by result", self.samples.clone());
+        own.register(
+            "samples",
+            "Samples appended to shards that this node leads, by result",
+            self.samples.clone(),
+        );
         own.register(
             "blocks_published",
             "Blocks this node built, uploaded and published",
@@ -148,12 +180,12 @@ impl IngesterMetrics {
         );
         own.register(
             "block_cut_failures",
-            "Failed steps of cutting a block; each is tried again",
+            "Failed steps of cutting a block; each is retried",
             self.cutter.failures.clone(),
         );
         own.register(
             "late_batches_deferred",
-            "Batches refused for now because their shard had no room for late samples",
+            "Batches temporarily refused because their shard's late head was full",
             self.late_deferred.clone(),
         );
         own.register(
@@ -176,10 +208,10 @@ impl IngesterMetrics {
         );
         own.register(
             "shard_chunk_file_failures",
-            "Local files that could not be written since the head was made: their chunks stay in memory",
+            "Failed writes of a head's chunk files; their chunks stay in memory",
             self.shard_file_failures.clone(),
         );
-        own.register("shard_is_leader", "1 where this replica leads", self.is_leader.clone());
+        own.register("shard_is_leader", "Whether this replica is the leader", self.is_leader.clone());
         own.register("shard_applied_index", "Last applied log index", self.applied.clone());
         own.register("shard_term", "Raft term", self.term.clone());
     }

@@ -52,6 +52,7 @@ pub(crate) use self::serve::ClustersService;
 pub(crate) use self::usage::ClusterUsage;
 pub(crate) use self::watch::look_up;
 use self::watch::{EntryHealth, FollowedEntry};
+use crate::QuerierError;
 use crate::thanos_stores::ThanosStores;
 
 /// How queries over many clusters are answered.
@@ -204,11 +205,11 @@ impl ClusterSet {
 ///
 /// # Errors
 /// A message that names an invalid entry or file.
-pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, String> {
+pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, QuerierError> {
     let context = ServiceContext::new("probe");
     let _ends_workers = context.shutdown().drop_guard();
     let no_queries = FanOutLimits { patience: Duration::ZERO, series_max: 0 };
-    let thanos = ThanosStores::new(&context, config, no_queries.patience)?;
+    let thanos = ThanosStores::new(&context, config, no_queries.patience).map_err(QuerierError::Clusters)?;
     let clusters = ClusterSet::new(
         None,
         Arc::default(),
@@ -216,7 +217,7 @@ pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, 
         no_queries,
         Engine::new(promql::EngineConfig::default()),
     );
-    clusters.set(&context, files::read_all(config)?)?;
+    files::read_all(config).and_then(|all| clusters.set(&context, all)).map_err(QuerierError::Clusters)?;
     clusters.looked_at().await;
     Ok(clusters.others())
 }

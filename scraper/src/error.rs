@@ -31,13 +31,13 @@ pub enum ScraperError {
     Encoding(String),
     /// The response has no supported format.
     #[error("{0}")]
-    ContentType(String),
+    ContentType(scrape::ContentTypeError),
     /// A malformed line.
     #[error(transparent)]
     Parse(#[from] ParseError),
     /// Compressed bodies of this and other targets became too large together.
     #[error(
-        "no memory to undo the body's compression: it and others fill their share: give the scraper more memory"
+        "no memory to decompress the body: all scrape bodies together exceed their limit: give the scraper more memory"
     )]
     NoRoomForBody,
     /// The body alone is larger than the memory for all bodies, in bytes.

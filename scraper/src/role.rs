@@ -3,11 +3,10 @@
 use std::num::NonZero;
 use std::sync::Arc;
 
-use axum::Router;
+use config::ScrapeDefaults;
 use config::operator::OperatorConfig;
-use config::{ScrapeConfig, ScrapeDefaults};
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, OperatorFollower, OperatorJobs};
+use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;
@@ -115,11 +114,6 @@ impl Scraper {
     pub fn reload(&self, jobs: Vec<ScrapeConfig>, global: ScrapeDefaults) {
         self.jobs.send_replace(jobs.into_iter().map(Arc::new).collect());
         self.global.send_replace(Arc::new(global));
-    }
-
-    /// Returns no routes: a scraper has none beyond those of every process.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Returns the gRPC service for the status of targets.

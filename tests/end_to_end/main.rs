@@ -37,6 +37,7 @@ mod doors;
 mod downsampling;
 mod exemplars;
 mod failover;
+mod first_contact;
 mod gateways;
 mod global_availability;
 mod grafana;

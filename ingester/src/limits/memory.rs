@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlCommand};
+use control::ControlFeed;
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::metrics::LimitMetrics;
-use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
 /// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.
@@ -59,10 +59,12 @@ impl HeadsMemory {
         let report = ControlCommand::ReportHeads { node: membership.node, epoch: membership.epoch, full };
         match self.session.propose(&report).await {
             Ok(_) if full => {
-                warn!(bytes, max = self.bytes_max, "heads take all the memory they may: no new series");
+                warn!(bytes, max = self.bytes_max, "head memory limit reached; refusing new series");
             }
-            Ok(_) => info!(bytes, max = self.bytes_max, "heads have room for new series again"),
-            Err(error) => debug!(%error, "the cluster does not know yet whether the heads here are full"),
+            Ok(_) => {
+                info!(bytes, max = self.bytes_max, "head memory below its limit; accepting new series again")
+            }
+            Err(error) => debug!(%error, "cannot report head memory state to the control group; retrying"),
         }
     }
 }

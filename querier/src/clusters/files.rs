@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::ClusterSet;
+use crate::QuerierError;
 
 /// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -35,9 +36,11 @@ impl ClusterList {
     ///
     /// # Errors
     /// A message that names the invalid entry or file. Then nothing changes.
-    pub fn set(&self, config: &GlobalConfig) -> Result<(), String> {
+    pub fn set(&self, config: &GlobalConfig) -> Result<(), QuerierError> {
         let mut in_force = self.config.lock();
-        self.clusters.set(&self.context, read_all(config)?)?;
+        read_all(config)
+            .and_then(|all| self.clusters.set(&self.context, all))
+            .map_err(QuerierError::Clusters)?;
         in_force.clone_from(config);
         if config.listen_address.is_some() || !config.clusters.is_empty() || !config.cluster_files.is_empty()
         {
@@ -70,7 +73,7 @@ impl ClusterList {
             known = now;
             match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
                 Ok(()) => info!("clusters reloaded"),
-                Err(fault) => warn!(fault, "a file with clusters is not valid, the last ones stay"),
+                Err(fault) => warn!(fault, "invalid cluster file; keeping the previous clusters"),
             }
         }
         Ok(())
@@ -89,7 +92,7 @@ pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, Stri
         let base_dir = file.parent().unwrap_or(Path::new("."));
         for cluster in parse_clusters(&text, base_dir).map_err(|error| in_file(&error))? {
             if clusters.iter().any(|known| known.name == cluster.name) {
-                return Err(in_file(&format!("a cluster named {:?} is there already", cluster.name)));
+                return Err(in_file(&format!("a cluster named {:?} already exists", cluster.name)));
             }
             clusters.push(cluster);
         }

@@ -16,7 +16,7 @@ use storage::{MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRe
 use super::endpoint::{FollowedSource, StoreEndpoint};
 use super::{samples, twins};
 use crate::clusters::ClusterUsage;
-use crate::seams::{DecodedSamples, SAMPLE_BYTES};
+use crate::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{is_missing, partial_warning};
 
 /// How many series a store may put into one message.
@@ -105,7 +105,7 @@ impl FollowedSource {
                 Ok(answer) => found.push(answer),
                 Err(error) if is_limit(&error) => return Err(error),
                 Err(error) if twins::is_covered(endpoint, &answered, &self.config.replica_labels, range) => {
-                    warnings.push(format!("a replica is missing, and its twin answered: {error}"));
+                    warnings.push(format!("a replica is missing, and another one answered: {error}"));
                 }
                 Err(error) if completeness == Completeness::Partial && is_missing(&error) => {
                     warnings.push(partial_warning(&error));

@@ -3,9 +3,8 @@
 //! Sections in block style are blanked before the text is read, which also gets rid of wrong types and broken YAML in them.
 //! Of other unused keys, only the faults that validation finds are ignored.
 
-use crate::check::ConfigFaults;
-use crate::yaml::{self, YamlDocument};
-use crate::{Config, ConfigError, RedactedConfig, ValueSources, raw};
+use crate::yaml::{self, FileKind, YamlDocument};
+use crate::{Config, ConfigError, Discovery, ValueSources};
 
 /// Sections that decide what is stored. If one is indented into an unused section by mistake, it must not vanish with that.
 const VITAL_SECTIONS: [&str; 4] = ["global", "norn", "otlp", "storage"];
@@ -15,27 +14,30 @@ const VITAL_SECTIONS: [&str; 4] = ["global", "norn", "otlp", "storage"];
 ///
 /// # Errors
 /// As for [`crate::parse`], if a fault is not within those keys.
-pub fn parse_without(text: &str, sources: ValueSources<'_>, unused: &[&str]) -> Result<Config, ConfigError> {
+pub fn parse_without<D: Discovery>(
+    text: &str,
+    sources: ValueSources<'_>,
+    unused: &[&str],
+) -> Result<Config<D>, ConfigError> {
     let document = YamlDocument::first(text);
     // A blanked section may have had an anchor that another one needs.
     parse_ignoring(&blanked(&document.text, unused), sources, unused)
         .or_else(|_| parse_ignoring(&document.text, sources, unused))
 }
 
-fn parse_ignoring(text: &str, sources: ValueSources<'_>, unused: &[&str]) -> Result<Config, ConfigError> {
-    let raw: raw::File = yaml::read(text)?;
-    let mut faults = ConfigFaults::default();
-    let mut config = crate::build(raw, sources, &mut faults);
+fn parse_ignoring<D: Discovery>(
+    text: &str,
+    sources: ValueSources<'_>,
+    unused: &[&str],
+) -> Result<Config<D>, ConfigError> {
+    let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
+    let mut config = crate::build::<D>(raw, sources, &mut faults);
     let faults = match faults.into_result(()) {
         Err(ConfigError::Invalid(faults)) => faults,
         other => other.map(|()| Vec::new())?,
     };
     if !faults.iter().all(|fault| is_unused(&fault.path, unused)) {
         return Err(ConfigError::Invalid(faults));
-    }
-    // A secret under a misspelled key would not be hidden. `global` has no secrets.
-    if faults.iter().all(|fault| fault.path.starts_with("global.")) {
-        config.shown = RedactedConfig::new(text);
     }
     if unused.contains(&"scrape_config_files") {
         config.scrape_config_files.clear();
@@ -93,7 +95,7 @@ mod tests {
         ] {
             let config = parse(text).expect(text);
             assert_eq!(config.global.external_labels["a"], "b", "{text}");
-            assert!(!config.shown.yaml.contains("MARKER"), "{text}");
+            assert!(!config.in_force().yaml.contains("MARKER"), "{text}");
         }
     }
 

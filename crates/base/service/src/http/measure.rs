@@ -57,7 +57,7 @@ impl HttpMetrics {
             registry.register("norn_http_connections", "Open HTTP connections", http.connections.clone());
             registry.register(
                 "norn_http_connections_max",
-                "The most HTTP connections a listener takes",
+                "Maximum number of HTTP connections per listener",
                 http.connections_max.clone(),
             );
             registry.register(

@@ -5,6 +5,7 @@
 //! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
 //! kubelet of a live node corrects it within ten seconds.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use backon::{ConstantBuilder, Retryable as _};
@@ -18,6 +19,7 @@ use serde_json::json;
 
 use super::client::{connect, in_time, reason};
 use super::objects::{Node, Pod};
+use crate::DiscoveryError;
 use crate::lenient::lenient;
 
 /// What `kubectl describe pod` shows beside the condition that is not met.
@@ -62,8 +64,8 @@ impl OwnSet {
     ///
     /// # Errors
     /// When this process does not run in Kubernetes.
-    pub async fn connect(server: &KubernetesServer, set: &str, pod: &str) -> Result<Self, String> {
-        let client = connect(server).await?;
+    pub async fn connect(server: &KubernetesServer, set: &str, pod: &str) -> Result<Self, DiscoveryError> {
+        let client = connect(server).await.map_err(DiscoveryError::NoCluster)?;
         let namespace = client.default_namespace().to_owned();
         Ok(Self { client, namespace, name: set.to_owned(), pod: pod.to_owned() })
     }
@@ -72,14 +74,14 @@ impl OwnSet {
     ///
     /// # Errors
     /// When the request to the API server fails.
-    pub async fn after_stop(&self) -> Result<AfterStop, String> {
+    pub async fn after_stop(&self) -> Result<AfterStop, DiscoveryError> {
         let path = format!("/apis/apps/v1/namespaces/{}/statefulsets", self.namespace);
         let request = Request::new(path).get(&self.name, &GetParams::default());
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
         match in_time(self.client.request::<StatefulSet>(request)).await {
             Ok(set) => Ok(after_stop(&set, ordinal(&self.pod))),
             Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(AfterStop::AllStop),
-            Err(error) => Err(reason(&error)),
+            Err(error) => Err(DiscoveryError::Request(reason(&error))),
         }
     }
 
@@ -88,31 +90,46 @@ impl OwnSet {
     ///
     /// # Errors
     /// When the request to the API server fails.
-    pub async fn zone(&self) -> Result<String, String> {
-        let pod: Pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), &self.pod).await?;
-        let mut node: Node = self.get("/api/v1/nodes", &pod.spec.node_name).await?;
-        Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default())
-    }
-
-    /// Gets an object, with retries for up to [`RETRY_TIME_MAX`] unless the server refuses.
-    async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, String> {
-        let request =
-            Request::new(path).get(name, &GetParams::default()).map_err(|error| error.to_string())?;
-        let attempts = (|| self.client.request::<T>(request.clone()))
+    pub async fn zone(&self) -> Result<String, DiscoveryError> {
+        let pods = format!("/api/v1/namespaces/{}/pods", self.namespace);
+        let look_up = || async {
+            let pod: Pod = self.get(&pods, &self.pod).await?;
+            self.get::<Node>("/api/v1/nodes", &pod.spec.node_name).await
+        };
+        let attempts = look_up
             .retry(ConstantBuilder::new().with_delay(RETRY_PAUSE).without_max_times())
             .when(
                 |error| !matches!(error, Error::Api(status) if [FORBIDDEN, NOT_FOUND].contains(&status.code)),
             )
-            .notify(|error, _| tracing::warn!(path, name, error = reason(error), "request failed; retrying"));
-        let answer = tokio::time::timeout(RETRY_TIME_MAX, attempts).await;
-        answer.map_err(|_| format!("{path}/{name}: no answer in time"))?.map_err(|error| reason(&error))
+            .notify(|error, _| tracing::warn!(error = reason(error), "zone lookup failed; retrying"));
+        match tokio::time::timeout(RETRY_TIME_MAX, attempts).await {
+            Ok(Ok(mut node)) => Ok(node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default()),
+            Ok(Err(error)) => Err(DiscoveryError::Request(reason(&error))),
+            Err(_) => Err(DiscoveryError::Request("no answer in time".to_owned())),
+        }
+    }
+
+    /// Returns whether a pod is known to have another address than this one, which DNS may still give for it.
+    ///
+    /// # Errors
+    /// When the request to the API server fails.
+    pub async fn has_moved(&self, pod: &str, from: IpAddr) -> Result<bool, DiscoveryError> {
+        let pod = self.get(&format!("/api/v1/namespaces/{}/pods", self.namespace), pod).await;
+        let pod: Pod = pod.map_err(|error| DiscoveryError::Request(reason(&error)))?;
+        // A pod may have one address of each family.
+        Ok(pod.status.pod_ip.parse().is_ok_and(|now: IpAddr| now.is_ipv4() == from.is_ipv4() && now != from))
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<T, Error> {
+        let request = Request::new(path).get(name, &GetParams::default()).map_err(Error::BuildRequest)?;
+        in_time(self.client.request(request)).await
     }
 
     /// Has Services stop sending clients to a pod, until its kubelet says that it is ready.
     ///
     /// # Errors
     /// When the API server refuses, or does not answer.
-    pub async fn mark_unreachable(&self, pod: &str) -> Result<(), String> {
+    pub async fn mark_unreachable(&self, pod: &str) -> Result<(), DiscoveryError> {
         let condition = json!({
             "type": "Ready",
             "status": "False",
@@ -123,9 +140,9 @@ impl OwnSet {
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));
         let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch);
-        let request = request.map_err(|error| error.to_string())?;
+        let request = request.map_err(|error| DiscoveryError::Request(error.to_string()))?;
         let answer = in_time(self.client.request::<IgnoredAny>(request)).await;
-        answer.map(drop).map_err(|error| reason(&error))
+        answer.map(drop).map_err(|error| DiscoveryError::Request(reason(&error)))
     }
 }
 
@@ -211,7 +228,7 @@ mod tests {
             }
             api.set_failing(false);
         };
-        assert_eq!(tokio::join!(set.zone(), recover).0.as_deref(), Ok("eu-west-1a"), "after a retry");
+        assert_eq!(tokio::join!(set.zone(), recover).0.expect("a retry"), "eu-west-1a");
         api.put("nodes", json!({"metadata": {"name": "n1"}}));
         assert_eq!(set.zone().await.as_deref(), Ok(""));
     }

@@ -1,0 +1,332 @@
+//! Reloads the configuration file: on SIGHUP, on `POST /-/reload`, and automatically when it changes.
+//!
+//! An invalid file changes nothing: the current configuration stays, and two metrics report the failure. [`config::SETTING_EFFECTS`]
+//! says which keys a reload applies, and [`report`] tells the operator of the others. The Alertmanager of this process has a file
+//! of its own, which is reloaded at the same times.
+
+mod alertmanager;
+mod report;
+mod unapplied;
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{Method, StatusCode};
+use config::{RemoteRead, RemoteWrite, ScrapeDefaults, TracingConfig};
+use discovery::{AlertingConfig, Config, ScrapeConfig};
+use model::TimestampMs;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use remote_write::RemoteReceivers;
+use route_table::{Access, Endpoint, RouteTable, any, on};
+use ruler::{RuleFiles, RulerConfig};
+use tokio::signal::unix::Signal;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+use tracer::SpanExporter;
+use tracing::{error, info};
+
+use self::alertmanager::AlertmanagerFile;
+use self::report::SettingsReport;
+use crate::cli::LogLevel;
+use crate::features::FeatureFlags;
+use crate::roles::{self, ReloadableRoles};
+use crate::settings::{self, ProcessSettings};
+
+/// How many requests to reload may wait.
+const REQUESTS_MAX: usize = 16;
+
+/// The result of a reload: the fault, if there is one.
+type ReloadResult = Result<(), String>;
+
+/// Metrics of the last reload, under Prometheus's names.
+#[derive(Clone, Default)]
+struct ReloadMetrics {
+    successful: Gauge,
+    success_time_seconds: Gauge<f64, AtomicU64>,
+}
+
+impl ReloadMetrics {
+    fn register(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register(
+            "prometheus_config_last_reload_successful",
+            "Whether the last configuration reload attempt was successful",
+            metrics.successful.clone(),
+        );
+        registry.register(
+            "prometheus_config_last_reload_success_timestamp_seconds",
+            "Timestamp of the last successful configuration reload",
+            metrics.success_time_seconds.clone(),
+        );
+        metrics.succeeded();
+        metrics
+    }
+
+    fn succeeded(&self) {
+        self.successful.set(1);
+        self.success_time_seconds.set(TimestampMs::now().seconds());
+    }
+}
+
+/// Reloads the configuration of this process.
+pub(crate) struct ConfigReloader {
+    /// `None` when there is no file.
+    file: Option<PathBuf>,
+    /// The file with the section `norn`, if that is another one.
+    node_file: Option<PathBuf>,
+    launcher_jobs: Option<PathBuf>,
+    is_agent: bool,
+    alertmanager: Option<AlertmanagerFile>,
+    /// Global settings currently in effect.
+    global: ScrapeDefaults,
+    jobs: Vec<ScrapeConfig>,
+    remote_write: Vec<RemoteWrite>,
+    alerting: AlertingConfig,
+    log_level: Option<config::LogLevel>,
+    /// The log level if the file sets none.
+    usual_log_level: LogLevel,
+    features: FeatureFlags,
+    remote_read: Vec<RemoteRead>,
+    tracing: Option<TracingConfig>,
+    tracer: SpanExporter,
+    context: service::ServiceContext,
+    /// Roles that receive a new configuration.
+    roles: ReloadableRoles,
+    /// The ruler's settings from the flags.
+    ruler: RulerConfig,
+    /// How often the file is checked; `None` for never.
+    interval: Option<Duration>,
+    /// The last fault, which is logged once.
+    fault: Option<String>,
+    metrics: ReloadMetrics,
+    report: Arc<SettingsReport>,
+    requests: mpsc::Receiver<oneshot::Sender<ReloadResult>>,
+}
+
+/// Makes the reloader, and the routes that trigger it.
+pub(crate) fn prepare(
+    settings: &ProcessSettings,
+    roles: ReloadableRoles,
+    context: &service::ServiceContext,
+) -> (ConfigReloader, RouteTable) {
+    let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+    let tracer = SpanExporter::default();
+    tracer.set(context, settings.config.tracing.as_ref());
+    let report = SettingsReport::start(settings, roles.session.clone(), context);
+    let alertmanager = roles.notifier.clone().zip(settings.alertmanager_file());
+    let alertmanager = alertmanager.map(|(notifier, file)| AlertmanagerFile {
+        file: file.to_owned(),
+        notifier,
+        fault: None,
+    });
+    let reloader = ConfigReloader {
+        file: settings.scrape_file.clone(),
+        node_file: settings.node_file.clone(),
+        launcher_jobs: settings.launcher_jobs.clone(),
+        is_agent: settings.is_agent,
+        alertmanager,
+        global: settings.config.global.clone(),
+        jobs: settings.config.scrape_configs.clone(),
+        remote_write: settings.config.remote_write.clone(),
+        alerting: settings.config.alerting.clone(),
+        log_level: settings.config.log_level,
+        usual_log_level: settings.log_level,
+        features: settings.features.clone(),
+        remote_read: settings.config.remote_read.clone(),
+        tracing: settings.config.tracing.clone(),
+        tracer,
+        context: context.clone(),
+        roles,
+        ruler: roles::ruler::by_flags(settings),
+        interval: settings.reload_interval,
+        fault: settings.ignored_fault.clone(),
+        metrics: context.metrics().register(ReloadMetrics::register),
+        report,
+        requests,
+    };
+    if let Some(fault) = &reloader.fault {
+        error!(
+            fault,
+            "the configuration is invalid in a part that this role does not use; starting without it"
+        );
+        reloader.metrics.successful.set(0);
+        reloader.report.refused();
+    }
+    let handlers = if settings.lifecycle_api {
+        let only = async || (StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed");
+        on(&[Method::POST, Method::PUT], reload).fallback(only)
+    } else {
+        any(async || (StatusCode::FORBIDDEN, "Lifecycle API is not enabled."))
+    };
+    let route = Endpoint::new(Access::Admin, "/-/reload", "Reload the configuration").serve(handlers);
+    (reloader, RouteTable::with_state(sender, [route]))
+}
+
+async fn reload(State(requests): State<mpsc::Sender<oneshot::Sender<ReloadResult>>>) -> (StatusCode, String) {
+    let (done, outcome) = oneshot::channel();
+    let asked = requests.send(done).await;
+    let outcome = if asked.is_ok() { outcome.await.ok() } else { None };
+    match outcome.unwrap_or_else(|| Err("the process is stopping".to_owned())) {
+        Ok(()) => (StatusCode::OK, String::new()),
+        Err(fault) => (StatusCode::INTERNAL_SERVER_ERROR, format!("failed to reload config: {fault}\n")),
+    }
+}
+
+impl ConfigReloader {
+    /// Reloads whenever it is asked to, until shutdown.
+    pub(crate) async fn run(
+        mut self,
+        mut hangups: Signal,
+        shutdown: CancellationToken,
+    ) -> Result<(), Infallible> {
+        loop {
+            let next_look = async {
+                match self.interval {
+                    Some(interval) => tokio::time::sleep(interval).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = shutdown.cancelled() => return Ok(()),
+                () = next_look => self.look(),
+                // After a SIGHUP, a fault is reported only in the log.
+                Some(()) = hangups.recv() => drop(self.reload()),
+                Some(done) = self.requests.recv() => {
+                    // The client may have disconnected.
+                    let _ = done.send(self.reload());
+                }
+            }
+        }
+    }
+
+    /// Reloads if the files differ from the configuration in force. A persistent fault is logged once.
+    fn look(&mut self) {
+        if let Some(alertmanager) = &mut self.alertmanager {
+            // The reload logs its own fault.
+            drop(alertmanager.reload(false));
+        }
+        if self.file.is_none() {
+            return;
+        }
+        match self.read() {
+            Ok((config, rules)) if self.is_in_force(&config, rules.as_ref()) => {
+                if self.fault.take().is_some() {
+                    self.metrics.succeeded();
+                    self.report.loaded(&config);
+                }
+            }
+            // The reload logs its own fault.
+            Ok((config, rules)) => drop(self.apply(config, rules)),
+            Err(fault) => drop(self.failed(fault)),
+        }
+    }
+
+    fn reload(&mut self) -> ReloadResult {
+        let alertmanager = self.alertmanager.as_mut().map(|file| file.reload(true));
+        match alertmanager {
+            Some(outcome) if self.file.is_none() => outcome,
+            // Each file is applied if it is valid, even if the other one is not.
+            outcome => self.reload_own().and(outcome.unwrap_or(Ok(()))),
+        }
+    }
+
+    fn reload_own(&mut self) -> ReloadResult {
+        // An explicit reload reports a fault again.
+        self.fault = None;
+        match self.read() {
+            Ok((config, rules)) => self.apply(config, rules),
+            Err(fault) => self.failed(fault),
+        }
+    }
+
+    /// Reads the configuration file, and the rule files if this process has a ruler.
+    fn read(&self) -> Result<(Config, Option<RuleFiles>), String> {
+        let Some(file) = &self.file else { return Err("there is no configuration file".to_owned()) };
+        let mut config = settings::read(file).map_err(|fault| fault.to_string())?;
+        if let Some(file) = &self.node_file {
+            config.take_norn_from(settings::read(file).map_err(|fault| fault.to_string())?);
+        }
+        let added = settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref());
+        added.map_err(|fault| fault.to_string())?;
+        if self.is_agent {
+            crate::agent::check(&config)?;
+        }
+        let rules = self.roles.ruler.as_ref().map(|_| {
+            let config = roles::ruler::with_file(&self.ruler, &config);
+            RuleFiles::read(config).map_err(|fault| format!("rules: {fault}"))
+        });
+        Ok((config, rules.transpose()?))
+    }
+
+    fn is_in_force(&self, config: &Config, rules: Option<&RuleFiles>) -> bool {
+        config.global == self.global
+            && config.scrape_configs == self.jobs
+            && config.remote_write == self.remote_write
+            && config.alerting == self.alerting
+            && self.report.has(config)
+            && config.log_level == self.log_level
+            && config.remote_read == self.remote_read
+            && config.tracing == self.tracing
+            && self.roles.ruler.iter().zip(rules).all(|(ruler, rules)| ruler.has(rules))
+    }
+
+    fn apply(&mut self, config: Config, rules: Option<RuleFiles>) -> ReloadResult {
+        if let Some(Err(fault)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
+            return self.failed(fault.to_string());
+        }
+        let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
+        if let Some(Err(fault)) = self.roles.remotes.as_ref().map(set) {
+            return self.failed(format!("remote_write: {fault}"));
+        }
+        if let Some(scraper) = &self.roles.scraper {
+            scraper.reload(config.scrape_configs.clone(), config.global.clone());
+        }
+        if let Some(ingester) = &self.roles.ingester {
+            ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
+            ingester.set_ha_pair_labels(config.norn.ha_pairs.clone().unwrap_or_default());
+            ingester.want_settings(roles::ingester::wanted_settings(&config));
+        }
+        if let Some(log) = &self.roles.query_log {
+            log.write_to(config.global.query_log.clone());
+        }
+        if let Some(reads) = &self.roles.remote_reads {
+            reads.set(&config.remote_read);
+        }
+        self.tracer.set(&self.context, config.tracing.as_ref());
+        if let (Some(ruler), Some(rules)) = (&self.roles.ruler, rules) {
+            ruler.replace(rules);
+        }
+        if let Some(engine) = &self.roles.engine {
+            engine.limit_cost(self.features.cost_limits(&config.global));
+        }
+        self.log_level = config.log_level;
+        settings::set_log_level(config.log_level, self.usual_log_level);
+        settings::report(&config);
+        self.report.loaded(&config);
+        self.global = config.global;
+        self.jobs = config.scrape_configs;
+        self.remote_write = config.remote_write;
+        self.alerting = config.alerting;
+        self.remote_read = config.remote_read;
+        self.tracing = config.tracing;
+        self.fault = None;
+        self.metrics.succeeded();
+        info!(jobs = self.jobs.len(), "Completed loading of configuration file");
+        Ok(())
+    }
+
+    fn failed(&mut self, fault: String) -> ReloadResult {
+        self.metrics.successful.set(0);
+        self.report.refused();
+        if self.fault.as_ref() != Some(&fault) {
+            error!(fault, "invalid configuration file; keeping the previous configuration");
+            self.fault = Some(fault.clone());
+        }
+        Err(fault)
+    }
+}

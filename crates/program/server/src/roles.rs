@@ -1,0 +1,387 @@
+//! Assembles the roles of this process: one session per role, one writer per process, one connector for all calls.
+//!
+//! In standalone the roles call one another through the same generated clients and servers as in a cluster, without a
+//! socket: each role's services are registered with the connector under an address of its own, which no socket has.
+
+mod alertmanager;
+mod compactor;
+mod gateway;
+pub(crate) mod ingester;
+mod querier;
+pub(crate) mod ruler;
+mod scraper;
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+
+use ::ingester::IngesterRole;
+use ::querier::{ClusterList, QueryLog};
+use ::ruler::RulerRole;
+use ::scraper::Scraper;
+use cluster::MemberRole;
+use discovery::kubernetes::KubernetesClusters;
+use notifier::NotifierRole;
+use object_store::ObjectStore;
+use promql::Engine;
+use proto::connect::Connector;
+use proto::guard::CallGuard;
+use remote_read::RemoteReads;
+use remote_write::RemoteReceivers;
+use route_table::RouteTable;
+use service::ServiceContext;
+use session::{
+    AlarmMetrics, ClusterSession, SessionConfig, SessionError, ShardWriter, WriterConfig, WriterMetrics,
+};
+use tokio::net::TcpListener;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::service::Routes;
+use tracing::warn;
+
+use crate::fault::FatalError;
+use crate::settings::{ProcessMode, ProcessSettings, STANDALONE};
+use crate::{access, self_watch};
+
+/// Where this process is reached, and what it was given.
+pub(crate) struct ProcessContext {
+    pub(crate) http_address: String,
+    /// `None` if this process serves no gRPC socket.
+    pub(crate) grpc_address: Option<String>,
+    /// A second handle of the socket for gRPC, for what a role must answer before it is built.
+    pub(crate) early_grpc: Option<TcpListener>,
+    /// `None` for roles that touch no objects.
+    pub(crate) objects: Option<Arc<dyn ObjectStore>>,
+    pub(crate) request_pool: Arc<storage::RequestPool>,
+}
+
+/// The roles of this process, built and not started.
+pub(crate) struct BuiltRoles {
+    /// The HTTP routes of all roles.
+    pub(crate) http: RouteTable,
+    /// The gRPC services that other processes call, if there is a socket.
+    pub(crate) grpc: Option<Routes>,
+    /// Decides which callers may use those services.
+    pub(crate) guard: Arc<CallGuard>,
+    /// The querier's services for the queriers of other clusters.
+    pub(crate) clusters: Option<Routes>,
+    roles: Vec<Box<dyn StartRole>>,
+    /// To be stopped after the workers.
+    pub(crate) ingester: Option<Arc<IngesterRole>>,
+    /// The roles that receive a changed configuration.
+    pub(crate) reloaded: ReloadableRoles,
+}
+
+/// The roles of this process that apply a changed configuration while they run.
+#[derive(Clone, Default)]
+pub(crate) struct ReloadableRoles {
+    pub(crate) scraper: Option<Arc<Scraper>>,
+    pub(crate) ruler: Option<Arc<RulerRole>>,
+    /// For the settings that the cluster has in force; `None` in a querier without a cluster.
+    pub(crate) session: Option<Arc<ClusterSession>>,
+    /// The ingester, whose series limits and cluster settings may change.
+    pub(crate) ingester: Option<Arc<IngesterRole>>,
+    pub(crate) query_log: Option<Arc<QueryLog>>,
+    /// The engine, whose cost limits may change.
+    pub(crate) engine: Option<Engine>,
+    /// The querier's remote read endpoints.
+    pub(crate) remote_reads: Option<Arc<RemoteReads>>,
+    /// The querier's remote clusters, which rules read through it.
+    pub(crate) cluster_list: Option<Arc<ClusterList>>,
+    /// The remote write receivers of scraper and ruler.
+    pub(crate) remotes: Option<Arc<RemoteReceivers>>,
+    /// The notifier, which reads a configuration file of its own.
+    pub(crate) notifier: Option<Arc<NotifierRole>>,
+}
+
+/// Spawns the workers of a role. They run as long as the role is kept.
+trait StartRole: Send {
+    fn start(&self);
+}
+
+macro_rules! start {
+    ($($role:ty),*) => {
+        $(impl StartRole for $role {
+            fn start(&self) {
+                <$role>::start(self);
+            }
+        })*
+    };
+}
+start!(::compactor::Compactor, ::gateway::Gateway, ::querier::QuerierRole);
+
+impl StartRole for Arc<Scraper> {
+    fn start(&self) {
+        Scraper::start(self);
+    }
+}
+
+impl StartRole for Arc<RulerRole> {
+    fn start(&self) {
+        RulerRole::start(self);
+    }
+}
+
+impl StartRole for Arc<IngesterRole> {
+    fn start(&self) {
+        IngesterRole::start(self);
+    }
+}
+
+/// One role, built and not started.
+struct BuiltRole {
+    http: RouteTable,
+    grpc: Option<Routes>,
+    clusters: Option<Routes>,
+    role: Box<dyn StartRole>,
+    ingester: Option<Arc<IngesterRole>>,
+}
+
+/// Builds the roles that the settings name.
+///
+/// # Errors
+/// One line, when a role cannot be built.
+pub(crate) async fn build(
+    settings: &ProcessSettings,
+    mut place: ProcessContext,
+    context: &ServiceContext,
+) -> Result<BuiltRoles, FatalError> {
+    let early_grpc = Mutex::new(place.early_grpc.take());
+    let engine = Engine::new(querier::engine(settings));
+    engine.limit_cost(settings.features.cost_limits(&settings.config.global));
+    let credentials = access::open(&settings.config.norn)?;
+    access::follow(&credentials, context);
+    if credentials.keys.is_none() && credentials.tls.is_none() && settings.node.grpc.is_some() {
+        warn!(
+            "there is no cluster key, so anyone who reaches the gRPC port can change and delete everything: name one in norn.cluster.key_file"
+        );
+    }
+    let guard = CallGuard::new(credentials.clone());
+    if settings.access.web_config_file().is_some() {
+        guard.close_to_exporters();
+    }
+    let builder = RoleBuilder {
+        settings,
+        place,
+        early_grpc,
+        context,
+        connector: Connector::new(credentials),
+        guard: Arc::clone(&guard),
+        roles_answer: CancellationToken::new(),
+        writer: OnceLock::new(),
+        first_session: OnceLock::new(),
+        alarm_metrics: context.metrics().register(AlarmMetrics::register),
+        clusters: OnceLock::new(),
+        reloaded: Mutex::default(),
+        engine,
+    };
+    let mut built = BuiltRoles {
+        http: RouteTable::default(),
+        grpc: None,
+        guard,
+        clusters: None,
+        roles: Vec::new(),
+        ingester: None,
+        reloaded: ReloadableRoles::default(),
+    };
+    match settings.mode {
+        ProcessMode::Role(role) => {
+            builder.roles_answer.cancel();
+            let part = builder.part(role).await?;
+            built.grpc = part.grpc.clone();
+            built.take(part);
+        }
+        // In this order each role finds those that it calls.
+        ProcessMode::Standalone => {
+            for role in MemberRole::ALL.into_iter().filter(|role| runs_in_standalone(*role, settings)) {
+                let part = builder.part(role).await?;
+                if let Some(routes) = &part.grpc {
+                    builder.connector.serve_in_process(&in_process_address(role), routes.clone());
+                }
+                if let Some(ingester) = &part.ingester {
+                    builder.connector.serve_store_in_process(&in_process_address(role), ingester.store());
+                    // Command-line tools call the ingester's services.
+                    built.grpc = part.grpc.clone();
+                }
+                built.take(part);
+            }
+            builder.roles_answer.cancel();
+        }
+    }
+    built.reloaded = builder.reloaded.into_inner().expect("no code panics under this lock");
+    built.reloaded.ingester = built.ingester.clone();
+    built.reloaded.session = builder.first_session.into_inner();
+    Ok(built)
+}
+
+fn runs_in_standalone(role: MemberRole, settings: &ProcessSettings) -> bool {
+    if settings.is_agent {
+        return crate::agent::ROLES.contains(&role);
+    }
+    role != MemberRole::Alertmanager || settings.alertmanager_file().is_some()
+}
+
+impl BuiltRoles {
+    /// Spawns the workers of all roles.
+    pub(crate) fn start(&self) {
+        self.roles.iter().for_each(|role| role.start());
+    }
+
+    fn take(&mut self, part: BuiltRole) {
+        self.http = std::mem::take(&mut self.http).merge(part.http);
+        self.clusters = self.clusters.take().or(part.clusters);
+        self.roles.push(part.role);
+        self.ingester = self.ingester.take().or(part.ingester);
+    }
+}
+
+/// Returns the address under which a role's services are found within a standalone process.
+fn in_process_address(role: MemberRole) -> String {
+    match role {
+        MemberRole::Ingester => STANDALONE.to_owned(),
+        role => format!("{STANDALONE}-{role}"),
+    }
+}
+
+struct RoleBuilder<'a> {
+    settings: &'a ProcessSettings,
+    place: ProcessContext,
+    early_grpc: Mutex<Option<TcpListener>>,
+    context: &'a ServiceContext,
+    connector: Connector,
+    guard: Arc<CallGuard>,
+    /// Cancelled when the roles of this process can call one another: sessions begin then.
+    roles_answer: CancellationToken,
+    writer: OnceLock<Arc<ShardWriter>>,
+    first_session: OnceLock<Arc<ClusterSession>>,
+    alarm_metrics: AlarmMetrics,
+    /// For all roles of this process that look for targets or resources.
+    clusters: OnceLock<KubernetesClusters>,
+    reloaded: Mutex<ReloadableRoles>,
+    /// Evaluates for all roles of this process, within one memory limit.
+    engine: Engine,
+}
+
+impl RoleBuilder<'_> {
+    async fn part(&self, role: MemberRole) -> Result<BuiltRole, FatalError> {
+        match role {
+            MemberRole::Ingester => ingester::build(self).await,
+            MemberRole::Gateway => gateway::build(self).await,
+            MemberRole::Querier => querier::build(self).await,
+            MemberRole::Compactor => compactor::build(self).await,
+            MemberRole::Scraper => scraper::build(self).await,
+            MemberRole::Ruler => ruler::build(self).await,
+            MemberRole::Alertmanager => alertmanager::build(self).await,
+        }
+    }
+
+    /// Answers gRPC calls by these routes, where there is a socket, until the returned guard is dropped.
+    fn serve_early(&self, routes: Routes) -> Option<DropGuard> {
+        let listener = self.early_grpc.lock().expect("no code panics under this lock").take()?;
+        let over = CancellationToken::new();
+        let serve =
+            proto::connect::serve(listener, routes, Arc::clone(&self.guard), over.clone().cancelled_owned());
+        self.context.spawn("early grpc server", serve);
+        Some(over.drop_guard())
+    }
+
+    /// Returns the identity of this process in a role, as far as the settings determine it.
+    fn session_config(&self, role: MemberRole) -> SessionConfig {
+        let settings = self.settings;
+        let grpc_address = match settings.mode {
+            ProcessMode::Standalone => in_process_address(role),
+            ProcessMode::Role(_) => self.place.grpc_address.clone().unwrap_or_default(),
+        };
+        SessionConfig {
+            cluster: settings.cluster.name.clone(),
+            seeds: settings.cluster.first_ingesters.iter().map(|first| first.grpc_address.clone()).collect(),
+            role,
+            name: settings.node.name.clone(),
+            zone: settings.node.zone.clone(),
+            grpc_address,
+            http_address: self.place.http_address.clone(),
+            disk_id: None,
+            claimed: None,
+            software: cluster::MemberRelease::own(),
+        }
+    }
+
+    /// Returns the Kubernetes API servers that this process uses.
+    fn clusters(&self) -> KubernetesClusters {
+        let make = || self.context.metrics().register(KubernetesClusters::register);
+        self.clusters.get_or_init(make).clone()
+    }
+
+    /// Returns the remote write receivers of this process.
+    fn remotes(&self) -> Result<Arc<RemoteReceivers>, FatalError> {
+        if let Some(known) = &self.reloaded().remotes {
+            return Ok(Arc::clone(known));
+        }
+        let session = self.lent_session();
+        let remotes = Arc::new(RemoteReceivers::new(move || session::external_labels(&session.state())));
+        let set = remotes.set(self.context, &self.settings.config.remote_write);
+        set.map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
+        self.reloaded().remotes = Some(Arc::clone(&remotes));
+        Ok(remotes)
+    }
+
+    fn reloaded(&self) -> MutexGuard<'_, ReloadableRoles> {
+        self.reloaded.lock().expect("no code panics under this lock")
+    }
+
+    /// Makes the session of a role, and the worker that keeps it; the process is not ready before it is a member.
+    fn session(&self, config: SessionConfig) -> Arc<ClusterSession> {
+        let role = config.role;
+        let session = ClusterSession::new(config, self.connector.clone());
+        session.count_alarms_in(&self.alarm_metrics);
+        let gate = self.context.gate(format!("membership of the {role}"));
+        let joining = session.clone();
+        let shutdown = self.context.shutdown();
+        self.context.spawn(format!("{role} joins"), async move {
+            tokio::select! {
+                () = joining.wait_joined() => gate.open(),
+                () = shutdown.cancelled() => {}
+            }
+            Ok::<(), SessionError>(())
+        });
+        let running = session.clone();
+        let answer = self.roles_answer.clone();
+        let shutdown = self.context.shutdown();
+        self.context.spawn(format!("{role} session"), async move {
+            answer.cancelled().await;
+            running.run(shutdown).await
+        });
+        if self.first_session.set(session.clone()).is_ok() {
+            let disk = (role == MemberRole::Ingester).then(|| self.settings.data_dir.clone());
+            self.context.spawn("self watch", self_watch::run(self.context.clone(), session.clone(), disk));
+            let states = session.watch();
+            let guard = Arc::clone(&self.guard);
+            self.context
+                .spawn("cluster key rule", access::follow_rule(states, guard, self.context.shutdown()));
+        }
+        session
+    }
+
+    /// Returns the session of another role of this process, for one that need not be a member itself.
+    fn lent_session(&self) -> Arc<ClusterSession> {
+        self.first_session.get().expect("a process begins with the role that others call").clone()
+    }
+
+    /// Returns the process's writer; the first role that asks lends its session.
+    fn writer(&self, session: &Arc<ClusterSession>) -> Arc<ShardWriter> {
+        let make = || {
+            let metrics = WriterMetrics::default();
+            self.context.metrics().register(|registry| metrics.register(registry));
+            let writer = ShardWriter::new(session.clone(), WriterConfig::default(), metrics);
+            let run = writer.clone().run(self.context.shutdown());
+            self.context.spawn("writer", async move {
+                run.await;
+                Ok::<(), SessionError>(())
+            });
+            writer
+        };
+        self.writer.get_or_init(make).clone()
+    }
+
+    /// Returns the object store; settings ensure that roles that need one have one.
+    fn objects(&self) -> Arc<dyn ObjectStore> {
+        self.place.objects.clone().expect("the settings of this role name an object store")
+    }
+}

@@ -1,0 +1,170 @@
+//! The ingester of this process.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
+use cluster::{ClusterSettings, MemberRole, SeriesLimits, WantedSettings};
+use config::ValueSources;
+use config::discovery::KubernetesServer;
+use discovery::Config;
+use discovery::kubernetes::OwnSet;
+use proto::guard::KeylessCalls;
+use service::ServiceContext;
+use session::SessionConfig;
+use tonic::service::Routes;
+use tracing::{info, warn};
+
+use super::{BuiltRole, RoleBuilder};
+use crate::fault::FatalError;
+use crate::settings::{ProcessMode, ProcessSettings};
+use crate::{access, listen, memory};
+
+pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
+    let settings = builder.settings;
+    let directory = match settings.mode {
+        ProcessMode::Standalone => settings.data_dir.join("ingester"),
+        ProcessMode::Role(_) => settings.data_dir.clone(),
+    };
+    let mut data = DataDir::open(&directory).map_err(FatalError::usage)?;
+    treat_keyless(builder, &data)?;
+    let early = builder.serve_early(::ingester::early_routes(&data));
+    let own_set = own_set(settings).await?;
+    let mut own = builder.session_config(MemberRole::Ingester);
+    if let Some(set) = own_set.as_ref().filter(|_| own.zone.is_empty()) {
+        own.zone = set.zone().await.unwrap_or_else(|error| {
+            warn!(%error, "the zone of this node is not known; replicas of a shard may share it");
+            String::new()
+        });
+    }
+    let first = &settings.cluster.first_ingesters;
+    let identity = ::ingester::admit(&mut data, &own, first, &builder.connector).await;
+    let identity = identity.map_err(|error| FatalError::of("ingester", &error))?;
+    drop(early);
+    let session =
+        builder.session(SessionConfig { disk_id: Some(data.disk_id()), claimed: Some(identity.node), ..own });
+    let writer = builder.writer(&session);
+    let config = IngesterConfig {
+        name: settings.node.name.clone(),
+        first_ingesters: settings.cluster.first_ingesters.clone(),
+        settings: cluster_settings(settings)?,
+        objects: builder.objects(),
+        bucket: settings.bucket,
+        lease: IngesterConfig::LEASE,
+        norn: Arc::new(settings.config.norn.clone()),
+        drain_on_stop: settings.cluster.drain_on_stop,
+        own_set,
+        series_max: IngesterConfig::SERIES_MAX,
+        limits: series_limits(settings.config.norn.limits.as_ref()),
+        heads_bytes_max: settings
+            .config
+            .norn
+            .storage
+            .heads_memory_bytes
+            .unwrap_or_else(memory::for_heads_bytes),
+        future_ms_max: IngesterConfig::FUTURE_MS_MAX,
+        publish_grace: IngesterConfig::PUBLISH_GRACE,
+        pushes: PushConfig {
+            otlp: settings.config.otlp.clone(),
+            ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
+            sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
+            request_pool: Arc::clone(&builder.place.request_pool),
+        },
+        engine: builder.engine.clone(),
+        log: LogConfig::default(),
+    };
+    let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
+    let ingester = Arc::new(ingester.map_err(|error| FatalError::of("ingester", &error))?);
+    ingester.want_settings(wanted_settings(&settings.config));
+    serve_otlp(settings, ingester.otlp_routes(), builder.context).await?;
+    Ok(BuiltRole {
+        http: ingester.http_routes(),
+        grpc: Some(ingester.grpc_routes()),
+        clusters: None,
+        role: Box::new(ingester.clone()),
+        ingester: Some(ingester),
+    })
+}
+
+/// Returns the limits of a configuration as the cluster keeps them.
+pub(crate) fn series_limits(config: Option<&config::norn::SeriesLimits>) -> SeriesLimits {
+    config.map_or_else(SeriesLimits::default, |config| SeriesLimits {
+        label: config.label.clone(),
+        series: config.series,
+        overrides: config.overrides.clone(),
+        total: config.series_total,
+    })
+}
+
+/// Returns the settings of a configuration that the cluster can change.
+pub(crate) fn wanted_settings(config: &Config) -> WantedSettings {
+    WantedSettings {
+        external_labels: config.global.external_labels.clone(),
+        forgets_former_labels: config.norn.cluster.forgets_former_labels,
+        out_of_order_window_ms: config.out_of_order_window_ms().map(|ms| ms as i64),
+    }
+}
+
+/// Returns the settings for founding the cluster, in case this node founds it.
+fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, FatalError> {
+    let uuid = access::random_hex::<16>();
+    Ok(ClusterSettings {
+        name: settings.cluster.name.clone(),
+        uuid: uuid.map_err(|error| FatalError::failed(error.to_string()))?,
+        external_labels: settings.config.global.external_labels.clone(),
+        block_duration_ms: settings.cluster.block_duration_ms as i64,
+        out_of_order_window_ms: settings.cluster.out_of_order_window_ms as i64,
+        shards: settings.cluster.shards,
+        replicas: settings.cluster.replicas,
+        exemplars_max: settings.cluster.exemplars_max,
+        founder_level: cluster::ClusterLevel::NEWEST,
+        // A cluster is founded at level 0. The ingesters set this once it has level 4.
+        out_of_order_is_set: false,
+        earlier_labels: None,
+    })
+}
+
+/// Decides about calls without the cluster key, as far as the disk knows.
+fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalError> {
+    if !data.requires_key() {
+        // Members without a key may have to reach it before it can learn the control state.
+        builder.guard.treat_keyless(KeylessCalls::Answered);
+    } else if !builder.connector.has_key() {
+        return Err(FatalError::usage("norn.cluster.key_file is missing: this cluster requires its key"));
+    }
+    Ok(())
+}
+
+/// Accepts OpenTelemetry metrics over gRPC from any client, unless HTTP access is restricted.
+async fn serve_otlp(
+    settings: &ProcessSettings,
+    routes: Routes,
+    context: &ServiceContext,
+) -> Result<(), FatalError> {
+    let Some(otlp) = &settings.node.otlp else { return Ok(()) };
+    if settings.access.web_config_file().is_some() {
+        info!("OTLP over gRPC has no authentication, so --web.config.file disables it: use OTLP over HTTP");
+        return Ok(());
+    }
+    let listener = match listen::bind(&otlp.listen.address, otlp.listen.setting).await {
+        Err(fault) if otlp.is_usual => {
+            info!(%fault, "the default port for OTLP over gRPC is unavailable");
+            return Ok(());
+        }
+        listener => listener?,
+    };
+    let shutdown = context.shutdown().cancelled_owned();
+    context.spawn("opentelemetry server", proto::connect::serve_public(listener, routes, None, shutdown));
+    Ok(())
+}
+
+/// Returns the StatefulSet that the settings name.
+async fn own_set(settings: &ProcessSettings) -> Result<Option<Arc<OwnSet>>, FatalError> {
+    let Some(name) = &settings.cluster.stateful_set else { return Ok(None) };
+    let variable = |name: &str| std::env::var(name).ok();
+    let server = KubernetesServer::own(ValueSources { base_dir: Path::new("."), variable: &variable });
+    let set = OwnSet::connect(&server, name, &settings.node.name).await;
+    set.map(|set| Some(Arc::new(set)))
+        .map_err(|error| FatalError::usage(format!("--kubernetes.stateful-set: {error}")))
+}

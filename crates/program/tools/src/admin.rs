@@ -1,0 +1,215 @@
+//! `norn admin`, `norn top` and `norn drain`: show and change the members, replicas and leaders of a cluster.
+//!
+//! The commands query the ingesters, as the web page does through a querier, and change nothing themselves: a change is a
+//! command to the control group, whose planner and leaders carry it out. Long operations show their progress.
+
+mod deletes;
+mod tables;
+mod top;
+mod verify;
+
+use std::io::Write;
+use std::time::Duration;
+
+use api::ClusterStatus;
+use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole};
+use model::{NodeId, ShardId};
+use server::fault::FatalError;
+use tokio::time::Instant;
+
+use crate::cli::{
+    AdminCommand, AdminFlags, ClusterPlace, DrainFlags, DrainNode, LeadFlags, LevelAction, NodeFlags,
+    TopFlags,
+};
+use crate::contact::ClusterContact;
+use crate::tools::{EarlyStop, print};
+
+/// How often the progress of a change is polled.
+const ROUND: Duration = Duration::from_millis(500);
+/// How long a shard may take to get the leader asked for.
+const LEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs `norn admin`.
+///
+/// # Errors
+/// One line: no ingester answers, there is no such node or shard, or replicas differ.
+pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
+    print(async |out| {
+        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        match &flags.command {
+            AdminCommand::Members => admin.show(out, tables::members).await,
+            AdminCommand::Shards => admin.show(out, tables::shards).await,
+            AdminCommand::Leaders => admin.show(out, tables::leaders).await,
+            AdminCommand::Lag => admin.show(out, tables::lag).await,
+            AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
+                .print(out, flags.place.output),
+            AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,
+            AdminCommand::Drain(flags) => admin.drain(flags, out).await,
+            AdminCommand::Replace(flags) => admin.replace(flags, out).await,
+            AdminCommand::Verify(flags) => verify::run(&admin, flags, out).await,
+            AdminCommand::Deletes(deletes) => deletes::run(deletes, flags.place.output, out).await,
+            AdminCommand::Level(flags) => admin.level(flags.action, out).await,
+        }
+    })
+}
+
+/// Runs `norn top`.
+///
+/// # Errors
+/// One line when no ingester answers.
+pub(crate) fn top(flags: &TopFlags) -> Result<(), FatalError> {
+    print(async |out| {
+        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        top::run(&admin, flags, out).await
+    })
+}
+
+/// Runs `norn drain`.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) fn drain(flags: &DrainFlags) -> Result<(), FatalError> {
+    print(async |out| {
+        let admin = AdminClient { contact: ClusterContact::of(&flags.place)?, place: &flags.place };
+        admin.drain(&flags.drain, out).await
+    })
+}
+
+struct AdminClient<'a> {
+    contact: ClusterContact,
+    place: &'a ClusterPlace,
+}
+
+impl AdminClient<'_> {
+    async fn status(&self) -> Result<ClusterStatus, EarlyStop> {
+        let state = self.contact.state().await?;
+        Ok(querier::cluster_status(&state, &self.contact.connector).await)
+    }
+
+    async fn show(
+        &self,
+        out: &mut dyn Write,
+        table: fn(&ClusterStatus) -> tables::AdminTable,
+    ) -> Result<(), EarlyStop> {
+        let status = self.status().await?;
+        for warning in &status.warnings {
+            eprintln!("{warning}");
+        }
+        table(&status).print(out, self.place.output)
+    }
+
+    async fn level(&self, action: Option<LevelAction>, out: &mut dyn Write) -> Result<(), EarlyStop> {
+        if let Some(action) = action {
+            let state = self.contact.state().await?;
+            self.contact.hold_level(&state, action == LevelAction::Hold).await?;
+        }
+        self.show(out, tables::level).await
+    }
+
+    async fn transfer(&self, flags: &LeadFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
+        let state = self.contact.state().await?;
+        let shard = ShardId(flags.shard);
+        let node = ingester(&state, &flags.node)?.node;
+        self.contact.propose(&state, &ControlCommand::PreferLeader { shard, node }).await?;
+        let deadline = Instant::now() + LEAD_TIMEOUT;
+        while Instant::now() < deadline {
+            let status = self.status().await?;
+            let of_shard = status.shards.iter().find(|status| status.shard == shard.0);
+            let told =
+                of_shard.and_then(|status| status.replicas.iter().find(|replica| replica.node == node.0));
+            if told.and_then(|replica| replica.raft.as_ref()).is_some_and(|raft| raft.state == "leader") {
+                writeln!(out, "{} leads shard {shard}", flags.node)?;
+                return Ok(());
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+        let text = format!(
+            "{} is preferred as leader of shard {shard} and does not lead yet: see norn admin lag",
+            flags.node
+        );
+        Err(FatalError::failed(text).into())
+    }
+
+    async fn replace(&self, flags: &NodeFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
+        let state = self.contact.state().await?;
+        let member = ingester(&state, &flags.node)?;
+        if member.live {
+            let text =
+                format!("{} is alive: use norn drain {} to move its replicas", member.name, member.name);
+            return Err(FatalError::usage(text).into());
+        }
+        self.order_drain(&state, member, true).await?;
+        let timeout = Duration::from_secs(3600);
+        self.wait_until_empty(member, timeout, out).await
+    }
+
+    async fn drain(&self, flags: &DrainNode, out: &mut dyn Write) -> Result<(), EarlyStop> {
+        let state = self.contact.state().await?;
+        let member = ingester(&state, &flags.node.node)?;
+        self.order_drain(&state, member, !flags.undo).await?;
+        if flags.undo {
+            writeln!(out, "{} gets replicas again", member.name)?;
+            return Ok(());
+        }
+        self.wait_until_empty(member, flags.timeout, out).await
+    }
+
+    async fn order_drain(
+        &self,
+        state: &ControlState,
+        member: &ClusterMember,
+        draining: bool,
+    ) -> Result<(), EarlyStop> {
+        let command = ControlCommand::Drain { node: member.node, draining };
+        self.contact.propose(state, &command).await?;
+        Ok(())
+    }
+
+    /// Waits until a node holds no replica, and prints the remaining number at each change.
+    async fn wait_until_empty(
+        &self,
+        member: &ClusterMember,
+        timeout: Duration,
+        out: &mut dyn Write,
+    ) -> Result<(), EarlyStop> {
+        let deadline = Instant::now() + timeout;
+        let mut told = None;
+        loop {
+            let state = self.contact.state().await?;
+            let votes = state.control.hosts().any(|node| node == member.node);
+            let left = state.shard_map.replicas_on(member.node).count() + usize::from(votes);
+            if told != Some(left) {
+                writeln!(out, "{}: {left} replicas left to move", member.name)?;
+                out.flush()?;
+                told = Some(left);
+            }
+            if left == 0 {
+                writeln!(
+                    out,
+                    "{} is drained: stop it permanently, or run norn drain --undo {0}",
+                    member.name
+                )?;
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let text = format!(
+                    "{} still holds {left} replicas, which are still moving to others: is there another ingester with room?",
+                    member.name
+                );
+                return Err(FatalError::failed(text).into());
+            }
+            tokio::time::sleep(ROUND).await;
+        }
+    }
+}
+
+/// Finds an ingester by name or number.
+fn ingester<'a>(state: &'a ControlState, given: &str) -> Result<&'a ClusterMember, FatalError> {
+    let number = given.parse().ok().map(NodeId);
+    let ingesters = || state.members.values().filter(|member| member.role == MemberRole::Ingester);
+    let found = ingesters().find(|member| member.name == given || Some(member.node) == number);
+    found.ok_or_else(|| {
+        let names: Vec<&str> = ingesters().map(|member| member.name.as_str()).collect();
+        FatalError::usage(format!("there is no ingester {given:?}: one of {}", names.join(", ")))
+    })
+}

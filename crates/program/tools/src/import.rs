@@ -1,0 +1,174 @@
+//! `norn import tsdb`: blocks of Prometheus or Thanos become blocks of a running cluster.
+//!
+//! 1. [`source`] finds blocks, [`plan`] leaves out those that others contain, and [`units`] cuts the rest into units.
+//! 2. [`work`] says what becomes of each unit, and refuses what [`retention`] would delete. A dry run ends here.
+//! 3. [`control`] makes this process the one importer of the cluster.
+//! 4. [`transfer`], for each unit: claim it; [`make`] its blocks, downsampled ones from [`aggregates`]; upload them; commit
+//!    them all in one command.
+//!
+//! The catalogue records which units are done, so an import may be killed at any point and repeated: finished units
+//! are skipped, and unfinished ones are redone under other names. A block that cannot be read stops no other unit. The decisions
+//! are in `docs/decisions/0018-import-and-export.md` and `0058-a-bucket-of-thanos-moves-in.md`.
+
+mod aggregates;
+mod control;
+mod make;
+mod plan;
+mod retention;
+mod scratch;
+mod source;
+mod transfer;
+mod units;
+mod work;
+
+use std::sync::Arc;
+
+use cluster::{ClusterRetention, ControlState};
+use object_store::{ObjectStore, ObjectStoreExt as _};
+use server::fault::FatalError;
+use server::{access, settings};
+use tsdb::TsdbMeta;
+
+use crate::cli::ImportFlags;
+use crate::tools::ownership;
+use control::ImportCluster;
+use retention::KeptFor;
+use source::{BlockSource, SourceListing};
+use transfer::UnitTransfer;
+use work::ImportWork;
+
+/// Imports what the flags name.
+///
+/// # Errors
+/// One line, when it cannot begin, or not everything could be imported.
+pub(crate) fn run(flags: &ImportFlags) -> Result<(), FatalError> {
+    service::logs::init("warn", "logfmt").map_err(FatalError::usage)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let runtime =
+        runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
+    runtime.block_on(import(flags))
+}
+
+async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
+    let target = ImportTarget::of(flags)?;
+    let state = target.cluster.state().await?;
+    let source = BlockSource::open(&flags.source)?;
+    let in_force = state
+        .retention
+        .map(|ClusterRetention { rules, .. }| [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms]);
+    let work =
+        ImportWork::plan(&state, list(&source, flags).await?, flags, in_force.unwrap_or(target.kept_for))?;
+    work.print(&state.catalogue);
+    work.check(state.level, flags)?;
+    target.check_bucket(&state).await?;
+    ownership::check(&target.objects, &state).await?;
+    let mut failed_units = 0;
+    if work.open_units().next().is_none() {
+        if work.is_done() {
+            println!("everything is imported already; --again imports it once more");
+        }
+    } else if !flags.dry_run {
+        let importer = target.cluster.join().await?;
+        let mut transfer = UnitTransfer::new(&importer, target.objects, &source, &work);
+        let done = async {
+            if flags.again {
+                transfer.forget().await?;
+            }
+            transfer.all().await
+        };
+        let done = done.await;
+        let summary = transfer.summary();
+        importer.leave().await;
+        failed_units = done?;
+        println!("{summary}");
+    }
+    match (work.refused.len(), failed_units) {
+        (0, 0) => Ok(()),
+        (blocks, 0) => Err(FatalError::failed(format!("{blocks} blocks cannot be imported, see above"))),
+        (blocks, parts) => Err(FatalError::failed(format!(
+            "{parts} parts and {blocks} other blocks were not imported, see above"
+        ))),
+    }
+}
+
+/// Lists the blocks of the source that the flags choose.
+async fn list(source: &BlockSource, flags: &ImportFlags) -> Result<SourceListing, FatalError> {
+    if flags.start_ms.zip(flags.end_ms).is_some_and(|(start_ms, end_ms)| start_ms >= end_ms) {
+        return Err(FatalError::usage("--start is not before --end: there is nothing between them"));
+    }
+    let mut listing = source.list().await?;
+    let place = flags.source.display();
+    if listing.found.is_empty() && listing.refused.is_empty() {
+        return Err(FatalError::usage(format!("{place}: there is no block")));
+    }
+    let others = listing.found.extract_if(.., |found| !plan::is_of(&found.meta, &flags.block_labels));
+    let others: Vec<TsdbMeta> = others.map(|found| found.meta).collect();
+    if listing.found.is_empty() && !others.is_empty() {
+        let sets = plan::sets_of_labels(&others);
+        return Err(FatalError::usage(format!(
+            "{place}: no block has all labels of --block-label; the external labels there: {sets}"
+        )));
+    }
+    Ok(listing)
+}
+
+/// The destination of an import.
+struct ImportTarget {
+    cluster: ImportCluster,
+    objects: Arc<dyn ObjectStore>,
+    /// The retention that the configuration file states, for a cluster whose control state has none.
+    kept_for: KeptFor,
+}
+
+impl ImportTarget {
+    fn of(flags: &ImportFlags) -> Result<Self, FatalError> {
+        let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
+        if !flags.dry_run {
+            scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
+        }
+        let mut addresses = flags.cluster_addresses.clone();
+        if addresses.is_empty() {
+            addresses = config.norn.cluster.ingesters.iter().map(|first| first.address.clone()).collect();
+        }
+        if addresses.is_empty() {
+            return Err(FatalError::usage(
+                "missing cluster: give --cluster.address, or --config.file with norn.cluster.ingesters",
+            ));
+        }
+        let name = flags.cluster_name.clone().or_else(|| config.norn.cluster.name.clone());
+        let objects = settings::objstore(flags.objstore_file.as_deref(), &config.norn)?;
+        let in_data_dir = || {
+            let dir = flags.data_dir.as_ref()?.join(settings::OBJECTS_DIR);
+            Some(block::ObjectStoreConfig::Local { dir })
+        };
+        let objects = objects.or_else(in_data_dir).ok_or_else(|| {
+            FatalError::usage("missing object store: give --objstore.config-file, --data.dir of norn standalone, or --config.file with norn.objstore")
+        })?;
+        let objects = block::open_store(&objects);
+        let name = name.unwrap_or_else(|| settings::CLUSTER_NAME.to_owned());
+        let credentials = access::of_command(flags.key_file.as_deref(), &config.norn)?;
+        let storage = &config.norn.storage;
+        let raw_ms = storage.retention_ms.or(config.tsdb.retention_ms);
+        let stated = [raw_ms, storage.retention_5m_ms.or(raw_ms), storage.retention_1h_ms.or(raw_ms)];
+        Ok(Self {
+            kept_for: stated
+                .map(|kept_ms| kept_ms.and_then(|ms| i64::try_from(ms).ok()).filter(|ms| *ms > 0)),
+            cluster: ImportCluster { name, addresses, credentials },
+            objects: objects.map_err(|error| FatalError::usage(format!("object store: {error}")))?,
+        })
+    }
+
+    /// Checks that an object of the cluster is in the bucket: the cluster would not find blocks imported into another bucket.
+    async fn check_bucket(&self, state: &ControlState) -> Result<(), FatalError> {
+        let Some(newest) = state.catalogue.active().max_by_key(|meta| meta.id) else { return Ok(()) };
+        let key = object_store::path::Path::from(newest.series_object.key.as_str());
+        match self.objects.head(&key).await {
+            Ok(_) => Ok(()),
+            Err(object_store::Error::NotFound { .. }) => Err(FatalError::usage(format!(
+                "the object store does not hold the cluster's block {}: give the cluster's own object store",
+                newest.id
+            ))),
+            Err(error) => Err(FatalError::of("the object store", &error)),
+        }
+    }
+}

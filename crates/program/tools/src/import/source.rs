@@ -1,0 +1,282 @@
+//! Where foreign blocks are: a directory of them, one of them, or a bucket in Thanos's layout.
+//!
+//! Blocks of a bucket are fetched into a temporary directory, for as long as units need them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::path::Path as Key;
+use object_store::{ObjectStore, ObjectStoreExt as _};
+use server::fault::FatalError;
+use storage::DownsampledSpan;
+use tempfile::TempDir;
+use tokio::io::AsyncWriteExt as _;
+use tsdb::{META_FILE, TOMBSTONES_FILE, TsdbMeta};
+
+/// The file by which Thanos marks a block for deletion.
+const DELETION_MARK: &str = "deletion-mark.json";
+/// The length of a block's name.
+const ULID_LENGTH: usize = 26;
+/// How many blocks' metadata files are read at the same time.
+const METAS_IN_FLIGHT: usize = 16;
+
+/// Where foreign blocks are read from.
+pub(super) enum BlockSource {
+    /// Directories, by the name of the block.
+    Dirs(Vec<PathBuf>),
+    /// An object store with blocks.
+    Bucket(Arc<dyn ObjectStore>),
+}
+
+/// One foreign block that was found.
+pub(super) struct ForeignBlock {
+    pub(super) meta: TsdbMeta,
+    /// `None` in a bucket.
+    dir: Option<PathBuf>,
+}
+
+/// What a source holds.
+#[derive(Default)]
+pub(super) struct SourceListing {
+    /// Oldest first.
+    pub(super) found: Vec<ForeignBlock>,
+    /// One line for each block that Thanos would not read either.
+    pub(super) left_out: Vec<String>,
+    /// One line for each block that cannot be read.
+    pub(super) refused: Vec<String>,
+}
+
+/// What a directory or a prefix turned out to be.
+enum ListedBlock {
+    NoBlock,
+    LeftOut(String),
+    Refused(String),
+    Found(ForeignBlock),
+}
+
+/// A block's directory, for as long as it is needed.
+pub(super) struct OpenedBlock {
+    pub(super) dir: PathBuf,
+    _fetched: Option<TempDir>,
+}
+
+impl BlockSource {
+    /// Opens what the command line names: a directory, or the file that configures a bucket.
+    pub(super) fn open(place: &Path) -> Result<Self, FatalError> {
+        let cannot =
+            |error: std::io::Error| FatalError::usage(format!("cannot read {}: {error}", place.display()));
+        if fs::metadata(place).map_err(cannot)?.is_file() {
+            let text = config::read_text(place).map_err(cannot)?;
+            let config = block::ObjectStoreConfig::from_thanos_yaml(&text);
+            let fault = |error: block::BlockError| FatalError::usage(format!("{}: {error}", place.display()));
+            return Ok(Self::Bucket(block::open_store(&config.map_err(fault)?).map_err(fault)?));
+        }
+        if place.join(META_FILE).is_file() {
+            return Ok(Self::Dirs(vec![place.to_owned()]));
+        }
+        let entries = fs::read_dir(place).map_err(cannot)?.collect::<Result<Vec<_>, _>>().map_err(cannot)?;
+        let mut dirs: Vec<PathBuf> =
+            entries.iter().map(fs::DirEntry::path).filter(|dir| dir.join(META_FILE).is_file()).collect();
+        dirs.sort();
+        Ok(Self::Dirs(dirs))
+    }
+
+    /// Reads the metadata of all blocks, and checks that their files are there.
+    pub(super) async fn list(&self) -> Result<SourceListing, FatalError> {
+        let listed: Vec<ListedBlock> = match self {
+            Self::Dirs(dirs) => dirs.iter().map(|dir| look_in_dir(dir)).collect(),
+            Self::Bucket(store) => {
+                let fault = |error: object_store::Error| FatalError::of("the source's bucket", &error);
+                let prefixes = store.list_with_delimiter(None).await.map_err(fault)?.common_prefixes;
+                let read = prefixes.into_iter().map(|prefix| look_in_bucket(store.as_ref(), prefix));
+                futures::stream::iter(read).buffered(METAS_IN_FLIGHT).try_collect().await.map_err(fault)?
+            }
+        };
+        let mut listing = SourceListing::default();
+        for block in listed {
+            match block {
+                ListedBlock::NoBlock => {}
+                ListedBlock::LeftOut(line) => listing.left_out.push(line),
+                ListedBlock::Refused(line) => listing.refused.push(line),
+                ListedBlock::Found(block) => listing.found.push(block),
+            }
+        }
+        listing.found.sort_by(|a, b| (a.meta.min_time, &a.meta.ulid).cmp(&(b.meta.min_time, &b.meta.ulid)));
+        Ok(listing)
+    }
+
+    /// Returns a block's directory, fetching it when it is in a bucket.
+    pub(super) async fn open_block(&self, found: &ForeignBlock) -> Result<OpenedBlock, String> {
+        match (self, &found.dir) {
+            (Self::Bucket(store), _) => fetch(store.as_ref(), &found.meta.ulid).await,
+            (_, Some(dir)) => Ok(OpenedBlock { dir: dir.clone(), _fetched: None }),
+            (Self::Dirs(_), None) => unreachable!("blocks of directories have one"),
+        }
+    }
+}
+
+fn look_in_dir(dir: &Path) -> ListedBlock {
+    let size_of = |name: &str| fs::metadata(dir.join(name)).ok().map(|file| file.len());
+    match TsdbMeta::read(dir) {
+        Ok(meta) => checked(ForeignBlock { meta, dir: Some(dir.to_owned()) }, size_of),
+        Err(error) => ListedBlock::Refused(service::chain(&error)),
+    }
+}
+
+async fn look_in_bucket(store: &dyn ObjectStore, prefix: Key) -> Result<ListedBlock, object_store::Error> {
+    let name = prefix.as_ref();
+    // Such as `debug`, which may hold many objects.
+    if name.len() != ULID_LENGTH {
+        return Ok(ListedBlock::NoBlock);
+    }
+    let sized = |object: object_store::ObjectMeta| {
+        (object.location.as_ref()[name.len() + 1..].to_owned(), object.size)
+    };
+    let sizes: BTreeMap<String, u64> = store.list(Some(&prefix)).map_ok(sized).try_collect().await?;
+    if sizes.contains_key(DELETION_MARK) {
+        return Ok(ListedBlock::LeftOut(format!("block {name}: left out, it is marked for deletion")));
+    }
+    if !sizes.contains_key(META_FILE) {
+        return Ok(ListedBlock::LeftOut(format!(
+            "block {name}: left out, its upload has not finished: it has no {META_FILE}"
+        )));
+    }
+    let key = prefix.clone().join(META_FILE);
+    let bytes = store.get(&key).await?.bytes().await?;
+    Ok(match TsdbMeta::parse(Path::new(key.as_ref()), &bytes) {
+        Ok(meta) => checked(ForeignBlock { meta, dir: None }, |file| sizes.get(file).copied()),
+        Err(error) => ListedBlock::Refused(service::chain(&error)),
+    })
+}
+
+/// Refuses a block that lacks a file or has an unknown resolution.
+fn checked(block: ForeignBlock, size_of: impl Fn(&str) -> Option<u64>) -> ListedBlock {
+    let meta = &block.meta;
+    let listed = meta
+        .thanos
+        .iter()
+        .flat_map(|thanos| &thanos.files)
+        .map(|file| (file.rel_path.as_str(), file.size_bytes));
+    let first_segment = (meta.stats.num_chunks > 0).then_some(("chunks/000001", None));
+    let is_broken = |(name, size_bytes): &(&str, Option<u64>)| {
+        size_of(name).is_none_or(|found| *name != META_FILE && size_bytes.is_some_and(|size| size != found))
+    };
+    let resolution_ms = meta.resolution_ms();
+    if let Some((name, _)) = listed.chain([("index", None)]).chain(first_segment).find(is_broken) {
+        return ListedBlock::Refused(format!("block {}: {name} is missing or has the wrong size", meta.ulid));
+    }
+    if ![0, DownsampledSpan::FINE_MS, DownsampledSpan::COARSE_MS].contains(&resolution_ms) {
+        return ListedBlock::Refused(format!(
+            "block {}: its resolution is {resolution_ms} ms, not 5m or 1h",
+            meta.ulid
+        ));
+    }
+    ListedBlock::Found(block)
+}
+
+/// Copies a block of a bucket into a directory.
+async fn fetch(store: &dyn ObjectStore, ulid: &str) -> Result<OpenedBlock, String> {
+    let fault =
+        |error: &dyn std::error::Error| format!("cannot fetch block {ulid}: {}", service::chain(error));
+    let dir = tempfile::tempdir().map_err(|error| fault(&error))?;
+    let prefix = Key::from(ulid);
+    let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await.map_err(|error| fault(&error))?;
+    for object in objects {
+        let name = object.location.as_ref().strip_prefix(&format!("{ulid}/")).unwrap_or_default().to_owned();
+        let is_segment = name.strip_prefix("chunks/").is_some_and(|rest| !rest.contains('/'));
+        if !is_segment && ![META_FILE, "index", TOMBSTONES_FILE].contains(&name.as_str()) {
+            continue;
+        }
+        let path = dir.path().join(&name);
+        let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+        made.map_err(|error| fault(&error))?;
+        let got = store.get(&object.location).await.map_err(|error| fault(&error))?;
+        let mut stream = got.into_stream();
+        let mut file = tokio::fs::File::create(&path).await.map_err(|error| fault(&error))?;
+        while let Some(part) = stream.try_next().await.map_err(|error| fault(&error))? {
+            file.write_all(&part).await.map_err(|error| fault(&error))?;
+        }
+        file.flush().await.map_err(|error| fault(&error))?;
+    }
+    Ok(OpenedBlock { dir: dir.path().to_owned(), _fetched: Some(dir) })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
+    use tsdb::{BlockWriter, TsdbBlock};
+
+    use super::*;
+
+    /// Writes a block of one sample below a directory; returns its name.
+    fn write(parent: &Path, number: u128, end_ms: i64) -> String {
+        let range = BlockRange::from_ms(end_ms - 1000, end_ms);
+        let mut writer = BlockWriter::create(parent, BlockId(number), range).expect("writable");
+        let mut samples = Samples::default();
+        samples.push(TimestampMs(end_ms - 1), 1.0);
+        writer.add(&LabelSet::from_pairs([("__name__", "up")]), &samples).expect("writable");
+        writer.finish().expect("writable").meta.ulid
+    }
+
+    /// Puts Thanos's section into a block's metadata.
+    fn edit(dir: &Path, thanos: &str) {
+        let path = dir.join(META_FILE);
+        let mut meta: serde_json::Value =
+            serde_json::from_slice(&fs::read(&path).expect("written")).expect("JSON");
+        meta["thanos"] = serde_json::from_str(thanos).expect("JSON");
+        fs::write(&path, meta.to_string()).expect("writable");
+    }
+
+    async fn check(source: &BlockSource, expected: &[&str], left_out: usize, refused: usize) {
+        let SourceListing { found, left_out: left, refused: bad } =
+            source.list().await.unwrap_or_else(|fault| panic!("{fault}"));
+        let ulids: Vec<&str> = found.iter().map(|found| found.meta.ulid.as_str()).collect();
+        assert_eq!(
+            (ulids.as_slice(), left.len(), bad.len()),
+            (expected, left_out, refused),
+            "{left:?} {bad:?}"
+        );
+        for found in &found {
+            let opened = source.open_block(found).await.expect("it is there");
+            let block = TsdbBlock::open(&opened.dir).expect("undamaged");
+            let mut cursor = block.series();
+            let entry = cursor.next_series().expect("undamaged").expect("a series");
+            let mut samples = Samples::default();
+            cursor.read(&entry, model::TimeRange::ALL, &mut samples).expect("undamaged");
+            assert_eq!(samples.len(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn blocks_are_found_in_directories_and_buckets() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let bucket = dir.path().join("bucket");
+        let late = write(&bucket, 1, 9000);
+        let early = write(&bucket, 2, 5000);
+        let marked = write(&bucket, 3, 7000);
+        fs::write(bucket.join(&marked).join(DELETION_MARK), "{}").expect("writable");
+        edit(
+            &bucket.join(&late),
+            r#"{"labels": {"site": "x"}, "downsample": {"resolution": 0}, "source": "sidecar"}"#,
+        );
+        let broken = write(&bucket, 4, 8000);
+        fs::write(bucket.join(&broken).join(META_FILE), "{").expect("writable");
+        let unfinished = write(&bucket, 5, 8000);
+        fs::remove_file(bucket.join(unfinished).join(META_FILE)).expect("written");
+        let cut_off = write(&bucket, 6, 8000);
+        edit(&bucket.join(cut_off), r#"{"files": [{"rel_path": "index", "size_bytes": 99999}]}"#);
+        fs::create_dir_all(bucket.join("debug/metas")).expect("writable");
+        let config = dir.path().join("bucket.yml");
+        let text = format!("type: FILESYSTEM\nconfig:\n  directory: {}\n", bucket.display());
+        fs::write(&config, text).expect("writable");
+        let open = |place: &Path| BlockSource::open(place).unwrap_or_else(|fault| panic!("{fault}"));
+        check(&open(&config), &[&early, &late], 2, 2).await;
+        // Deletion marks are ignored in a directory: they belong to Thanos.
+        check(&open(&bucket), &[&early, &marked, &late], 0, 2).await;
+        check(&open(&bucket.join(&late)), &[&late], 0, 0).await;
+        assert!(BlockSource::open(&dir.path().join("nothing")).is_err());
+    }
+}
