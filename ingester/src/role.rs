@@ -14,7 +14,7 @@ use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
 use head::SelectionCache;
 use model::{NodeId, ShardId};
 use parking_lot::Mutex;
-use proto::connect::{InProcessStore, MESSAGE_BYTES_MAX};
+use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::GroupStatus;
 use proto::control::digests_server::DigestsServer;
 use proto::ingest::ingest_server::IngestServer;
@@ -173,11 +173,6 @@ impl IngesterRole {
             .add_service(DigestsServer::new(digests))
             .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
-    }
-
-    /// Returns the service that reads the heads, for a querier in the same process.
-    pub fn store(&self) -> InProcessStore {
-        self.store.clone()
     }
 
     /// Reloads the series limits; they apply once this node leads the control group.

@@ -25,7 +25,6 @@ Examples:
   norn standalone --config.file=prometheus.yml      use an existing Prometheus configuration unchanged
   norn cluster                                      run a nine-process cluster on this machine
   norn query 'sum by (job) (up)'                    run a query
-  norn query 'rate(process_cpu_seconds_total[1m])' --range=15m
 
 'norn <command> --help' lists a command's flags. Flags shared with Prometheus mean the same.";
 

@@ -1,19 +1,17 @@
 //! Channels to other nodes: over TCP, or within the process if all roles run in one.
 //!
 //! A [`Connector`] returns one shared [`Channel`] per address. Services registered with [`Connector::serve_in_process`]
-//! are called directly, through the same generated clients and servers, without a socket. A store can also be called without
-//! encoding messages ([`Connector::store_in_process`]).
+//! are called directly, through the same generated clients and servers, without a socket.
 //!
 //! [`serve`] is the server side. Calls over sockets carry this process's [`CallCredentials`], which a [`CallGuard`] checks.
 
 mod in_flight;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt as _};
 use hyper_util::rt::TokioIo;
 use service::connection_limit::ConnectionLimit;
@@ -21,11 +19,9 @@ use service::files::FollowedValue;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tonic::body::Body;
-use tonic::codegen::BoxStream;
 use tonic::service::Routes;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Endpoint, Server};
-use tonic::{Response, Status};
 use tower::ServiceExt;
 use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
@@ -34,31 +30,24 @@ use self::in_flight::CountedCalls;
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
-use crate::store::store_server::Store;
-use crate::store::{EvaluateFrame, EvaluateRequest};
 use crate::tls::{Acceptor, ClusterTls, Dialer};
+use crate::traced::CallEnd;
 
 /// A connection for generated clients; cheap to clone, safe to share.
 pub type Channel = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, ChannelError>;
 
-/// A store of this process, to be called without a client.
-pub type InProcessStore = Arc<dyn DirectStore>;
-
-/// The one method of [`Store`] that is called directly, for trait objects.
-pub trait DirectStore: Send + Sync {
-    /// Calls [`Store::evaluate`].
-    fn evaluate_directly(
-        &self,
-        request: EvaluateRequest,
-    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>>;
+/// The address of a peer cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{address:?} is not an address of the form host:port")]
+pub struct AddressError {
+    address: String,
+    source: tonic::transport::Error,
 }
 
-impl<S: Store<EvaluateStream = BoxStream<EvaluateFrame>>> DirectStore for S {
-    fn evaluate_directly(
-        &self,
-        request: EvaluateRequest,
-    ) -> BoxFuture<'_, Result<Response<BoxStream<EvaluateFrame>>, Status>> {
-        Box::pin(self.evaluate(tonic::Request::new(request)))
+/// For callers that show why a peer cannot be reached.
+impl From<AddressError> for String {
+    fn from(error: AddressError) -> Self {
+        service::chain(&error)
     }
 }
 
@@ -81,6 +70,9 @@ const CONNECTIONS_MAX: usize = 1024;
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent calls per connection; more wait at the caller.
 const STREAMS_MAX: u32 = 4096;
+/// How many calls a peer may cancel before the server has seen them; one more closes the connection. During a stall every Raft
+/// group's heartbeats time out, and h2's default of 20 is reached within two seconds.
+const CANCELLED_STREAMS_MAX: usize = 1024;
 /// Maximum number of concurrent handshakes.
 const HANDSHAKES_MAX: usize = 512;
 /// Timeout of connecting, after which the peer counts as unreachable.
@@ -129,13 +121,12 @@ impl fmt::Debug for CallCredentials {
 }
 
 /// Creates the channel to an address that is not served in this process.
-type DialChannel = dyn Fn(&str) -> Result<Channel, String> + Send + Sync;
+type DialChannel = dyn Fn(&str) -> Result<Channel, AddressError> + Send + Sync;
 
 /// Returns channels by address. Clones share the channels.
 #[derive(Clone)]
 pub struct Connector {
     channels: Arc<Mutex<HashMap<String, Channel>>>,
-    stores: Arc<Mutex<BTreeMap<String, InProcessStore>>>,
     dial: Arc<DialChannel>,
     has_key: bool,
 }
@@ -155,8 +146,8 @@ impl Connector {
     }
 
     /// Creates a connector that gets its channels from `dial` instead of TCP, once per address.
-    pub fn dialing(dial: impl Fn(&str) -> Result<Channel, String> + Send + Sync + 'static) -> Self {
-        Self { channels: Arc::default(), stores: Arc::default(), dial: Arc::new(dial), has_key: false }
+    pub fn dialing(dial: impl Fn(&str) -> Result<Channel, AddressError> + Send + Sync + 'static) -> Self {
+        Self { channels: Arc::default(), dial: Arc::new(dial), has_key: false }
     }
 
     /// Returns whether calls carry a cluster key.
@@ -167,25 +158,15 @@ impl Connector {
     /// Serves calls to `address` with `routes` within this process from now on.
     pub fn serve_in_process(&self, address: &str, routes: Routes) {
         let service = ServiceExt::<http::Request<Body>>::map_err(routes.prepare(), ChannelError::new);
-        let channel = BoxCloneSyncService::new(service);
+        let channel = BoxCloneSyncService::new(CallEnd::Client.traced(service));
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), channel);
-    }
-
-    /// Names the store among the routes that are served at `address` within this process.
-    pub fn serve_store_in_process(&self, address: &str, store: InProcessStore) {
-        self.stores.lock().expect("no code panics under this lock").insert(address.to_owned(), store);
-    }
-
-    /// Returns the store at `address`, if it is served within this process. Its messages have no limit on their size.
-    pub fn store_in_process(&self, address: &str) -> Option<InProcessStore> {
-        self.stores.lock().expect("no code panics under this lock").get(address).cloned()
     }
 
     /// Returns the channel to `host:port`; it connects when first used and reconnects by itself.
     ///
     /// # Errors
-    /// A message when the address is not `host:port`.
-    pub fn channel(&self, address: &str) -> Result<Channel, String> {
+    /// When the address is not `host:port`.
+    pub fn channel(&self, address: &str) -> Result<Channel, AddressError> {
         let mut channels = self.channels.lock().expect("no code panics under this lock");
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
@@ -203,6 +184,7 @@ pub fn server() -> Server {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_STREAMS_MAX))
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
 }
 
@@ -217,7 +199,8 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let incoming = incoming(listener, guard.credentials().tls.clone(), CONNECTIONS_MAX);
-    let router = server().layer(GuardLayer(guard)).layer(layer_fn(CountedCalls)).add_routes(routes);
+    let traced = layer_fn(|routes: Routes| CallEnd::Server.traced(CountedCalls(routes)));
+    let router = server().layer(GuardLayer(guard)).layer(traced).add_routes(routes);
     router.serve_with_incoming_shutdown(incoming, shutdown).await
 }
 
@@ -231,7 +214,8 @@ pub async fn serve_public(
     tls: Option<Arc<FollowedValue<Acceptor>>>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
-    let router = server().layer(layer_fn(CountedCalls)).add_routes(routes);
+    let traced = layer_fn(|routes: Routes| CallEnd::PublicServer.traced(CountedCalls(routes)));
+    let router = server().layer(traced).add_routes(routes);
     router.serve_with_incoming_shutdown(incoming(listener, tls, CONNECTIONS_MAX), shutdown).await
 }
 
@@ -271,7 +255,7 @@ async fn begun(stream: TcpStream) -> io::Result<TcpStream> {
     }
 }
 
-fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, String> {
+fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressError> {
     let endpoint = endpoint(address)?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
@@ -287,6 +271,7 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, String> 
         })),
     };
     let channel = channel.map_err(ChannelError::new).map_result(|answer| only_grpc(answer?));
+    let channel = CallEnd::Client.traced(channel);
     let Some(keys) = credentials.keys.clone() else { return Ok(BoxCloneSyncService::new(channel)) };
     Ok(BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {
         request.headers_mut().insert(KEY, keys.get().first());
@@ -307,9 +292,9 @@ pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response
     Err(ChannelError::new(format!("it answered with HTTP status {status} instead of gRPC: {advice}")))
 }
 
-pub(crate) fn endpoint(address: &str) -> Result<Endpoint, String> {
+pub(crate) fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|e| format!("{address:?} is not an address of the form host:port: {e}"))?
+        .map_err(|source| AddressError { address: address.to_owned(), source })?
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -199,7 +199,7 @@ const OWNERS: [DependencyOwner; 23] = [
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "server"],
+        crates: &["service", "session", "discovery", "remote_write", "tracer", "server"],
         roles: true,
     },
     DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },

@@ -9,9 +9,10 @@ use cluster::ShardLimits;
 use consensus::RaftGroup;
 use head::Head;
 use model::{ErrorKind, ShardId};
-use proto::ingest::Failure;
+use proto::append::AppendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use super::changes::ChangeLog;
 use super::digests::HeadDigests;
@@ -29,7 +30,9 @@ pub(crate) struct BatchSubmission {
     pub(crate) batch: Bytes,
     /// The newest shard that its writer knew.
     pub(crate) newest: ShardId,
-    pub(crate) answer: oneshot::Sender<Result<Bytes, Failure>>,
+    pub(crate) answer: oneshot::Sender<Result<Bytes, AppendError>>,
+    /// The append's span; disabled outside a trace.
+    pub(crate) span: Span,
     /// Releases the batch's bytes from the queue limit when it is answered.
     pub(crate) _room: OwnedSemaphorePermit,
 }
@@ -115,20 +118,21 @@ impl ShardReplica {
     /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.
     ///
     /// # Errors
-    /// A [`Failure`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
+    /// An [`AppendError`] when the batch is malformed, its shard's queue is full, or its late samples exceed a given budget.
     pub(crate) async fn submit(
         &self,
         batch: Bytes,
         newest: ShardId,
         late_budget: Option<&LateBudget>,
-    ) -> Result<oneshot::Receiver<Result<Bytes, Failure>>, Failure> {
+        span: Span,
+    ) -> Result<oneshot::Receiver<Result<Bytes, AppendError>>, AppendError> {
         match (AppendBatch::decode(&batch), late_budget) {
-            (Err(fault), _) => return Err(failure(ErrorKind::Invalid, fault.to_string())),
+            (Err(fault), _) => return Err(AppendError::failed(ErrorKind::Invalid, fault.to_string())),
             (Ok(decoded), Some(budget)) => budget.admit(self, &decoded)?,
             (Ok(_), None) => {}
         }
         let full = || {
-            failure(
+            AppendError::failed(
                 ErrorKind::LimitExceeded,
                 format!("{QUEUE_BYTES_MAX} bytes wait for shard {}", self.shard),
             )
@@ -136,17 +140,11 @@ impl ShardReplica {
         let size = batch.len().clamp(1, QUEUE_BYTES_MAX) as u32;
         let room = self.room.clone().try_acquire_many_owned(size).map_err(|_| full())?;
         let (answer, outcome) = oneshot::channel();
-        let submission = BatchSubmission { batch, newest, answer, _room: room };
+        let submission = BatchSubmission { batch, newest, answer, span, _room: room };
         self.queue
             .send(submission)
             .await
-            .map_err(|_| failure(ErrorKind::Unavailable, "this node is stopping"))?;
+            .map_err(|_| AppendError::failed(ErrorKind::Unavailable, "this node is stopping"))?;
         Ok(outcome)
     }
-}
-
-/// Makes a wire failure without a leader.
-pub(crate) fn failure(kind: ErrorKind, message: impl Into<String>) -> Failure {
-    let name = proto::error::row_of(kind).name;
-    Failure { kind: name.to_owned(), message: message.into(), ..Failure::default() }
 }

@@ -125,6 +125,7 @@ pub fn consensus_status(error: &ConsensusError, address: impl Fn(NodeId) -> Opti
     }
 }
 
+#[tonic::async_trait]
 impl Control for ControlService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let caller = GrpcCaller::of(&request);

@@ -16,6 +16,7 @@
 mod alarms;
 mod alert_states;
 mod append_stream;
+mod budget;
 mod causes;
 mod control_client;
 mod error;
@@ -38,7 +39,7 @@ mod successor;
 mod writer;
 
 pub use alarms::ClusterAlarms;
-pub use alert_states::AlertStates;
+pub use alert_states::{AlertCommandError, AlertStates};
 pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_saphyr::Spanned;
 
-use crate::operator::LabelSelector;
+use crate::operator::{ExcludedResource, LabelSelector};
 use crate::yaml;
 
 /// A type that can be read from YAML like Go does.
@@ -82,6 +82,12 @@ impl YamlValue for Option<bool> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         let value: Option<bool> = Option::deserialize(deserializer)?;
         Ok(value.map(Some))
+    }
+}
+
+impl YamlValue for ExcludedResource {
+    fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+        Option::deserialize(deserializer)
     }
 }
 

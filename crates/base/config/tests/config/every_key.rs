@@ -7,7 +7,7 @@ use config::{ConfigError, Discovery, ValueSources};
 use discovery::{Config, DiscoveryConfig};
 
 /// Values of all sorts, of which each key accepts at least one.
-const VALUES: [&str; 30] = [
+const VALUES: [&str; 31] = [
     "7s",
     "false",
     "true",
@@ -30,6 +30,7 @@ const VALUES: [&str; 30] = [
     "[PrometheusProto]",
     "endpointslice",
     "{matchLabels: {a: b}}",
+    "[{resource: probes, namespace: x}]",
     "{values: [x]}",
     "https",
     "service",
