@@ -1,4 +1,4 @@
-//! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_PATHS`], protobuf or JSON, plain, gzip or deflate.
+//! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_ENDPOINTS`], protobuf or JSON, plain, gzip or deflate.
 //!
 //! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and
 //! why, as the protocol specifies. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks

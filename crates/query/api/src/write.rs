@@ -1,4 +1,4 @@
-//! Remote write 1.0 and 2.0: `POST` to one of [`REMOTE_WRITE_PATHS`], a snappy-compressed message that the content type names.
+//! Remote write 1.0 and 2.0: `POST` to one of [`REMOTE_WRITE_ENDPOINTS`], a snappy-compressed message that the content type names.
 //!
 //! Answers 204 when every sample is stored (or was already), 400 with counts and reasons when some can never be (the others are
 //! stored), 415 for other messages and encodings, 503 with `Retry-After` when the same request may succeed later. 429 is not
