@@ -75,7 +75,7 @@ pub enum InputError {
     #[error("end time must not be before start time")]
     SilenceTimes,
     /// The size of an alert, and the limit.
-    #[error("an alert has {0} bytes of labels and annotations, the most are {1}")]
+    #[error("an alert has {0} bytes of labels and annotations, more than the {1} allowed")]
     AlertSize(usize, usize),
     /// The size of a silence, and the limit.
     #[error("silence exceeded maximum size: {0} bytes (limit: {1} bytes)")]

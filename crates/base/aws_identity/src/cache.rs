@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aws_credential_types::provider::error::CredentialsError;
+use model::TimestampMs;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use parking_lot::Mutex;
@@ -60,7 +61,8 @@ impl AwsCredentials {
     ///
     /// # Errors
     /// When none are cached, and their source fails.
-    pub async fn valid_at(&self, now: SystemTime) -> Result<Arc<AwsCredential>, AwsCredentialsError> {
+    pub async fn valid_at(&self, now: TimestampMs) -> Result<Arc<AwsCredential>, AwsCredentialsError> {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now.0.try_into().unwrap_or_default());
         let mut valid = None;
         if let Some(cached) = self.cached.lock().as_mut().filter(|cached| now < cached.expires_at) {
             if now < cached.renew_at {
@@ -109,7 +111,7 @@ impl CredentialProvider for AwsCredentials {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let keys = self.valid_at(SystemTime::now()).await;
+        let keys = self.valid_at(TimestampMs::now()).await;
         keys.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
     }
 }
@@ -181,7 +183,7 @@ mod tests {
     async fn credentials_are_shared_and_outlive_a_failed_renewal() {
         let (identity, sts) = with_role("eu-west-1");
         let credentials = AwsCredentials::new(identity);
-        let at = |seconds| credentials.valid_at(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
+        let at = |seconds: i64| credentials.valid_at(TimestampMs(seconds * 1000));
         let (first, second) = tokio::join!(at(0), at(0));
         assert_eq!(first.unwrap(), second.unwrap());
         for (seconds, requests) in [(3299, 1), (3300, 2), (3301, 2)] {

@@ -1,13 +1,13 @@
 //! Signs requests for AWS with Signature Version 4. Credentials come from `aws_identity`.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use aws_identity::{AssumedRole, AwsCredentials, AwsIdentity, StsTransport, TransportError};
 use config::http_client::Sigv4Config;
 use config::{HttpUrl, UrlScheme};
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
+use model::TimestampMs;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
 use tokio::sync::OnceCell;
@@ -47,7 +47,7 @@ impl AwsSigner {
     /// may not know.
     pub(crate) async fn sign(&self, request: PendingRequest<'_>) -> Result<SignedHead, String> {
         let credentials = self.credentials().await.map_err(|error| error.to_string())?;
-        let credential = credentials.valid_at(SystemTime::now()).await.map_err(|error| error.to_string())?;
+        let credential = credentials.valid_at(TimestampMs::now()).await.map_err(|error| error.to_string())?;
         let service = &self.config.service;
         let mut url = request.url.clone();
         if url.address.strip_suffix(".amazonaws.com") == Some(service) {
