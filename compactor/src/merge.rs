@@ -27,7 +27,7 @@ use cluster::{
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, SortRange, TimestampMs};
 use session::{ClusterSession, LiveMembership, SessionError};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{Instrument as _, debug, field, info, info_span, warn};
 
 use crate::deletes::JobErase;
 use crate::metrics::MergeMetrics;
@@ -78,7 +78,7 @@ impl MergeWorker {
                     self.metrics.running.set(0);
                     let Err(error) = done else { continue };
                     self.metrics.failures.inc();
-                    warn!(job = %claim.job, %error, cause = error.cause(), "merge failed; will retry");
+                    warn!(job = %claim.job, %error, cause = error.cause(), "merge failed; retrying");
                     failed.push(claim.order);
                     if error.is_unavailable() || failed.len() >= FAILED_MAX {
                         // Other jobs would fail for the same reason.
@@ -89,7 +89,7 @@ impl MergeWorker {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(%error, cause = error.cause(), "cannot claim a job; will retry")
+                    warn!(%error, cause = error.cause(), "cannot claim a job; retrying")
                 }
             }
             self.rest(&state, &mut failed).await;
@@ -176,7 +176,14 @@ impl MergeWorker {
     /// Runs a job until it is committed or aborted.
     async fn run_job(&self, claim: &JobClaim) -> Result<(), CompactorError> {
         let began = std::time::Instant::now();
-        let done = self.do_job(claim).await;
+        let span = info_span!(
+            target: "spans",
+            "compaction",
+            otel.status_description = field::Empty,
+            job = %claim.job,
+            inputs = claim.order.inputs.len() as i64,
+        );
+        let done = self.do_job(claim).instrument(span.clone()).await;
         match done {
             Ok(metas) => {
                 self.metrics.merged(claim.order.inputs.len(), &metas, began.elapsed());
@@ -190,7 +197,10 @@ impl MergeWorker {
                 }
                 Ok(())
             }
-            Err(error) => self.give_up(claim, error).await,
+            Err(error) => {
+                span.record("otel.status_description", field::display(&error));
+                self.give_up(claim, error).await
+            }
         }
     }
 
@@ -244,6 +254,7 @@ impl MergeWorker {
     }
 
     /// Merges the inputs of one part into a local file.
+    #[tracing::instrument(target = "spans", skip_all)]
     pub(crate) async fn merge(
         &self,
         claim: &JobClaim,
@@ -267,6 +278,7 @@ impl MergeWorker {
     }
 
     /// Uploads one output, unless the membership of the claim has ended.
+    #[tracing::instrument(target = "spans", skip_all)]
     pub(crate) async fn upload(&self, claim: &JobClaim, merged: &MergedBlock) -> Result<(), CompactorError> {
         if self.session.membership().is_none() {
             return Err(CompactorError::Commit { step: "uploading", source: SessionError::NoMembership });
@@ -306,7 +318,7 @@ impl MergeWorker {
         self.metrics.bad_inputs.inc();
         warn!(
             block = %id, reason,
-            "damaged block set aside; restore its objects, then it is merged again within an hour"
+            "damaged block quarantined; restore its objects, and compaction resumes within an hour"
         );
         Ok(())
     }

@@ -126,7 +126,7 @@ impl SelectQuery {
             Ok([(_, series)]) => series,
             Err(parts) => {
                 let merged = tokio::task::spawn_blocking(move || merge(parts)).await;
-                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks ended: {e}")))?
+                merged.map_err(|e| status(ErrorKind::Internal, format!("merging blocks was aborted: {e}")))?
             }
         };
         if series.len() > limit {
@@ -148,6 +148,7 @@ impl SelectQuery {
         chosen.into_iter().map(part).collect()
     }
 
+    #[tracing::instrument(target = "spans", name = "read block", skip_all, fields(block = %part.meta.id))]
     async fn one(
         &self,
         blocks: &OpenBlocks,

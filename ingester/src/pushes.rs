@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Intake, OtlpReceiver};
-use axum::Router;
 use cluster::ClusterLevel;
 use config::OtlpConfig;
 use config::norn::HaPairLabels;
 use consensus::{ConsensusError, RaftGroup};
+use control::ControlFeed;
 use model::TimestampMs;
+use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, ShardWriter};
 use storage::{RequestPool, StorageError};
@@ -31,7 +32,6 @@ use self::ha_pairs::HaPairsPort;
 use self::metrics::{PushMetrics, PushReporter};
 use self::otlp_service::OtlpService;
 use self::sampler::PushedGroupSampler;
-use crate::control::feed::ControlFeed;
 use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.
@@ -112,7 +112,7 @@ impl PushReceivers {
     }
 
     /// Returns the HTTP write APIs.
-    pub(crate) fn http_routes(&self) -> Router {
+    pub(crate) fn http_routes(&self) -> RouteTable {
         let groups = PushedGroupsPort {
             control: self.control.clone(),
             feed: self.feed.clone(),

@@ -2,10 +2,11 @@
 //!
 //! Wire types are used only here and in the roles: no library crate has them in its public API.
 
-mod calls;
+pub mod append;
 mod codec;
 pub mod connect;
 pub mod convert;
+pub mod credentials;
 pub mod error;
 pub mod foreign;
 pub mod frame;
@@ -17,6 +18,7 @@ pub mod pack;
 mod rights;
 pub mod selectors;
 pub mod tls;
+mod traced;
 pub mod weight;
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));

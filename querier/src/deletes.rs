@@ -68,11 +68,11 @@ impl SeriesDeletes {
         let labels =
             self.fleet.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
         let order = DeleteOrder { id, selectors, labels, start_ms: range.start, end_ms: range.end };
-        order.check().map_err(|text| StorageError::new(ErrorKind::Invalid, text))?;
+        order.check().map_err(|error| StorageError::new(ErrorKind::Invalid, error.to_string()))?;
         if self.fleet.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
             return Err(unavailable(format!(
-                "{max} deletes wait to be folded into blocks, the most there may be: try again later"
+                "the limit of {max} pending deletes is reached: try again after compaction"
             )));
         }
         Ok(order)
@@ -116,7 +116,7 @@ impl SeriesDeletes {
         let known = tokio::time::timeout(REACH_PATIENCE, states.wait_for(is_known)).await;
         match known {
             Ok(Ok(state)) => Ok(state.version),
-            _ => Err(unavailable("this querier does not hear of the control group's commands")),
+            _ => Err(unavailable("this querier receives no updates from the control group")),
         }
     }
 
@@ -211,7 +211,7 @@ impl Admin for SeriesDeletes {
 
     async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
         let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
-        let id = DeleteId::try_from(id.to_owned()).map_err(invalid)?;
+        let id = DeleteId::try_from(id.to_owned()).map_err(|error| invalid(error.to_string()))?;
         let state = self.fleet.session.state();
         if !state.catalogue.knows_delete(id) {
             return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ControlState;
-use futures::future::{BoxFuture, join_all, try_join_all};
-use futures::{FutureExt as _, TryFutureExt as _};
+use futures::future::{join_all, try_join_all};
 use model::{ErrorKind, NodeId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX, noticing};
 use proto::error::kind_of_status;
@@ -20,7 +19,7 @@ use storage::{MemoryError, StorageError, admission};
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::answer::AnyAnswer;
+use crate::gateway_wait::GatewayWait;
 use crate::metrics::QuerierMetrics;
 use crate::owners::{BlockOwners, QueryTurn};
 use crate::plan::{ReadPlan, ShardBlock, assign};
@@ -58,6 +57,7 @@ pub(crate) struct DataFleet {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) metrics: QuerierMetrics,
     pub(crate) owners: BlockOwners,
+    pub(crate) gateway_wait: GatewayWait,
     pub(crate) replicas: KnownReplicas,
     /// How long a shard may be without a replica that answers.
     pub(crate) leader_patience: Duration,
@@ -78,11 +78,6 @@ pub(crate) struct ViewTerms<'a> {
 /// One peer's answer, and how it read the requested heads.
 pub(crate) type ServedAnswer<T> = (T, Vec<Served>);
 
-/// A request to one ingester or gateway.
-type StoreCall<'a> = dyn Fn(StoreClient<Channel>, Scope) -> BoxFuture<'a, Result<ServedAnswer<AnyAnswer>, CallError>>
-    + Sync
-    + 'a;
-
 /// The answers to one request, and the missing parts if a partial response is allowed.
 pub(crate) struct PartAnswers<T> {
     /// Blocks first, then heads in the order of shards.
@@ -100,7 +95,14 @@ impl DataFleet {
         owners: BlockOwners,
         leader_patience: Duration,
     ) -> Self {
-        Self { session, metrics, owners, replicas: KnownReplicas::default(), leader_patience }
+        Self {
+            session,
+            metrics,
+            owners,
+            gateway_wait: GatewayWait::default(),
+            replicas: KnownReplicas::default(),
+            leader_patience,
+        }
     }
 
     /// Asks all peers of a plan concurrently.
@@ -114,23 +116,10 @@ impl DataFleet {
         call: F,
     ) -> Result<PartAnswers<T>, StorageError>
     where
-        T: Send + 'static,
+        T: Send,
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>> + Send,
     {
-        let call = |client, scope| {
-            call(client, scope).map_ok(|(answer, served)| (AnyAnswer::new(answer), served)).boxed()
-        };
-        let PartAnswers { parts, warnings } = self.ask_for_any(terms, plan, &call).await?;
-        Ok(PartAnswers { parts: parts.into_iter().map(AnyAnswer::into_inner).collect(), warnings })
-    }
-
-    async fn ask_for_any(
-        &self,
-        terms: ViewTerms<'_>,
-        plan: &ReadPlan,
-        call: &StoreCall<'_>,
-    ) -> Result<PartAnswers<AnyAnswer>, StorageError> {
         let partial = terms.partial;
         let heads = plan.heads.iter().map(|head| async {
             let answer = self.ask_head(terms, *head, &call).await.map(|part| vec![part]);
@@ -171,6 +160,9 @@ impl DataFleet {
         F: Fn(StoreClient<Channel>, Scope) -> Fut,
         Fut: Future<Output = Result<ServedAnswer<T>, CallError>>,
     {
+        if !blocks.is_empty() && !terms.partial {
+            self.gateway_wait.wait(&self.session).await;
+        }
         let mut pending = blocks.to_vec();
         let mut parts = Vec::new();
         let mut last = "no gateway is live".to_owned();
@@ -201,7 +193,7 @@ impl DataFleet {
                         Ok(part) => parts.push(part),
                         Err(error) => {
                             self.metrics.retries.inc();
-                            tracing::debug!(blocks = ids.len(), %error, "blocks are asked of other gateways");
+                            tracing::debug!(blocks = ids.len(), %error, "retrying blocks on other gateways");
                             last.clone_from(&error.message);
                             damage = damage.or((error.kind == ErrorKind::Corrupt).then_some(error));
                             failed.insert(node);
@@ -244,7 +236,7 @@ impl DataFleet {
         let answer = tokio::select! {
             answer = call(client, scope) => answer,
             () = gone(&member.grpc_address, &begun) => {
-                Err(CallError::Status(Status::unavailable("it takes no connections")))
+                Err(CallError::Status(Status::unavailable("it accepts no connections")))
             }
         };
         match answer {

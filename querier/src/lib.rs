@@ -24,17 +24,18 @@
 //!
 //! Not here: parsing and evaluating PromQL (`promql`), HTTP and JSON (`api`).
 
-mod answer;
 mod callers;
 mod changes;
 mod clusters;
 mod config;
+mod decoded;
 mod deletes;
 mod error;
 mod families;
 mod fan_out;
 mod fleet;
 mod forward;
+mod gateway_wait;
 mod heads;
 mod instant;
 mod kept;
@@ -52,7 +53,6 @@ mod replicas;
 mod retention;
 mod role;
 mod rules;
-mod seams;
 mod select;
 mod silence;
 mod sources;
@@ -61,7 +61,7 @@ mod thanos;
 mod thanos_stores;
 mod view;
 
-pub use clusters::{ClusterStanding, GlobalQueries};
+pub use clusters::{ClusterList, ClusterStanding, GlobalQueries, probe_clusters};
 pub use config::{AdminApi, QuerierConfig, WriteCredentials};
 pub use error::QuerierError;
 pub use overview::{cluster_status, ha_pairs};

@@ -3,11 +3,10 @@
 use std::num::NonZero;
 use std::sync::Arc;
 
-use axum::Router;
+use config::ScrapeDefaults;
 use config::operator::OperatorConfig;
-use config::{ScrapeConfig, ScrapeDefaults};
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{DiscoverySet, OperatorFollower, OperatorJobs};
+use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write::RemoteReceivers;
 use service::ServiceContext;
@@ -16,7 +15,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::body::BODIES_BYTES_MAX;
 use crate::discovery as follow;
 use crate::failure_log::FailureLogs;
 use crate::metrics::ScraperMetrics;
@@ -41,6 +39,8 @@ pub(crate) struct ScraperShared {
     pub(crate) bodies: Arc<Semaphore>,
     /// Space for decompressed bodies, in bytes.
     pub(crate) decoded_bodies: Arc<Semaphore>,
+    pub(crate) bodies_bytes_max: usize,
+    pub(crate) stores_samples: bool,
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
     pub(crate) failures: FailureLogs,
@@ -89,8 +89,10 @@ impl Scraper {
             remotes: config.remotes,
             metrics,
             cpu: Semaphore::new(processors),
-            bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)),
-            decoded_bodies: Arc::new(Semaphore::new(BODIES_BYTES_MAX)),
+            bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
+            decoded_bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
+            bodies_bytes_max: config.bodies_bytes_max,
+            stores_samples: config.stores_samples,
             series: SeriesRoom::new(config.series_bytes_max),
             failures: FailureLogs::default(),
             asks_for_zstd: config.asks_for_zstd,
@@ -112,11 +114,6 @@ impl Scraper {
     pub fn reload(&self, jobs: Vec<ScrapeConfig>, global: ScrapeDefaults) {
         self.jobs.send_replace(jobs.into_iter().map(Arc::new).collect());
         self.global.send_replace(Arc::new(global));
-    }
-
-    /// Returns no routes: a scraper has none beyond those of every process.
-    pub fn http_routes(&self) -> Router {
-        Router::new()
     }
 
     /// Returns the gRPC service for the status of targets.

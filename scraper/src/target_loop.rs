@@ -135,7 +135,7 @@ impl TargetLoop {
         if let Err(error) = result {
             self.shared.metrics.count_failure(&error);
             reason = error.to_string();
-            Span::current().record("error", &reason);
+            Span::current().record("otel.status_description", &reason);
             debug!(job = target.job.job_name, url = %target.url, reason, "scrape failed");
             self.shared.failures.note(target, &reason).await;
         } else if counts.left_out > 0 {
@@ -199,7 +199,9 @@ impl TargetLoop {
     /// Passes a scrape on to the shards, and to other systems.
     fn push(&self, scraped: AppendData) {
         self.shared.remotes.push(|| remote_items(&scraped), &scraped.metadata);
-        self.shared.buffer.push(&self.status, scraped);
+        if self.shared.stores_samples {
+            self.shared.buffer.push(&self.status, scraped);
+        }
     }
 }
 
@@ -207,7 +209,7 @@ impl TargetLoop {
 fn span_of(target: &ScrapeTarget) -> Span {
     let job = &target.job.job_name;
     let url = &target.url;
-    info_span!(target: "spans", "scrape", otel.kind = "client", job, url = %url, error = field::Empty)
+    info_span!(target: "spans", "scrape", otel.kind = "client", job, url = %url, otel.status_description = field::Empty)
 }
 
 /// Requests the metrics, unless the job has too many targets.

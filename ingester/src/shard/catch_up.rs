@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{GroupLeader, RaftGroup};
+use control::ControlFeed;
 use model::NodeId;
 use parking_lot::Mutex;
 use service::ReadyGate;
@@ -12,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::HostedShards;
 use crate::DataDir;
-use crate::control::feed::ControlFeed;
 
 /// The pause before lagging replicas are checked again, unless something changes sooner.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -63,7 +63,7 @@ impl CatchUp {
         let state = self.feed.state();
         // A recovered cluster has its shards before they are placed.
         if state.shard_map.shards.values().all(|shard| shard.replicas.is_empty()) {
-            return Err(missing("waiting for the cluster to be founded".to_owned()));
+            return Err(missing("waiting for the cluster to be bootstrapped".to_owned()));
         }
         for (shard, _) in state.shard_map.replicas_on(self.node) {
             let replica =

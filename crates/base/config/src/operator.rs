@@ -9,10 +9,42 @@ use model::labels::quote;
 use serde::Deserialize;
 
 use crate::ValueSources;
-use crate::check::{ConfigFaults, KeyPath};
-use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server, texts};
+use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::discovery::{KubernetesRole, KubernetesServer, kubernetes_server};
 use crate::http_client;
-use crate::raw;
+use crate::schema::{HttpKeys, Section, Show, ShownValue};
+use crate::section;
+
+section! {
+    /// Keys of `norn.operator`.
+    OperatorKeys {
+        read {
+            api_server: SpannedText,
+            kubeconfig_file: SpannedText,
+            namespace: SpannedText,
+            service_monitor_selector: LabelSelector,
+            service_monitor_namespace_selector: LabelSelector,
+            pod_monitor_selector: LabelSelector,
+            pod_monitor_namespace_selector: LabelSelector,
+            probe_selector: LabelSelector,
+            probe_namespace_selector: LabelSelector,
+            scrape_config_selector: LabelSelector,
+            scrape_config_namespace_selector: LabelSelector,
+            rule_selector: LabelSelector,
+            rule_namespace_selector: LabelSelector,
+            alertmanager_config_selector: LabelSelector,
+            alertmanager_config_namespace_selector: LabelSelector,
+            alertmanager_config_matcher_strategy: SpannedText,
+            service_discovery_role: SpannedText,
+            enforced_namespace_label: SpannedText,
+            enforced_sample_limit: u64,
+            enforced_target_limit: u64,
+            excluded_from_enforcement: Vec<ExcludedResource>,
+            file_namespaces: Vec<SpannedText>,
+        }
+        shared { http: HttpKeys, }
+    }
+}
 
 /// The validated section `norn.operator`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,12 +78,67 @@ pub struct OperatorConfig {
 /// Limits and labels that resources cannot override, as in the operator's `Prometheus` resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnforcedLimits {
-    /// The label that gets the resource's namespace, on targets, samples and results of rules; empty for none.
+    /// The label that gets the resource's namespace, on targets, samples, and selectors and results of rules; empty for none.
     pub namespace_label: String,
+    /// Resources that are exempt from the label, but not from the limits; `None` for those of the process's own namespace.
+    pub excluded: Option<Vec<ExcludedResource>>,
     /// The maximum number of samples per scrape; 0 for no limit.
     pub sample_limit: u64,
     /// The maximum number of targets per job; 0 for no limit.
     pub target_limit: u64,
+}
+
+/// An entry of the operator's `excludedFromEnforcement`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExcludedResource {
+    #[serde(default)]
+    group: Option<OperatorGroup>,
+    resource: EnforcedKind,
+    namespace: String,
+    /// Empty for all of the kind in the namespace.
+    #[serde(default)]
+    name: String,
+}
+
+/// The only API group that an entry may name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+enum OperatorGroup {
+    #[serde(rename = "monitoring.coreos.com")]
+    Monitoring,
+}
+
+/// A kind of resource whose namespace can be enforced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EnforcedKind {
+    /// `ServiceMonitor`.
+    ServiceMonitors,
+    /// `PodMonitor`.
+    PodMonitors,
+    /// `Probe`.
+    Probes,
+    /// `ScrapeConfig`.
+    ScrapeConfigs,
+    /// `PrometheusRule`.
+    PrometheusRules,
+}
+
+impl ExcludedResource {
+    /// Returns whether the entry applies to this resource.
+    pub fn covers(&self, kind: EnforcedKind, namespace: &str, name: &str) -> bool {
+        self.resource == kind && self.namespace == namespace && (self.name.is_empty() || self.name == name)
+    }
+}
+
+impl Show for ExcludedResource {
+    fn shown(&self) -> ShownValue {
+        ShownValue::Section(vec![
+            ("resource", format!("{:?}", self.resource).to_lowercase().shown()),
+            ("namespace", self.namespace.shown()),
+            ("name", self.name.shown()),
+        ])
+    }
 }
 
 /// Which alerts the routes and inhibit rules of an `AlertmanagerConfig` apply to.
@@ -134,6 +221,26 @@ impl LabelSelector {
     }
 }
 
+impl Show for LabelSelector {
+    fn shown(&self) -> ShownValue {
+        ShownValue::Section(vec![
+            ("matchLabels", self.match_labels.shown()),
+            ("matchExpressions", self.match_expressions.shown()),
+        ])
+    }
+}
+
+impl Show for LabelRequirement {
+    fn shown(&self) -> ShownValue {
+        let operator = format!("{:?}", self.operator).shown();
+        ShownValue::Section(vec![
+            ("key", self.key.shown()),
+            ("operator", operator),
+            ("values", self.values.shown()),
+        ])
+    }
+}
+
 impl LabelRequirement {
     /// Returns the values that it names.
     pub fn values(&self) -> &[String] {
@@ -153,13 +260,13 @@ impl LabelRequirement {
 }
 
 pub(crate) fn build(
-    mut raw: raw::Operator,
+    raw: OperatorKeys,
     place: &KeyPath,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> OperatorConfig {
     raw.report(place, faults);
-    let http = http_client::build(raw.take_http(), place, sources, faults);
+    let http = http_client::build(raw.http, place, sources, faults);
     let selection = |objects, namespaces| ResourceSelection { objects, namespaces };
     let role_place = place.key("service_discovery_role");
     let role = raw.service_discovery_role.as_ref();
@@ -184,6 +291,7 @@ pub(crate) fn build(
         file_namespaces: raw.file_namespaces.map(|names| texts(Some(names))),
         enforced: EnforcedLimits {
             namespace_label: raw.enforced_namespace_label.map(|text| text.value).unwrap_or_default(),
+            excluded: raw.excluded_from_enforcement,
             sample_limit: raw.enforced_sample_limit.unwrap_or(0),
             target_limit: raw.enforced_target_limit.unwrap_or(0),
         },

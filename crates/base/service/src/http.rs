@@ -25,14 +25,16 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use route_table::{Access, Endpoint, RouteTable, get};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::ServiceContext;
+use crate::connection_limit::ConnectionLimit;
 use crate::metrics::TextFormat;
 pub use access::{AccessRules, HttpAccess, RateLimiter};
-use connections::{CONNECTIONS_MAX, LimitedListener};
+pub use connections::CONNECTIONS_MAX;
+use connections::LimitedListener;
 pub(crate) use measure::HttpMetrics;
 pub use paths::WebPaths;
 #[cfg(feature = "fuzzing")]
@@ -46,15 +48,23 @@ pub struct HttpSite {
     pub paths: WebPaths,
     /// Authentication of clients.
     pub access: HttpAccess,
+    /// The maximum number of open connections; `None` for [`CONNECTIONS_MAX`].
+    pub connections_max: Option<usize>,
 }
 
 /// Returns the routes of every process: `/-/healthy`, `/-/ready` and `/metrics`.
+pub fn base_routes(context: &ServiceContext) -> RouteTable {
+    let routes = [
+        Endpoint::new(Access::Probe, "/-/healthy", "Liveness probe").serve(get(healthy)),
+        Endpoint::new(Access::Probe, "/-/ready", "Readiness probe").serve(get(ready)),
+        Endpoint::new(Access::Read, "/metrics", "Metrics of this process").serve(get(metrics)),
+    ];
+    RouteTable::with_state(context.clone(), routes)
+}
+
+/// Returns a router with only [`base_routes`], for a process that is still starting.
 pub fn base_router(context: &ServiceContext) -> Router {
-    Router::new()
-        .route("/-/healthy", get(healthy))
-        .route("/-/ready", get(ready))
-        .route("/metrics", get(metrics))
-        .with_state(context.clone())
+    base_routes(context).into_router()
 }
 
 async fn healthy(State(context): State<ServiceContext>) -> Response {
@@ -90,8 +100,7 @@ async fn metrics(State(context): State<ServiceContext>, headers: HeaderMap) -> R
     }
 }
 
-/// Serves `router` on `listener`, with at most 512 concurrent connections, until the process shuts down and running
-/// requests are answered.
+/// Serves `router` on `listener` until the process shuts down and running requests are answered.
 ///
 /// Run it as a worker: `context.spawn("http", serve(&context, listener, router, site))`.
 ///
@@ -122,7 +131,11 @@ pub fn serve_until(
     let router = router.layer(middleware::from_fn_with_state(metrics.clone(), measure::measure));
     // Otherwise axum builds a route and its layers again for each request.
     let router = router.with_state(());
-    let listener = LimitedListener::new(listener, CONNECTIONS_MAX, metrics.connections.clone());
+    let connections_max = site.connections_max.unwrap_or(CONNECTIONS_MAX);
+    metrics.connections_max.set(connections_max as i64);
+    let description = format!("--web.max-connections={connections_max}");
+    let limit = ConnectionLimit::new(description, connections_max, metrics.evictions.clone());
+    let listener = LimitedListener::new(listener, limit, metrics.connections.clone());
     async move {
         server::run(listener, router, site, over).await;
         Ok(())
@@ -135,7 +148,7 @@ mod tests {
 
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
-    use axum::routing::post;
+    use axum::routing::{get, post};
     use hyper::client::conn::http2;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

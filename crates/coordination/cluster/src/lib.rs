@@ -20,6 +20,7 @@
 pub mod catalogue;
 pub mod command;
 pub mod delete;
+mod error;
 pub mod ha_pair;
 pub mod history;
 pub mod import;
@@ -39,11 +40,12 @@ pub mod shard_map;
 pub mod split;
 pub mod state;
 
-pub use catalogue::{BlockEntry, BlockState, Catalogue, KeptFor, LatePosition, PublishedLate};
+pub use catalogue::{BlockEntry, BlockState, Catalogue, KeepReason, LatePosition, PublishedLate};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
+pub use error::{FormatError, InvalidDelete, RebuildError, UnknownRole};
 pub use ha_pair::{ElectedReplica, HaReport};
 pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};

@@ -16,6 +16,7 @@
 mod alarms;
 mod alert_states;
 mod append_stream;
+mod budget;
 mod causes;
 mod control_client;
 mod error;
@@ -33,11 +34,12 @@ mod parts;
 mod pins;
 mod push;
 mod refusals;
+mod state_stream;
 mod successor;
 mod writer;
 
 pub use alarms::ClusterAlarms;
-pub use alert_states::AlertStates;
+pub use alert_states::{AlertCommandError, AlertStates};
 pub use causes::{AlarmCheck, AlarmMetrics, bounded_causes};
 pub use control_client::ControlClient;
 pub use error::SessionError;
@@ -50,4 +52,5 @@ pub use membership::{ClusterSession, LiveMembership, SessionConfig};
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
 pub use pins::VersionPin;
+pub use state_stream::{StateStream, StateStreamError, StateUpdate};
 pub use writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use futures::stream::BoxStream;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
@@ -24,14 +25,14 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use tokio::sync::Notify;
 
 use crate::config::{S3Config, s3_builder};
 use crate::error::BlockError;
 
-/// Maximum attempts of a write that conflicts with another writer.
-const CONFLICTS_MAX: u32 = 5;
-/// The pause after the first such conflict; it doubles.
-const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+/// The retries of a write that conflicts with another writer.
+const CONFLICT_RETRIES: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(Duration::from_millis(50)).with_max_times(4);
 /// The prefix under which processes write a temporary object to probe the store.
 const PROBES: &str = "probe";
 
@@ -41,6 +42,7 @@ pub struct ObjectBucket {
     store: Arc<dyn ObjectStore>,
     /// Whether the store writes an object only if there is none, when it is asked to.
     has_conditions: AtomicBool,
+    write_failed: Notify,
 }
 
 /// Opens a bucket; it is not contacted.
@@ -75,7 +77,7 @@ impl fmt::Display for MissingCapability {
                 "it does not support If-None-Match in PUT: two clusters that use this bucket by mistake overwrite one another unnoticed"
             }
             Self::Integrity => "it returns other bytes than were written: blocks will be refused as damaged",
-            Self::Delete => "it refuses DELETE: merged and expired blocks stay and take room",
+            Self::Delete => "it refuses DELETE: merged and expired blocks keep using space",
         })
     }
 }
@@ -83,7 +85,37 @@ impl fmt::Display for MissingCapability {
 impl ObjectBucket {
     /// Wraps the client of a store.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, has_conditions: AtomicBool::new(true) }
+        Self { store, has_conditions: AtomicBool::new(true), write_failed: Notify::new() }
+    }
+
+    /// Returns once a write has failed since the last return. For one caller.
+    pub async fn write_failed(&self) {
+        self.write_failed.notified().await;
+    }
+
+    fn note_failure(&self, error: &Error) {
+        if !matches!(error, Error::AlreadyExists { .. } | Error::Precondition { .. }) {
+            self.write_failed.notify_one();
+        }
+    }
+
+    /// Lists, and uploads in parts as for a large block: both need other rights than [`ObjectBucket::probe`].
+    ///
+    /// # Errors
+    /// When the store does not answer, or refuses.
+    pub async fn probe_list_and_multipart(&self, owner: &str) -> Result<()> {
+        self.store.list_with_delimiter(Some(&Path::from(PROBES))).await?;
+        let path = Path::from(format!("{PROBES}/{owner}"));
+        let mut upload = self.store.put_multipart(&path).await?;
+        if let Err(error) = upload.put_part(PutPayload::from_static(b"one part")).await {
+            // The first error says more.
+            drop(upload.abort().await);
+            return Err(error);
+        }
+        upload.complete().await?;
+        // `probe` reports a store that does not delete.
+        drop(self.delete_if_there(&path).await);
+        Ok(())
     }
 
     /// Writes, reads and deletes a small object, and returns what the store cannot do. `owner` names this process among those
@@ -132,8 +164,8 @@ impl ObjectBucket {
 
     /// Writes an object unless it exists, as far as the store can check that.
     async fn put_new(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let mut pause = CONFLICT_PAUSE;
-        for attempt in 1.. {
+        let mut pauses = CONFLICT_RETRIES.build();
+        loop {
             if !self.has_conditions.load(Ordering::Relaxed) {
                 return self.put_after_look(path, payload, options).await;
             }
@@ -144,17 +176,15 @@ impl ObjectBucket {
                     }
                 }
                 Err(exists @ Error::AlreadyExists { .. }) => match self.store.head(path).await {
-                    Err(Error::NotFound { .. }) if attempt < CONFLICTS_MAX => {
-                        tokio::time::sleep(pause).await;
-                        pause *= 2;
-                    }
-                    Err(Error::NotFound { .. }) => return Err(conflict(exists)),
+                    Err(Error::NotFound { .. }) => match pauses.next() {
+                        Some(pause) => tokio::time::sleep(pause).await,
+                        None => return Err(conflict(exists)),
+                    },
                     _ => return Err(exists),
                 },
                 done => return done,
             }
         }
-        unreachable!("the last attempt returns")
     }
 
     async fn put_after_look(
@@ -201,10 +231,11 @@ impl fmt::Display for ObjectBucket {
 #[async_trait]
 impl ObjectStore for ObjectBucket {
     async fn put_opts(&self, path: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        match options.mode {
+        let written = match options.mode {
             PutMode::Create => self.put_new(path, payload, options).await,
             _ => self.store.put_opts(path, payload, options).await,
-        }
+        };
+        written.inspect_err(|error| self.note_failure(error))
     }
 
     async fn put_multipart_opts(
@@ -212,7 +243,7 @@ impl ObjectStore for ObjectBucket {
         path: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        self.store.put_multipart_opts(path, options).await
+        self.store.put_multipart_opts(path, options).await.inspect_err(|error| self.note_failure(error))
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {

@@ -3,7 +3,6 @@
 //! Source of the keys: Thanos `docs/storage.md`. Unsupported options are refused by name, so that a file copied
 //! from a Thanos fleet either works as written or says why not.
 
-mod aws_files;
 mod region;
 mod thanos;
 
@@ -11,14 +10,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_identity::{AwsCredentials, AwsIdentity};
 use base64::Engine;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use crate::bucket::open_bucket;
 use crate::error::BlockError;
 
+/// The region of a bucket for which none is known.
+const DEFAULT_REGION: &str = "us-east-1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest a single request may take, the upload of a large block included.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -71,6 +73,8 @@ pub struct S3Options {
     pub authorities_file: Option<PathBuf>,
     /// Whether certificate verification is skipped.
     pub accepts_any_certificate: bool,
+    /// Whether uploads carry a checksum header, which Object Lock demands and some stores refuse.
+    pub sends_checksums: bool,
 }
 
 /// How a bucket encrypts objects.
@@ -147,7 +151,7 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         retry_timeout: REQUEST_RETRY_TIME_MAX,
     };
     let builder = match &s3.credentials {
-        S3Credentials::Environment => aws_files::add_to(AmazonS3Builder::from_env())?,
+        S3Credentials::Environment => AmazonS3Builder::from_env(),
         S3Credentials::Static { access_key, secret_key, session_token } => {
             let builder =
                 AmazonS3Builder::new().with_access_key_id(access_key).with_secret_access_key(secret_key);
@@ -160,16 +164,22 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let known = builder.get_config_value(&AmazonS3ConfigKey::Region);
     let region = s3.region.clone().or_else(|| region::of_endpoint(&s3.endpoint)).or(known);
     let region = region.or_else(|| region::of_bucket(s3, &format!("{scheme}://{host}"), &client));
-    let builder = match region {
-        Some(region) => builder.with_region(region),
-        None => builder,
-    };
+    let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
+    let mut builder = builder.with_region(&region);
+    if s3.credentials == S3Credentials::Environment {
+        let identity = AwsIdentity { region, ..AwsIdentity::default() };
+        builder = builder.with_credentials(Arc::new(AwsCredentials::new(identity)));
+    }
     let builder = builder
         .with_bucket_name(&s3.bucket)
-        .with_endpoint(format!("{scheme}://{host}"))
+        // Unlike `with_endpoint`, this key replaces `AWS_ENDPOINT_URL_S3`.
+        .with_config(AmazonS3ConfigKey::S3Endpoint, format!("{scheme}://{host}"))
         .with_virtual_hosted_style_request(s3.virtual_hosted)
         .with_client_options(client)
         .with_retry(retry);
+    // The signature needs that hash anyway.
+    let builder =
+        if s3.options.sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
     encrypted(builder, s3.options.encryption.as_ref())
 }
 
@@ -254,6 +264,22 @@ mod tests {
         };
         assert_eq!(s3.credentials, S3Credentials::Environment);
         assert_eq!(s3.region.as_deref(), Some("eu-west-1"));
+    }
+
+    #[test]
+    fn uploads_to_aws_have_checksums_unless_the_file_decides() {
+        for (keys, expected) in [
+            ("endpoint: s3.eu-west-1.amazonaws.com", true),
+            ("endpoint: s3.eu-west-1.amazonaws.com, send_checksum: false", false),
+            ("endpoint: 'minio:9000'", false),
+            ("endpoint: 'minio:9000', send_checksum: true", true),
+        ] {
+            let text = format!("type: S3\nconfig: {{bucket: b, {keys}}}");
+            let Ok(ObjectStoreConfig::S3(s3)) = ObjectStoreConfig::from_thanos_yaml(&text) else {
+                panic!("{keys}")
+            };
+            assert_eq!(s3.options.sends_checksums, expected, "{keys}");
+        }
     }
 
     #[test]

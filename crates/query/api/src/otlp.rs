@@ -1,4 +1,4 @@
-//! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_PATHS`], protobuf or JSON, plain, gzip or deflate.
+//! OpenTelemetry's metrics by HTTP: `POST` to one of [`OTLP_ENDPOINTS`], protobuf or JSON, plain, gzip or deflate.
 //!
 //! Answers 200 when every point is stored, and also when some can never be: the answer then says how many and
 //! why, as the protocol specifies. 400 and 415 are for bodies that cannot be read, 503 with `Retry-After` asks
@@ -8,16 +8,15 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
 use config::OtlpConfig;
 use http::{HeaderMap, StatusCode, header};
 use otlp::wire::{ExportMetricsPartialSuccess, ExportMetricsServiceRequest, ExportMetricsServiceResponse};
 use prost::Message as _;
 use proto::connect::MESSAGE_BYTES_MAX;
+use route_table::{Access, Endpoint, RouteTable, post};
 use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body::{Compression, read_body, request_memory};
@@ -26,8 +25,12 @@ use crate::intake::{
 };
 use crate::write::BODY_BYTES_MAX;
 
-/// The paths of OTLP's metrics: Prometheus's, the protocol's own, and Mimir's.
-pub const OTLP_PATHS: [&str; 3] = ["/api/v1/otlp/v1/metrics", "/v1/metrics", "/otlp/v1/metrics"];
+/// Served by ingesters, and forwarded by queriers.
+pub const OTLP_ENDPOINTS: [Endpoint; 3] = [
+    Endpoint::new(Access::Write, "/api/v1/otlp/v1/metrics", "OTLP metrics"),
+    Endpoint::new(Access::Write, "/v1/metrics", "OTLP metrics, at the protocol's default path"),
+    Endpoint::new(Access::Write, "/otlp/v1/metrics", "OTLP metrics, at Mimir's path"),
+];
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
@@ -71,11 +74,8 @@ impl OtlpReceiver {
     }
 
     /// Returns the routes.
-    pub fn routes(&self) -> Router {
-        OTLP_PATHS
-            .iter()
-            .fold(Router::new(), |routes, path| routes.route(path, post(export)))
-            .with_state(self.clone())
+    pub fn routes(&self) -> RouteTable {
+        RouteTable::with_state(self.clone(), OTLP_ENDPOINTS.map(|endpoint| endpoint.serve(post(export))))
     }
 
     /// Stores all points of a gRPC message that can be stored.
@@ -214,5 +214,5 @@ fn negotiate(headers: &HeaderMap) -> Result<(Form, Compression), String> {
             return Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]"));
         }
     };
-    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING))?))
+    Ok((form, Compression::of_name(text(header::CONTENT_ENCODING)).map_err(|error| error.to_string())?))
 }

@@ -6,12 +6,49 @@ use std::path::{Path, PathBuf};
 use model::TimestampMs;
 use model::labels::quote;
 
-use super::tls::{self, ListenerTls, ServerTls};
+use super::tls::{self, ListenerTls, ListenerTlsKeys, ServerTls, ServerTlsKeys};
 use super::{HostPart, check_address, given};
 use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::ConfigError;
+use crate::schema::{RawLabels, Section};
 use crate::yaml::{self, YamlDocument};
-use crate::{NameValidation, labels, raw, rules};
+use crate::{NameValidation, labels, rules, section};
+
+section! {
+    /// Keys of `norn.global`.
+    GlobalKeys {
+        listen_address: SpannedText,
+        tls: ListenerTlsKeys,
+        allow_unauthenticated: bool,
+        clusters: Vec<Option<RemoteClusterKeys>>,
+        cluster_files: Vec<SpannedText>,
+        thanos: Vec<Option<ThanosSourceKeys>>,
+        since: SpannedText,
+    }
+}
+
+section! {
+    /// One of `norn.global.clusters`, and of the files beside them.
+    RemoteClusterKeys {
+        name: SpannedText,
+        addresses: Vec<SpannedText>,
+        tls: ServerTlsKeys,
+        external_labels: RawLabels,
+        since: SpannedText,
+        mirror_of: SpannedText,
+    }
+}
+
+section! {
+    /// One of `norn.global.thanos`.
+    ThanosSourceKeys {
+        name: SpannedText,
+        addresses: Vec<SpannedText>,
+        tls: ServerTlsKeys,
+        replica_labels: Vec<SpannedText>,
+        dedup: SpannedText,
+    }
+}
 
 /// Settings for queries over several clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +61,8 @@ pub struct GlobalConfig {
     pub allows_unauthenticated: bool,
     /// The clusters that are read, names unique.
     pub clusters: Vec<RemoteCluster>,
+    /// Whether the key `clusters` is there, even with an empty list.
+    pub lists_clusters: bool,
     /// Patterns of files with further clusters, made absolute; read by [`parse_clusters`].
     pub cluster_files: Vec<PathBuf>,
     /// Thanos stores that are read alongside the clusters; names are unique.
@@ -110,7 +149,7 @@ impl ClusterAddress {
 }
 
 pub(super) fn build(
-    raw: raw::GlobalQueries,
+    raw: GlobalKeys,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
@@ -119,6 +158,7 @@ pub(super) fn build(
     let listen_address =
         check_address(given(raw.listen_address), &place.key("listen_address"), HostPart::Optional, faults);
     let tls = tls::listener(raw.tls, &place.key("tls"), base_dir, faults);
+    let lists_clusters = raw.clusters.is_some();
     let clusters = clusters(raw.clusters, &place.key("clusters"), base_dir, faults);
     // Queries choose sources and clusters by the same parameter.
     let names = clusters.iter().map(|cluster| cluster.name.clone()).collect();
@@ -127,6 +167,7 @@ pub(super) fn build(
         tls,
         allows_unauthenticated: raw.allow_unauthenticated.unwrap_or(false),
         clusters,
+        lists_clusters,
         cluster_files: rules::patterns(raw.cluster_files, base_dir),
         thanos: thanos(raw.thanos, names, &place.key("thanos"), base_dir, faults),
         since_ms: since_ms(raw.since, &place.key("since"), faults),
@@ -147,7 +188,7 @@ fn since_ms(text: Option<SpannedText>, place: &KeyPath, faults: &mut ConfigFault
 }
 
 fn thanos(
-    raw: Option<Vec<Option<raw::ThanosSource>>>,
+    raw: Option<Vec<Option<ThanosSourceKeys>>>,
     mut names: HashSet<String>,
     place: &KeyPath,
     base_dir: &Path,
@@ -220,7 +261,7 @@ fn addresses(
 }
 
 fn clusters(
-    raw: Option<Vec<Option<raw::RemoteCluster>>>,
+    raw: Option<Vec<Option<RemoteClusterKeys>>>,
     place: &KeyPath,
     base_dir: &Path,
     faults: &mut ConfigFaults,
@@ -250,7 +291,7 @@ fn clusters(
 /// # Errors
 /// As for [`crate::parse`].
 pub fn parse_clusters(text: &str, base_dir: &Path) -> Result<Vec<RemoteCluster>, ConfigError> {
-    let raw: Vec<Option<raw::RemoteCluster>> = yaml::read(&YamlDocument::first(text).text)?;
+    let raw: Vec<Option<RemoteClusterKeys>> = yaml::read(&YamlDocument::first(text).text)?;
     let mut faults = ConfigFaults::default();
     let clusters = clusters(Some(raw), &KeyPath::root(), base_dir, &mut faults);
     faults.into_result(clusters)

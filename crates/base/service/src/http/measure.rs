@@ -17,7 +17,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tracing::{Instrument as _, field, info_span};
 
-use super::connections::CONNECTIONS_MAX;
 use crate::{MetricsRegistry, spans};
 
 /// The buckets of Prometheus's own request histogram, in seconds.
@@ -39,21 +38,32 @@ pub(crate) struct HttpMetrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<HandlerLabels, Histogram, fn() -> Histogram>,
     pub(super) connections: Gauge,
+    pub(super) connections_max: Gauge,
+    pub(super) evictions: Counter,
 }
 
 impl HttpMetrics {
     pub(crate) fn register(metrics: &MetricsRegistry) -> Self {
         let new_histogram: fn() -> Histogram = || Histogram::new(DURATION_BUCKETS);
         let durations = Family::new_with_constructor(new_histogram);
-        let http = Self { requests: Family::default(), durations, connections: Gauge::default() };
+        let http = Self {
+            requests: Family::default(),
+            durations,
+            connections: Gauge::default(),
+            connections_max: Gauge::default(),
+            evictions: Counter::default(),
+        };
         metrics.register(|registry| {
-            let limit: Gauge = Gauge::default();
-            limit.set(CONNECTIONS_MAX as i64);
             registry.register("norn_http_connections", "Open HTTP connections", http.connections.clone());
             registry.register(
                 "norn_http_connections_max",
-                "The most HTTP connections a listener takes",
-                limit,
+                "Maximum number of HTTP connections per listener",
+                http.connections_max.clone(),
+            );
+            registry.register(
+                "norn_http_connections_evicted",
+                "Idle HTTP connections that were closed to make room for new ones",
+                http.evictions.clone(),
             );
             registry.register("prometheus_http_requests", "Counter of HTTP requests", http.requests.clone());
             registry.register(
@@ -76,15 +86,15 @@ pub(super) async fn measure(State(metrics): State<HttpMetrics>, request: Request
         "request",
         otel.name = format!("{} {}", request.method(), request.uri().path()),
         otel.kind = "server",
-        traceparent = request.headers().get("traceparent").and_then(|parent| parent.to_str().ok()),
         http.response.status_code = field::Empty,
     );
+    spans::continue_trace(&span, &spans::HeaderExtractor(request.headers()));
     // A panic fails one request; the panic hook has logged it.
     let response = AssertUnwindSafe(next.run(request)).catch_unwind().instrument(span.clone()).await;
     let response = response.unwrap_or_else(|_| {
         (StatusCode::INTERNAL_SERVER_ERROR, "the request failed unexpectedly, see the log\n").into_response()
     });
-    span.record("http.response.status_code", response.status().as_u16());
+    span.record("http.response.status_code", i64::from(response.status().as_u16()));
     let labels = HandlerLabels { handler };
     metrics.durations.get_or_create(&labels).observe(started.elapsed().as_secs_f64());
     let labels = RequestLabels { handler: labels.handler, code: response.status().as_u16() };

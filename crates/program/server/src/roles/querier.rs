@@ -1,0 +1,122 @@
+//! The querier of this process.
+
+use std::sync::Arc;
+
+use ::querier::{AdminApi, ClusterStanding, GlobalQueries, QuerierConfig, QuerierRole, WriteCredentials};
+use api::{External, ProcessStatus, QueryLimits};
+use cluster::MemberRole;
+use model::TimestampMs;
+use promql::EngineConfig;
+use remote_read::RemoteReads;
+use session::ClusterSession;
+
+use super::{BuiltRole, RoleBuilder};
+use crate::fault::FatalError;
+use crate::memory;
+use crate::settings::{ProcessMode, ProcessSettings};
+
+pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
+    let settings = builder.settings;
+    let config = builder.session_config(MemberRole::Querier);
+    let session = match settings.standing {
+        ClusterStanding::Member => builder.session(config),
+        // A querier without a cluster does not join one.
+        ClusterStanding::Tier => ClusterSession::new(config, builder.connector.clone()),
+    };
+    let query = &settings.query;
+    let remote_reads = Arc::<RemoteReads>::default();
+    remote_reads.set(&settings.config.remote_read);
+    builder.reloaded().remote_reads = Some(Arc::clone(&remote_reads));
+    let config = QuerierConfig {
+        engine: builder.engine.clone(),
+        queries: QueryLimits {
+            concurrency_max: query.concurrency_max,
+            queued_max: query.queued_max,
+            allows_partial: query.partial_response,
+            ..QueryLimits::default()
+        },
+        series_max: query.series_max,
+        staleness_max: query.staleness_max,
+        admin_api: if settings.admin_api { AdminApi::On } else { AdminApi::Off },
+        gateway_replicas: settings
+            .gateway
+            .replication_factor
+            .map_or(cluster::rendezvous::GATEWAY_REPLICAS, |given| given as usize),
+        status: status(builder),
+        remote_reads,
+        global: GlobalQueries {
+            config: settings.config.norn.global.clone(),
+            standing: settings.standing,
+            patience: query.cluster_timeout,
+        },
+        push_client: settings.http_client.clone(),
+        write_credentials: write_credentials(settings),
+        ..QuerierConfig::default()
+    };
+    let querier = QuerierRole::build(config, builder.context, session).await;
+    let querier = querier.map_err(|error| FatalError::usage(error.to_string()))?;
+    let log = querier.query_log();
+    log.write_to(settings.config.global.query_log.clone());
+    builder.reloaded().query_log = Some(log);
+    builder.reloaded().cluster_list = Some(querier.cluster_list());
+    builder.reloaded().engine = Some(builder.engine.clone());
+    let http = match settings.mode {
+        ProcessMode::Standalone => querier.http_routes(),
+        ProcessMode::Role(_) if settings.standing == ClusterStanding::Tier => querier.http_routes(),
+        ProcessMode::Role(_) => {
+            querier.http_routes().merge(querier.push_routes()).merge(querier.alertmanager_routes())
+        }
+    };
+    let clusters = Some(querier.cluster_routes());
+    Ok(BuiltRole { http, grpc: querier.grpc_routes(), clusters, role: Box::new(querier), ingester: None })
+}
+
+/// The processes of `norn cluster` share one web configuration, and the token stands in for the client certificate that its
+/// querier does not have. Everywhere else the receiver's users may differ from the querier's.
+fn write_credentials(settings: &ProcessSettings) -> WriteCredentials {
+    if settings.access.token_file.is_some() { WriteCredentials::Querier } else { WriteCredentials::Sender }
+}
+
+/// Returns the engine settings for all queries of this process.
+pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
+    let query = &settings.query;
+    let memory_bytes_total_max = query.memory_bytes_total_max.unwrap_or_else(memory::for_queries_bytes);
+    EngineConfig {
+        lookback_ms: query.lookback.as_millis() as i64,
+        samples_max: query.samples_max,
+        memory_bytes_max: query.memory_bytes_max.unwrap_or(memory_bytes_total_max / 2),
+        memory_bytes_total_max,
+        timeout: query.timeout,
+        subquery_step_ms: settings.config.global.evaluation_interval_ms as i64,
+        scrape_interval_ms: settings.config.global.scrape_interval_ms as i64,
+        delayed_name_removal: settings.features.delayed_name_removal(),
+        use_start_timestamps: settings.features.use_start_timestamps(),
+        per_step_stats: settings.features.per_step_stats(),
+        parser: settings.features.parser(),
+        pushdown: query.pushdown,
+        result_cache_bytes_max: query.result_cache_bytes_max,
+        ..EngineConfig::default()
+    }
+}
+
+fn status(builder: &RoleBuilder<'_>) -> ProcessStatus {
+    let settings = builder.settings;
+    // Scraper and querier mean the same `localhost` only if they run in one process.
+    let scrapes = settings.mode == ProcessMode::Standalone;
+    let port = builder.place.http_address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    let directory = std::env::current_dir().unwrap_or_default();
+    ProcessStatus {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        started_ms: TimestampMs::now(),
+        working_directory: directory.display().to_string(),
+        flags: settings.flags_in_force(),
+        config: Arc::clone(&settings.shown),
+        external: External {
+            url: settings.external_url.clone(),
+            port: port.filter(|_| scrapes),
+            origins: settings.cors_origin.clone(),
+        },
+        storage_retention: settings.retention.status().summary,
+        ..ProcessStatus::default()
+    }
+}

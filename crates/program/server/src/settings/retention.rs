@@ -1,0 +1,81 @@
+//! How long samples are kept, and when they are downsampled.
+
+use block::ObjectStoreConfig;
+use compactor::plan::ConfiguredRetention;
+use discovery::Config;
+use tracing::warn;
+
+use super::ms;
+use crate::cli::{DownsamplingFlags, RetentionFlags};
+
+/// The time in which each block is verified once by default.
+const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
+/// When samples are downsampled to five minutes and to an hour: forty hours and ten days, as in Thanos.
+const DOWNSAMPLE_5M_AFTER_MS: u64 = 40 * 3_600_000;
+const DOWNSAMPLE_1H_AFTER_MS: u64 = 10 * 86_400_000;
+
+/// How long samples are kept, and how often they are verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RetentionSettings {
+    pub(crate) configured: ConfiguredRetention,
+    /// `None` for never.
+    pub(crate) scrub_interval_ms: Option<u64>,
+}
+
+/// When samples are downsampled to slots, ms; `None` for never.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DownsamplingSettings {
+    pub(crate) five_minutes_after_ms: Option<u64>,
+    pub(crate) hour_after_ms: Option<u64>,
+}
+
+impl RetentionSettings {
+    pub(super) fn new(flags: &RetentionFlags, config: &Config, objects: Option<&ObjectStoreConfig>) -> Self {
+        let storage = &config.norn.storage;
+        let configured = ConfiguredRetention {
+            raw_ms: ms(flags.time).or(storage.retention_ms).or(config.tsdb.retention_ms),
+            five_minutes_ms: ms(flags.five_minutes).or(storage.retention_5m_ms),
+            hour_ms: ms(flags.hour).or(storage.retention_1h_ms),
+            size_bytes: flags
+                .size_bytes
+                .or(storage.retention_size_bytes)
+                .or(config.tsdb.retention_size_bytes)
+                .or_else(|| part_of_disk(config.tsdb.retention_percentage?, objects?)),
+            undo_ms: ms(flags.undo_window).or(storage.undo_window_ms),
+        };
+        let scrub_ms = ms(flags.scrub_interval).or(storage.scrub_interval_ms).unwrap_or(SCRUB_INTERVAL_MS);
+        Self { configured, scrub_interval_ms: Some(scrub_ms).filter(|ms| *ms > 0) }
+    }
+
+    /// Describes what these settings mean for a cluster without a retention in force.
+    pub(crate) fn status(&self) -> api::RetentionStatus {
+        let (rules, undo_ms) = self.configured.over(None);
+        querier::retention_status(rules, undo_ms)
+    }
+}
+
+/// Converts a percentage of the disk that holds the objects to bytes. A bucket has no fixed size.
+fn part_of_disk(percentage: f64, objects: &ObjectStoreConfig) -> Option<u64> {
+    let ObjectStoreConfig::Local { dir } = objects else {
+        warn!(
+            "storage.tsdb.retention.percentage has no effect for a bucket: write storage.tsdb.retention.size"
+        );
+        return None;
+    };
+    // The directory is made later.
+    let disk = dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())?;
+    Some((disk.f_blocks as f64 * disk.f_frsize as f64 * percentage / 100.0) as u64)
+}
+
+impl DownsamplingSettings {
+    pub(super) fn new(flags: DownsamplingFlags, config: &Config) -> Self {
+        let storage = &config.norn.storage;
+        let after = |given: Option<u64>, default: u64| Some(given.unwrap_or(default)).filter(|ms| *ms > 0);
+        let five_minutes = ms(flags.five_minutes_after).or(storage.downsample_5m_after_ms);
+        let hour = ms(flags.hour_after).or(storage.downsample_1h_after_ms);
+        Self {
+            five_minutes_after_ms: after(five_minutes, DOWNSAMPLE_5M_AFTER_MS),
+            hour_after_ms: after(hour, DOWNSAMPLE_1H_AFTER_MS),
+        }
+    }
+}

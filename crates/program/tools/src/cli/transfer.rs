@@ -1,0 +1,131 @@
+//! The flags of `norn import` and `norn export`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use model::TimestampMs;
+use server::cli::{HttpFlags, duration, time_ms};
+
+/// `norn import tsdb`.
+#[derive(Args, Clone, Debug)]
+pub struct ImportFlags {
+    /// Directory of blocks, directory of one block, or Thanos object store configuration file
+    #[arg(value_name = "SOURCE")]
+    pub(crate) source: PathBuf,
+    /// Configuration file whose `norn` section names the ingesters and the object store
+    #[arg(long = "config.file", value_name = "FILE")]
+    pub(crate) config_file: Option<PathBuf>,
+    /// gRPC address of an ingester, or of norn standalone with --grpc.listen-address; may be repeated
+    #[arg(long = "cluster.address", value_name = "ADDRESS")]
+    pub(crate) cluster_addresses: Vec<String>,
+    /// File with the cluster key [default: norn.cluster.key_file, then that of norn cluster in ./data]
+    #[arg(long = "cluster.key-file", value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// The cluster's name [default: norn.cluster.name, then norn]
+    #[arg(long = "cluster.name", value_name = "NAME")]
+    pub(crate) cluster_name: Option<String>,
+    /// Object store configuration of the cluster, in Thanos's format [default: norn.objstore]
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_file: Option<PathBuf>,
+    /// Data directory of a norn standalone that uses its default object store
+    #[arg(long = "data.dir", value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Import only blocks with this Thanos external label; may be repeated
+    #[arg(long = "block-label", value_name = "NAME=VALUE", value_parser = label)]
+    pub(crate) block_labels: Vec<(String, String)>,
+    /// Add this label to series that lack it; an empty value drops that external label; may be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// Replica label of an HA pair, dropped to deduplicate its series; may be repeated
+    #[arg(long = "replica-label", value_name = "NAME")]
+    pub(crate) replica_labels: Vec<String>,
+    /// Only samples from this time on, as RFC 3339 or Unix seconds
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: Option<TimestampMs>,
+    /// Only samples before this time, in the same forms
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) end_ms: Option<TimestampMs>,
+    /// Re-import data that was imported before, such as after an accidental delete
+    #[arg(long = "again")]
+    pub(crate) again: bool,
+    /// Skip data older than the retention instead of refusing the import
+    #[arg(long = "skip-expired")]
+    pub(crate) skip_expired: bool,
+    /// Print what would be imported, without importing
+    #[arg(long = "dry-run")]
+    pub(crate) dry_run: bool,
+}
+
+/// What to export, and from where.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct ExportFlags {
+    /// Server to read from
+    #[arg(long = "url", value_name = "URL", default_value = "http://127.0.0.1:9090")]
+    pub(crate) url: String,
+    #[command(flatten)]
+    pub(crate) http: HttpFlags,
+    /// Series to export; may be repeated
+    #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~\".+\"}")]
+    pub(crate) selectors: Vec<String>,
+    /// First sample, as RFC 3339 or Unix seconds
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: TimestampMs,
+    /// Last sample, in the same forms
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms, default_value = "now")]
+    pub(crate) end_ms: TimestampMs,
+}
+
+/// `norn export openmetrics`.
+#[derive(Args, Clone, Debug)]
+pub struct ExportTextFlags {
+    #[command(flatten)]
+    pub(crate) from: ExportFlags,
+    /// File to write [default: standard output]
+    #[arg(long = "output", value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+}
+
+/// `norn export tsdb`.
+#[derive(Args, Clone, Debug)]
+pub struct ExportBlocksFlags {
+    #[command(flatten)]
+    pub(crate) from: ExportFlags,
+    /// Directory to write blocks to
+    #[arg(long = "output", value_name = "DIR")]
+    pub(crate) output: PathBuf,
+    /// Time range of one block
+    #[arg(long = "block-duration", value_name = "DURATION", value_parser = duration, default_value = "2h")]
+    pub(crate) block_duration: Duration,
+}
+
+/// `norn export parquet`.
+#[derive(Args, Clone, Debug)]
+pub struct ExportTableFlags {
+    /// Directory of a filesystem object store; standalone uses `<data dir>/objects`
+    #[arg(long = "objstore.dir", value_name = "DIR", conflicts_with = "objstore_file")]
+    pub(crate) objstore_dir: Option<PathBuf>,
+    /// Object store configuration in Thanos's format (S3 or FILESYSTEM)
+    #[arg(long = "objstore.config-file", value_name = "FILE")]
+    pub(crate) objstore_file: Option<PathBuf>,
+    /// Series to export [default: all]; may be repeated
+    #[arg(long = "match", value_name = "SELECTOR")]
+    pub(crate) selectors: Vec<String>,
+    /// First sample, as RFC 3339 or Unix seconds [default: the oldest]
+    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) start_ms: Option<TimestampMs>,
+    /// Last sample, in the same forms [default: the newest]
+    #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
+    pub(crate) end_ms: Option<TimestampMs>,
+    /// File to write
+    #[arg(long = "output", value_name = "FILE")]
+    pub(crate) output: PathBuf,
+}
+
+/// Reads a label: a name, `=`, a value.
+fn label(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err("a label has the form name=value".to_owned()),
+    }
+}

@@ -1,0 +1,370 @@
+//! Makes the blocks of one unit: one per shard that has a series there, or several if it has too many. CPU-bound.
+//!
+//! Held at once: 48 bytes for each series of each foreign block; for each block that is being built, its labels and one
+//! series decoded. Encoded samples wait in temporary files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use block::{BlockSpec, ImportedSeries, MergedBlock, SplitLimits};
+use cluster::{ClusterSettings, ShardMap};
+use model::{BlockId, BlockRange, LabelSet, Samples, ShardId, SortKey, SortRange};
+use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
+use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
+
+use super::aggregates;
+use super::units::PlannedUnit;
+
+/// The longest block of each level below the last, in block durations.
+const LEVEL_DURATIONS: [i64; 3] = [1, 4, 12];
+
+/// Why a unit was not made.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MakeError {
+    #[error(transparent)]
+    Source(#[from] TsdbError),
+    #[error(transparent)]
+    Block(#[from] block::BlockError),
+    #[error("the cluster has no shards yet")]
+    NoShards,
+}
+
+/// A series in one foreign block.
+struct SeriesPlace {
+    metric: Arc<str>,
+    /// Of its labels in the cluster.
+    hash: u64,
+    /// The position of the block in the unit, and the reference in its index.
+    place: (u32, u32),
+    /// The first place of the same series in any block.
+    first_place: (u32, u32),
+}
+
+/// The series of one block that is made.
+pub(super) struct OutputPart {
+    shard: ShardId,
+    sort_range: SortRange,
+    /// In the order of the foreign indexes, which are read through a window; the places of a series together.
+    places: Vec<SeriesPlace>,
+}
+
+impl OutputPart {
+    /// Returns how many series of foreign blocks it reads.
+    pub(super) fn places(&self) -> usize {
+        self.places.len()
+    }
+}
+
+/// Which server wrote a series: the external labels of its block, and its own replica labels.
+type Replica<'a> = (Option<&'a BTreeMap<String, String>>, LabelSet);
+
+/// A unit with its foreign blocks opened.
+pub(super) struct OpenUnit {
+    pub(super) planned: PlannedUnit,
+    pub(super) inputs: Vec<Arc<TsdbBlock>>,
+}
+
+impl OpenUnit {
+    /// Assigns each series to the shard that owned it at the unit's time, with the labels that it will have.
+    pub(super) fn divide(
+        &self,
+        shards: &ShardMap,
+        limits: SplitLimits,
+    ) -> Result<Vec<OutputPart>, MakeError> {
+        let range = self.planned.unit.range;
+        let mut of_shard: BTreeMap<ShardId, Vec<SeriesPlace>> = BTreeMap::new();
+        let mut metric: Arc<str> = Arc::from("");
+        for (input, block) in (0..).zip(&self.inputs) {
+            let mut cursor = block.series();
+            while let Some(entry) = cursor.next_series()? {
+                if !entry.chunks.iter().any(|chunk| chunk.start_ms < range.end && chunk.end_ms >= range.start)
+                {
+                    continue;
+                }
+                let labels = self.planned.labels.of(&entry.labels);
+                let shard =
+                    shards.owner_at(shards.shard_of(&labels).ok_or(MakeError::NoShards)?, range.start);
+                if *metric != *labels.metric_name() {
+                    metric = labels.metric_name().into();
+                }
+                // A reference is a 16th of an offset, as 32 bits in the format's own postings.
+                let place = (input, entry.reference as u32);
+                let series = SeriesPlace {
+                    metric: Arc::clone(&metric),
+                    hash: labels.stable_hash(),
+                    place,
+                    first_place: place,
+                };
+                of_shard.entry(shard).or_default().push(series);
+            }
+        }
+        let bytes = self.inputs.iter().map(|block| block.size_bytes()).max().unwrap_or(0)
+            / of_shard.len().max(1) as u64;
+        Ok(of_shard.into_iter().flat_map(|(shard, places)| parts_of(shard, places, bytes, limits)).collect())
+    }
+
+    /// Builds one block; `None` when it has no sample. `on_read` is told how many foreign series were read since its last call.
+    pub(super) fn build(
+        &self,
+        part: &OutputPart,
+        id: BlockId,
+        settings: &ClusterSettings,
+        mut on_read: impl FnMut(usize),
+    ) -> Result<Option<MergedBlock>, MakeError> {
+        let mut cursors: Vec<SeriesCursor<'_>> = self.inputs.iter().map(|block| block.series()).collect();
+        let series = part.places.chunk_by(|a, b| a.first_place == b.first_place).flat_map(|places| {
+            on_read(places.len());
+            match self.read(&mut cursors, places) {
+                Ok(series) => series.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            }
+        });
+        let built =
+            block::build_imported(&self.spec(part, id, settings), series, &tempfile::env::temp_dir())?;
+        Ok(Some(built).filter(|built| built.meta.samples > 0))
+    }
+
+    /// Reads the series at places with one hash: nearly always one series.
+    fn read(
+        &self,
+        cursors: &mut [SeriesCursor<'_>],
+        places: &[SeriesPlace],
+    ) -> Result<Vec<(LabelSet, ImportedSeries)>, MakeError> {
+        let mut copies: BTreeMap<LabelSet, Vec<(usize, Replica<'_>, SeriesEntry)>> = BTreeMap::new();
+        for SeriesPlace { place: (input, reference), .. } in places {
+            let input = *input as usize;
+            let meta = self.inputs[input].meta();
+            let entry = cursors[input].series_at(u64::from(*reference))?;
+            let labels = self.planned.labels.of(&entry.labels);
+            let external = meta.thanos.as_ref().map(|thanos| &thanos.labels);
+            let replica = (external, self.planned.labels.replica_of(&entry.labels));
+            copies.entry(labels).or_default().push((input, replica, entry));
+        }
+        let merge = |(labels, copies)| Ok((labels, self.merge(cursors, copies)?));
+        copies.into_iter().map(merge).collect()
+    }
+
+    /// Reads the copies of a series as one.
+    fn merge(
+        &self,
+        cursors: &mut [SeriesCursor<'_>],
+        copies: Vec<(usize, Replica<'_>, SeriesEntry)>,
+    ) -> Result<ImportedSeries, MakeError> {
+        let range = self.planned.unit.range;
+        let mut raw: BTreeMap<Replica<'_>, Samples> = BTreeMap::new();
+        let mut parts = Vec::new();
+        for (input, replica, entry) in copies {
+            let slot_ms = self.inputs[input].meta().resolution_ms();
+            if slot_ms > 0 {
+                let chunks = cursors[input].read_aggregates(&entry, range.closed())?;
+                parts.push((replica, aggregates::of_chunks(chunks, slot_ms, range)));
+                continue;
+            }
+            let mut samples = Samples::default();
+            cursors[input].read(&entry, range.closed(), &mut samples)?;
+            let all = raw.entry(replica).or_default();
+            if all.timestamps.last() < samples.timestamps.first() {
+                all.extend_from(&samples, 0..samples.len());
+            } else {
+                *all = chain(std::mem::take(all), samples);
+            }
+        }
+        if self.planned.resolution_ms > 0 {
+            parts
+                .extend(raw.into_iter().map(|(replica, samples)| (replica, aggregates::of_samples(samples))));
+            return Ok(ImportedSeries::Aggregates(aggregates::merged(parts, self.planned.resolution_ms)));
+        }
+        let mut replicas: Vec<Samples> = raw.into_values().collect();
+        replicas.sort_by_key(|samples| samples.timestamps.first().copied());
+        Ok(ImportedSeries::Raw(merge_replicas(replicas, ReplicaDedup::Penalty, SeriesKind::Any)))
+    }
+
+    fn spec(&self, part: &OutputPart, id: BlockId, settings: &ClusterSettings) -> BlockSpec {
+        let range: BlockRange = self.planned.unit.range;
+        let is_exceeded = |durations: &&i64| {
+            range.end.ms_since(range.start) > settings.block_duration_ms.saturating_mul(**durations)
+        };
+        BlockSpec {
+            id,
+            shard: part.shard,
+            range,
+            level: LEVEL_DURATIONS.iter().filter(is_exceeded).count() as u8,
+            // No head cut it.
+            cut_index: 0,
+            parents: Vec::new(),
+            resolution_ms: self.planned.resolution_ms,
+            sort_range: part.sort_range.clone(),
+            external_labels: settings.founding_labels().clone(),
+            // Blocks of Prometheus do not say what their metrics are.
+            metadata: Vec::new(),
+        }
+    }
+}
+
+/// Cuts the series of a shard into parts that are not too large for a block.
+fn parts_of(
+    shard: ShardId,
+    mut places: Vec<SeriesPlace>,
+    bytes: u64,
+    limits: SplitLimits,
+) -> Vec<OutputPart> {
+    places.sort_by(|a, b| (&a.metric, a.hash, a.place).cmp(&(&b.metric, b.hash, b.place)));
+    let mut series = 0;
+    for same in places.chunk_by_mut(|a, b| a.hash == b.hash && a.metric == b.metric) {
+        let first_place = same[0].place;
+        same.iter_mut().for_each(|place| place.first_place = first_place);
+        series += 1;
+    }
+    let series_per_part = u64::div_ceil(series, limits.parts_of(series, bytes) as u64);
+    let mut parts = vec![OutputPart { shard, sort_range: SortRange::ALL, places: Vec::new() }];
+    let mut taken = 0;
+    for place in places {
+        let begins_series = place.place == place.first_place;
+        if begins_series && taken == series_per_part {
+            let key = Some(SortKey { metric: place.metric.to_string(), hash: place.hash });
+            parts.last_mut().expect("there is one at least").sort_range.end.clone_from(&key);
+            parts.push(OutputPart {
+                shard,
+                sort_range: SortRange { start: key, end: None },
+                places: Vec::new(),
+            });
+            taken = 0;
+        }
+        taken += u64::from(begins_series);
+        parts.last_mut().expect("there is one at least").places.push(place);
+    }
+    parts.iter_mut().for_each(|part| part.places.sort_by_key(|place| (place.first_place, place.place)));
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use block::{BlockReader, ObjectStoreReader};
+    use model::{MatchOp, Matcher, NodeId, TimeRange, TimestampMs};
+    use object_store::ObjectStore;
+    use object_store::memory::InMemory;
+    use tsdb::BlockWriter;
+
+    use super::*;
+    use crate::import::units::{self, UnitRules};
+
+    const WINDOW_MS: i64 = 100_000;
+
+    /// Returns the next number of a seeded pseudo-random sequence.
+    fn next(state: &mut u64) -> u64 {
+        *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        *state >> 33
+    }
+
+    /// Makes series with gaps; some have no sample in most windows.
+    fn series(state: &mut u64) -> BTreeMap<LabelSet, Samples> {
+        let one = |number: u64, state: &mut u64| {
+            let labels =
+                LabelSet::from_pairs([("__name__", format!("m{}", number % 5)), ("n", number.to_string())]);
+            let mut samples = Samples::default();
+            let mut time = (next(state) % 350_000) as i64 + 12_345;
+            let step = 1 + (next(state) % 9000) as i64;
+            for _ in 0..1 + next(state) % 300 {
+                if time < 412_000 {
+                    samples.push(TimestampMs(time), f64::from_bits(next(state) << 40 | next(state)));
+                }
+                time += 1 + step * (next(state) % 3) as i64;
+            }
+            (labels, samples)
+        };
+        (0..60).map(|number| one(number, state)).collect()
+    }
+
+    /// Makes the blocks of three shards, with few series in each, and reads them back.
+    async fn imported(unit: &OpenUnit, settings: &ClusterSettings) -> BTreeMap<LabelSet, Vec<(i64, u64)>> {
+        let all = Matcher::new(MatchOp::NotEqual, "__name__", "").expect("no pattern to compile");
+        let shards = ShardMap::even(vec![vec![NodeId(1)]; 3]);
+        let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
+        let parts =
+            unit.divide(&shards, SplitLimits { series: 10, ..SplitLimits::DEFAULT }).expect("undamaged");
+        assert!(parts.len() > 3, "shards are cut");
+        let mut found = BTreeMap::new();
+        for (id, part) in (1..).zip(&parts) {
+            let built =
+                unit.build(part, BlockId(id), settings, drop).expect("undamaged").expect("it has samples");
+            block::upload_merged(&*store, &built).await.expect("the name is free");
+            let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
+            let block = BlockReader::open(reader, built.meta).await.expect("just written");
+            for series in
+                block.select(std::slice::from_ref(&all), TimeRange::ALL, 10).await.expect("undamaged")
+            {
+                let labels = series.labels;
+                assert_eq!(shards.shard_of(&labels), Some(part.shard));
+                assert!(part.sort_range.contains(labels.metric_name(), || labels.stable_hash()));
+                let mut samples = Samples::default();
+                chunk::read_merged(&series.chunks, TimestampMs::MIN, TimestampMs::MAX, &mut samples)
+                    .expect("undamaged");
+                let bits = samples.floats.iter().map(|float| float.to_bits());
+                let points = samples.timestamps.iter().map(|time| time.0).zip(bits).collect();
+                assert!(found.insert(labels, points).is_none(), "a series is in one block");
+            }
+        }
+        found
+    }
+
+    #[tokio::test]
+    async fn every_sample_is_in_the_block_of_its_shard_and_nowhere_else() {
+        for seed in 1..6 {
+            let mut state = seed;
+            let series = series(&mut state);
+            let dir = tempfile::tempdir().expect("a directory");
+            let range = BlockRange::from_ms(12_345, 412_000);
+            let mut writer = BlockWriter::create(dir.path(), BlockId(7), range).expect("writable");
+            series.iter().for_each(|(labels, samples)| writer.add(labels, samples).expect("writable"));
+            let source = TsdbBlock::open(&writer.finish().expect("writable").dir).expect("just written");
+
+            let settings = cluster::ClusterSettings {
+                out_of_order_is_set: false,
+                earlier_labels: None,
+                name: String::new(),
+                uuid: String::new(),
+                external_labels: BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]),
+                exemplars_max: 0,
+                founder_level: cluster::ClusterLevel::NEWEST,
+                block_duration_ms: WINDOW_MS,
+                out_of_order_window_ms: 0,
+                shards: 3,
+                replicas: 1,
+            };
+            let given = BTreeMap::from([
+                ("site".to_owned(), "x".to_owned()),
+                ("cluster".to_owned(), "eu".to_owned()),
+            ]);
+            let rules = UnitRules {
+                given,
+                external: selection::ExternalLabels::new(&settings.external_labels),
+                replica_labels: Vec::new(),
+                wanted: BlockRange::new(TimestampMs::MIN, TimestampMs::MAX),
+                splits_ms: BTreeSet::new(),
+            };
+            let [planned] = <[_; 1]>::try_from(units::cut(&[source.meta()], &rules)).expect("one unit");
+            let found = imported(&OpenUnit { planned, inputs: vec![Arc::new(source)] }, &settings).await;
+            let with_site = |labels: &LabelSet| {
+                let mut builder = labels.to_builder();
+                builder.set("site", "x");
+                builder.build()
+            };
+            let bits = |samples: &Samples| {
+                samples
+                    .timestamps
+                    .iter()
+                    .map(|time| time.0)
+                    .zip(samples.floats.iter().map(|f| f.to_bits()))
+                    .collect()
+            };
+            let expected: BTreeMap<LabelSet, Vec<(i64, u64)>> = series
+                .iter()
+                .filter(|(_, samples)| !samples.is_empty())
+                .map(|(labels, samples)| (with_site(labels), bits(samples)))
+                .collect();
+            assert_eq!(found, expected, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! `norn query`: an expression, evaluated by a querier or any other server that speaks Prometheus's API, in the terminal.
+//!
+//! An instant query prints a table. A range is drawn ([`plot`]) on a terminal, and is a table elsewhere. `--watch` redraws the
+//! result in place. An empty result is explained if the server supports that.
+
+mod answer;
+mod plot;
+mod print;
+
+use std::io::{IsTerminal as _, Write};
+
+use server::client::ServerAddress;
+use server::fault::FatalError;
+
+use crate::cli::{EvaluateFlags, QueryOutput};
+use crate::tools::screen::TerminalScreen;
+use crate::tools::table::time;
+use crate::tools::{EarlyStop, print_json};
+use answer::QueryAnswer;
+use model::TimestampMs;
+use plot::PlotFrame;
+
+/// The default number of steps of a range; as fine as a wide terminal shows.
+const STEPS: i64 = 240;
+
+/// Runs the command.
+///
+/// # Errors
+/// One line: the server does not answer, or refuses the query.
+pub(crate) fn run(flags: &EvaluateFlags) -> Result<(), FatalError> {
+    let server = ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact();
+    crate::tools::print(async |out| show(flags, &server, out).await)
+}
+
+async fn show(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let Some(interval) = flags.watch.filter(|_| std::io::stdout().is_terminal()) else {
+        return once(flags, server, out).await;
+    };
+    let mut screen = TerminalScreen::open(out)?;
+    let mut last: Option<(String, TimestampMs)> = None;
+    let ended = loop {
+        let time_ms = TimestampMs::now();
+        let flags = EvaluateFlags { time_ms, ..flags.clone() };
+        let mut text = Vec::new();
+        let shown = match (once(&flags, server, &mut text).await, &last) {
+            (Ok(()), _) => {
+                let text = String::from_utf8_lossy(&text).into_owned();
+                last = Some((text.clone(), time_ms));
+                format!("{}  {}\n\n{text}", time(time_ms.align_down(1000)), flags.query)
+            }
+            (Err(EarlyStop::Fault(fault)), Some((text, since_ms))) => {
+                format!("◆ not updated since {}: {fault}\n\n{text}", time(since_ms.align_down(1000)))
+            }
+            (Err(stop), _) => break Err(stop),
+        };
+        screen.draw(out, &shown)?;
+        if !screen.pause(interval).await {
+            break Ok(());
+        }
+    };
+    screen.close(out)?;
+    ended
+}
+
+/// Evaluates and prints.
+async fn once(flags: &EvaluateFlags, server: &ServerAddress, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let seconds = |time_ms: TimestampMs| time_ms.seconds().to_string();
+    let end = seconds(flags.time_ms);
+    let range = flags.range.map(|range| {
+        let range_ms = range.as_millis() as i64;
+        let step_ms = flags.step.map_or((range_ms / STEPS).max(1), |step| step.as_millis() as i64);
+        (flags.time_ms - range_ms, step_ms)
+    });
+    let partial =
+        flags.partial_response.map(|is_on| ("partial_response", if is_on { "true" } else { "false" }));
+    let common: Vec<(&str, &str)> = [("query", &*flags.query)].into_iter().chain(partial).collect();
+    let body = match range {
+        None => server.ask("/api/v1/query", &[common, vec![("time", &*end)]].concat()).await,
+        Some((start_ms, step_ms)) => {
+            let start = seconds(start_ms);
+            let step = (step_ms as f64 / 1000.0).to_string();
+            let parameters = [common, vec![("start", &*start), ("end", &*end), ("step", &*step)]].concat();
+            server.ask("/api/v1/query_range", &parameters).await
+        }
+    };
+    let answer = QueryAnswer::read(&body.map_err(FatalError::from)?);
+    let answer = answer.map_err(|reason| FatalError::failed(format!("{}: {reason}", flags.url)))?;
+    let is_watched = flags.watch.is_some();
+    answer.notices.iter().filter(|_| !is_watched).for_each(|notice| eprintln!("{notice}"));
+    if answer.series.is_empty() && !is_watched {
+        hints(flags, server, &end).await.iter().for_each(|hint| eprintln!("{hint}"));
+    }
+    let is_drawn = range.is_some() && std::io::stdout().is_terminal();
+    let usual = if is_drawn { QueryOutput::Plot } else { QueryOutput::Table };
+    match flags.output.unwrap_or(usual) {
+        QueryOutput::Json => print_json(out, &answer.data),
+        QueryOutput::Csv => Ok(print::csv(&answer.series, out)?),
+        QueryOutput::Table if range.is_some() => Ok(print::samples(&answer.series, out)?),
+        QueryOutput::Table => Ok(print::values(&answer.series, out)?),
+        QueryOutput::Plot => {
+            let Some((start_ms, step_ms)) = range else {
+                return Err(FatalError::usage("--output=plot needs --range").into());
+            };
+            let frame = PlotFrame::of_terminal(start_ms, flags.time_ms, step_ms, usize::from(flags.lines));
+            Ok(out.write_all(plot::draw(&answer.series, &frame).as_bytes())?)
+        }
+    }
+}
+
+/// Asks why the result is empty; only Norn servers support that.
+async fn hints(flags: &EvaluateFlags, server: &ServerAddress, end: &str) -> Vec<String> {
+    let body = server.ask("/api/v1/query_hints", &[("query", &flags.query), ("time", end)]).await;
+    let told: serde_json::Value =
+        body.ok().and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
+    let line = |hint: &serde_json::Value| {
+        let time_ms = hint["time"].as_f64().map(|seconds| (seconds * 1000.0) as i64);
+        let at = time_ms.map(|time_ms| format!(" --time={}", time(TimestampMs(time_ms)))).unwrap_or_default();
+        Some(format!("{}\n  Try: {}{at}", hint["text"].as_str()?, hint["query"].as_str()?))
+    };
+    told["data"].as_array().into_iter().flatten().filter_map(line).collect()
+}

@@ -1,0 +1,139 @@
+//! `norn bucket verify`: checks blocks for damage, and that those of the catalogue are there.
+
+use std::io::Write;
+
+use block::BlockVerification;
+use model::{BlockId, BlockMeta};
+use serde::Serialize;
+use server::fault::FatalError;
+
+use super::inventory::{BucketInventory, objects_of};
+use super::place::{BlockStore, FoundBlock};
+use super::{EarlyStop, print_json};
+use crate::cli::{OutputFormat, VerifyFlags};
+use crate::progress::Progress;
+
+/// The result of verifying one block.
+#[derive(Serialize)]
+struct VerifiedBlock {
+    block: String,
+    series: u64,
+    samples: u64,
+    bytes: u64,
+    faults: Vec<FaultLine>,
+}
+
+/// Fault of a block, as it is printed.
+#[derive(Serialize)]
+struct FaultLine {
+    object: String,
+    place: String,
+    fault: String,
+}
+
+pub(super) async fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let place = BlockStore::open(&flags.place).await?;
+    let reader = place.reader()?;
+    let found = match flags.all {
+        true => place.expected_blocks().await?,
+        false => named(&place, &flags.blocks).await?,
+    };
+    let size = |meta: &BlockMeta| meta.series_object.size_bytes + meta.chunks_object.size_bytes;
+    let progress = Progress::of_bytes(found.iter().filter_map(|found| found.meta.as_ref()).map(size).sum());
+    let inventory = if flags.quick { Some(BucketInventory::of(&**place.objects()?).await?) } else { None };
+    let mut damaged = 0;
+    let mut all = Vec::new();
+    for FoundBlock { id, meta, state } in &found {
+        let verified = match (meta, &inventory) {
+            (Some(meta), Some(inventory)) => VerifiedBlock::listed(meta, inventory),
+            (Some(meta), None) => {
+                let verified = block::verify(&*reader, meta, &|bytes| progress.add(bytes, "verifying")).await;
+                VerifiedBlock::new(*id, &verified?)
+            }
+            (None, _) => VerifiedBlock::unreadable(*id, state),
+        };
+        damaged += usize::from(!verified.faults.is_empty());
+        if flags.output == OutputFormat::Table {
+            progress.suspend(|| print_lines(&verified, out))?;
+        }
+        all.push(verified);
+    }
+    progress.finish();
+    if flags.output == OutputFormat::Json {
+        print_json(out, &all)?;
+    }
+    match damaged {
+        0 => Ok(()),
+        damaged => Err(FatalError::failed(format!("{damaged} of {} blocks are damaged", found.len())).into()),
+    }
+}
+
+async fn named(place: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, EarlyStop> {
+    let mut found = Vec::new();
+    for id in ids {
+        let id: BlockId = id.parse().map_err(FatalError::usage)?;
+        found.push(FoundBlock { id, meta: Some(place.block(id).await?), state: String::new() });
+    }
+    Ok(found)
+}
+
+fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    let VerifiedBlock { block, series, samples, bytes, faults } = verified;
+    if faults.is_empty() {
+        writeln!(out, "{block}  ok: {series} series, {samples} samples, {bytes} bytes")?;
+    }
+    for FaultLine { object, place, fault } in faults {
+        writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
+    }
+    // Each block takes a while, and its lines are worth seeing before the next.
+    Ok(out.flush()?)
+}
+
+impl VerifiedBlock {
+    fn new(id: BlockId, found: &BlockVerification) -> Self {
+        let line = |error: &block::BlockError| {
+            let text = service::chain(error);
+            let (object, place) = error
+                .damage()
+                .map_or_else(Default::default, |(object, place)| (object.to_owned(), place.to_string()));
+            let reason = text.split_once(&format!("{place}: ")).map(|(_, reason)| reason.to_owned());
+            FaultLine { object, place, fault: reason.unwrap_or(text) }
+        };
+        Self {
+            block: id.to_string(),
+            series: found.series,
+            samples: found.samples,
+            bytes: found.bytes,
+            faults: found.faults.iter().map(line).collect(),
+        }
+    }
+
+    /// Returns the result for a block of which only the objects' names and sizes are compared.
+    fn listed(meta: &BlockMeta, inventory: &BucketInventory) -> Self {
+        let objects = objects_of(meta);
+        let line = |object: &model::ObjectMeta| {
+            Some(FaultLine {
+                object: object.key.clone(),
+                place: "object".to_owned(),
+                fault: inventory.fault(object)?,
+            })
+        };
+        Self {
+            block: meta.id.to_string(),
+            series: meta.series,
+            samples: meta.samples,
+            bytes: objects.iter().map(|object| object.size_bytes).sum(),
+            faults: objects.into_iter().filter_map(line).collect(),
+        }
+    }
+
+    /// Returns the result for a block whose metadata cannot be read.
+    fn unreadable(id: BlockId, state: &str) -> Self {
+        let fault = FaultLine {
+            object: block::object_keys(id).0,
+            place: "object".to_owned(),
+            fault: state.to_owned(),
+        };
+        Self { block: id.to_string(), series: 0, samples: 0, bytes: 0, faults: vec![fault] }
+    }
+}
