@@ -85,7 +85,9 @@ pub(crate) fn entry(
     let tail_start = tail_start.ok_or_else(|| format!("{last:?} is outside the file"))?;
     let is_there = |key: &str| entries.iter().any(|entry| entry.key == key);
     Ok(BlockMeta {
-        id: layout::lookup(entries, layout::KV_BLOCK)?.parse()?,
+        id: layout::lookup(entries, layout::KV_BLOCK)?
+            .parse::<model::BlockId>()
+            .map_err(|error| error.to_string())?,
         shard: ShardId(number(entries, layout::KV_SHARD)?),
         range: BlockRange::from_ms(number(entries, layout::KV_MINT)?, number(entries, layout::KV_MAXT)?),
         level: number(entries, layout::KV_LEVEL)?,
