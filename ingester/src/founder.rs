@@ -80,10 +80,14 @@ impl ClusterFounder {
                 if has_objects(objects, BLOCKS).await.map_err(IngesterError::Bucket)? {
                     return Err(IngesterError::BlocksWithoutManifest);
                 }
+                founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
                 let settings = self.settings.clone();
                 self.plane.propose(&ControlCommand::Establish { settings, ingesters }).await?;
             }
             BucketState::Lost { mut state, approved } if approved || is_read_only => {
+                if !is_read_only {
+                    founding::check_writable(objects).await.map_err(IngesterError::BucketNotWritable)?;
+                }
                 if let Some(alerts) = Box::pin(self.add_shipped(&mut state)).await? {
                     self.plane.restore_alerts(alerts).await?;
                 }

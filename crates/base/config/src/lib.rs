@@ -40,6 +40,7 @@ mod shown;
 mod text;
 pub mod tracing;
 pub mod units;
+mod unused;
 pub mod web;
 mod yaml;
 
@@ -64,6 +65,7 @@ pub use scrape_config::{ScrapeConfig, ScrapeLimits, StaticConfig};
 pub use scrape_types::{EscapingScheme, NameValidation, ScrapeProtocol};
 pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};
+pub use unused::parse_without;
 pub use web::WebConfig;
 pub use yaml::{YamlTree, read_yaml};
 

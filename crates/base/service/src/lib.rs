@@ -10,6 +10,7 @@
 
 mod backoff;
 mod blocking;
+pub mod connection_limit;
 pub mod context;
 mod declare;
 pub mod error;

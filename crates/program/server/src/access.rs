@@ -33,7 +33,7 @@ const CONFIG_VARIABLE: &str = "NORN_CONFIG_FILE";
 ///
 /// # Errors
 /// One line that names the file.
-pub(crate) fn open(norn: &NornConfig) -> Result<CallCredentials, FatalError> {
+pub fn open(norn: &NornConfig) -> Result<CallCredentials, FatalError> {
     let keys = norn.cluster.key_file.as_deref().map(ClusterKeys::open).transpose();
     let keys = keys.map_err(|reason| FatalError::usage(format!("norn.cluster.key_file: {reason}")))?;
     let tls = norn.cluster.tls.as_ref().map(|tls| {
@@ -63,7 +63,7 @@ pub(crate) fn follow(credentials: &CallCredentials, context: &ServiceContext) {
 ///
 /// # Errors
 /// One line that names the file.
-pub(crate) fn for_other_clusters(
+pub fn for_other_clusters(
     norn: &NornConfig,
     context: &ServiceContext,
 ) -> Result<Option<Arc<FollowedValue<Acceptor>>>, FatalError> {

@@ -11,6 +11,8 @@
 //! The public modules let the crate `tools` read files and keys exactly as a server does. Not here: what the roles do.
 
 pub mod access;
+mod agent;
+mod bucket_watch;
 pub mod cli;
 pub mod client;
 mod clusters_port;

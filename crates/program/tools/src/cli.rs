@@ -1,6 +1,7 @@
 //! The commands of the tools; their flags are in the submodules.
 
 mod admin;
+mod doctor;
 mod history;
 mod query;
 mod recover;
@@ -14,6 +15,7 @@ pub(crate) use admin::{
     AdminCommand, AdminFlags, ClusterPlace, DrainFlags, DrainNode, KeyFlags, LeadFlags, LevelAction,
     NodeFlags, VerifyReplicasFlags,
 };
+pub(crate) use doctor::{DoctorCheck, DoctorFlags, RoundTripFlags};
 pub(crate) use history::{BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags};
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
@@ -49,6 +51,8 @@ pub enum ToolCommand {
     /// Check files and servers, like promtool check
     #[command(subcommand)]
     Check(CheckCommand),
+    /// Check an installation before it starts: configuration, bucket, Kubernetes, remote clusters
+    Doctor(DoctorFlags),
     /// Run unit tests for rules, like promtool test
     Test(TestFlags),
     /// Import blocks from another database into a running cluster

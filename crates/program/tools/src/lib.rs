@@ -4,13 +4,14 @@
 //! - `admin` shows and changes a running cluster, which it reaches through `contact`; `key` generates its key.
 //! - `backup` copies a bucket; `recover` rebuilds groups that lost their quorum, from disks or buckets.
 //! - `import` and `export` move samples between Norn and other databases.
-//! - `query` prints the result of an expression; `check` validates files; `test_rules` runs unit tests of rules.
+//! - `query` prints the result of an expression; `check` validates files, and `doctor` an installation; `test_rules` runs unit tests of rules.
 
 mod admin;
 mod backup;
 mod check;
 mod cli;
 mod contact;
+mod doctor;
 mod export;
 mod import;
 mod key;
@@ -41,6 +42,7 @@ pub fn run(command: &ToolCommand) -> Result<(), FatalError> {
         ToolCommand::Recover(flags) => recover::run(flags),
         ToolCommand::Key(flags) => key::run(flags),
         ToolCommand::Check(command) => check::run(command),
+        ToolCommand::Doctor(flags) => doctor::run(flags),
         ToolCommand::Test(flags) => test_rules::run(flags),
         ToolCommand::Import(ImportCommand::Tsdb(flags)) => import::run(flags),
         ToolCommand::Export(ExportCommand::Openmetrics(flags)) => export::text(flags),

@@ -150,6 +150,8 @@ pub enum CheckCommand {
     Healthy(CheckServerFlags),
     /// Check whether a server is ready, and print why not
     Ready(CheckServerFlags),
+    /// Write one sample to a server, and read it back
+    RoundTrip(super::RoundTripFlags),
 }
 
 /// `norn check healthy` and `norn check ready`.
