@@ -14,6 +14,7 @@ RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi
     mkdir -m 1777 /image/tmp /image/data && \
     echo 'norn:x:65532:65532::/:' >/image/etc/passwd
 
+# .ci/release replaces the stage above with a folder of the same layout.
 FROM scratch
 COPY --from=build /image/ /
 USER 65532:65532

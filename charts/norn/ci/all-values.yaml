@@ -4,6 +4,7 @@ externalLabels: {cluster: test}
 retention: {raw: 15d, 5m: 90d, 1h: 2y, size: 500GB, undoWindow: 3d}
 seriesLimits: {label: namespace, series: 200000, overrides: {payments: 1000000}, total: 3000000}
 enforcedNamespaceLabel: namespace
+excludedFromEnforcement: [{resource: servicemonitors, namespace: kube-system, name: kube-state-metrics}]
 enforcedSampleLimit: 50000
 enforcedTargetLimit: 1000
 separateRoles: true
