@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use jiff::Timestamp;
