@@ -191,7 +191,7 @@ pub fn parse_http_client(text: &str, sources: ValueSources<'_>) -> Result<HttpCl
     let raw: raw::HttpKeys = yaml::read(&YamlDocument::first(text).text)?;
     let mut faults = ConfigFaults::default();
     raw.report(&KeyPath::root(), &mut faults);
-    let client = http_client::build(raw.http, &KeyPath::root(), sources, &mut faults);
+    let client = http_client::build(raw, &KeyPath::root(), sources, &mut faults);
     faults.into_result(client)
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use model::TimestampMs;
 use serde_saphyr::Spanned;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::error::ConfigError;
 use crate::labels::RawLabels;
 use crate::raw;

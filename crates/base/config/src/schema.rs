@@ -67,7 +67,6 @@ macro_rules! section {
         }
     ) => {
         $(#[$doc])*
-        #[derive(Clone, Debug)]
         #[allow(missing_docs, unreachable_pub, reason = "fields are the keys of a file; some sections serve other crates")]
         pub struct $name $(<$param>)? {
             $(pub $field: $crate::section!(@type $type $(, $default)?),)*
@@ -75,6 +74,25 @@ macro_rules! section {
             $($($unsupported: Option<$crate::schema::Spanned<$crate::schema::OpaqueValue>>,)*)?
             $($($ignored: Option<$crate::schema::Spanned<$crate::schema::OpaqueValue>>,)*)?
             unknown: Vec<$crate::schema::SpannedText>,
+        }
+
+        // `derive` refuses a generic struct with macros in its types.
+        impl $(<$param: Clone>)? Clone for $name $(<$param>)? {
+            fn clone(&self) -> Self {
+                Self {
+                    $($field: Clone::clone(&self.$field),)*
+                    $($($shared: self.$shared.clone(),)*)?
+                    $($($unsupported: self.$unsupported.clone(),)*)?
+                    $($($ignored: self.$ignored.clone(),)*)?
+                    unknown: self.unknown.clone(),
+                }
+            }
+        }
+
+        impl $(<$param: $crate::schema::Section>)? std::fmt::Debug for $name $(<$param>)? {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Debug::fmt(&$crate::schema::Show::shown(self), f)
+            }
         }
 
         impl $(<$param: Default>)? Default for $name $(<$param>)? {

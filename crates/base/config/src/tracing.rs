@@ -69,7 +69,8 @@ impl raw::Tracing {
         let sampling_fraction = self.sampling_fraction.unwrap_or(0.0);
         let authorization = "custom authorization header configuration is not yet supported";
         let span_headers = headers::build(self.headers, authorization, place, faults);
-        let tls = raw::HttpClient { tls_config: self.tls_config, ..raw::HttpClient::default() };
+        let mut tls = raw::HttpKeys::default();
+        tls.tls_config = self.tls_config;
         let http = http_client::build(tls, place, sources, faults);
         let timeout_ms = faults.duration(&place.key("timeout"), self.timeout.as_ref());
         let endpoint = self.endpoint.filter(|endpoint| !endpoint.value.is_empty());

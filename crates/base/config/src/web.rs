@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::check::{ConfigFaults, KeyPath, SpannedText, texts};
+use crate::check::{ConfigFaults, KeyPath, SpannedText};
 use crate::schema::Section;
 use crate::yaml::{self, YamlDocument};
 use crate::{ConfigError, Secret, SecretSource, TlsVersion, raw};

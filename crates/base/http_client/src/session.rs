@@ -124,7 +124,8 @@ impl HttpSession {
                     return Ok(answer);
                 };
                 let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
-                url = url.join(&location).map_err(|error| failed(&request.method, &url, error))?;
+                url =
+                    url.join(&location).map_err(|error| failed(&request.method, &url, error.to_string()))?;
                 // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
                 if !is_within(&url, request.url) {
                     headers = request.headers;

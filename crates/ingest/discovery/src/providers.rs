@@ -106,7 +106,7 @@ macro_rules! providers {
 
 providers! {
     file_sd_configs: file::FileKeys => File(file::FileDiscovery),
-    http_sd_configs: http::HttpKeys => Http(http::HttpDiscovery),
+    http_sd_configs: http::HttpSdKeys => Http(http::HttpDiscovery),
     dns_sd_configs: dns::DnsKeys => Dns(dns::DnsDiscovery),
     kubernetes_sd_configs: kubernetes::KubernetesKeys => Kubernetes(kubernetes::KubernetesDiscovery),
     consul_sd_configs: consul::ConsulKeys => Consul(consul::ConsulDiscovery),

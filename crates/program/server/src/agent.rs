@@ -9,7 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use cluster::MemberRole;
-use config::AlertingConfig;
+use discovery::AlertingConfig;
 use discovery::Config;
 
 pub(crate) const ROLES: [MemberRole; 3] = [MemberRole::Ingester, MemberRole::Querier, MemberRole::Scraper];

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::{FileKind, KeyPath, Section, Show, ShownValue};
+use config::schema::{FileKind, KeyPath, Section, Show, ShownValue, read_file};
 use config::{ConfigError, ValueSources, section};
 use model::labels::quote;
 

@@ -7,6 +7,14 @@ use std::collections::BTreeMap;
 use config::http_client::sigv4;
 use config::http_url::escape_query;
 use config::schema::{HttpKeys, Sigv4, SpannedText, given};
+use config::{HttpUrl, SecretSource, section};
+
+use super::size::SizeLimit;
+use super::{
+    HttpMessage, Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput,
+    SectionCheck, shortened,
+};
+use crate::MessageError;
 
 /// SNS as signatures name it.
 const SERVICE: &str = "sns";
@@ -177,15 +185,9 @@ fn message(sns: &Sns, letter: &ReceiverInput<'_>, attributes: &mut BTreeMap<Stri
 mod tests {
     use std::path::Path;
 
-    use config::{HttpAuthentication, HttpUrl, SecretSource, ValueSources, section};
+    use config::{HttpAuthentication, ValueSources};
 
-    use super::size::SizeLimit;
     use super::*;
-    use super::{
-        HttpMessage, Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput,
-        SectionCheck, shortened,
-    };
-    use crate::MessageError;
     use crate::file::{AlertmanagerConfig, parse};
 
     fn read(sns: &str) -> Result<AlertmanagerConfig, String> {

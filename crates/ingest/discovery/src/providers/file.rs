@@ -191,10 +191,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let endless = dir.path().join("endless.yml");
         std::os::unix::fs::symlink("/dev/zero", &endless).expect("a link");
-        assert_eq!(read(&endless), Err("is larger than 67108864 bytes".to_owned()));
+        assert_eq!(
+            read(&endless),
+            Err(DiscoveryError::Unreadable("is larger than 67108864 bytes".to_owned()))
+        );
         let many = dir.path().join("many.yml");
         fs::write(&many, "- {}\n".repeat(600_000)).expect("a file");
-        assert!(read(&many).is_err_and(|reason| reason.contains("250000 targets")));
+        assert!(read(&many).is_err_and(|reason| reason.to_string().contains("250000 targets")));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::ProviderCheck;
 use crate::group::{ADDRESS, join_host_port, sanitized};
 use crate::list::{
     Groups, ListClient, ListDiscovery, ListProvider, ListedTarget, PAGES_MAX, PORT, REFRESH_MS, add_map,
-    found, items, text, text_of,
+    found, items, one_group, text, text_of,
 };
 
 section! {

@@ -25,7 +25,7 @@ const REFRESH_MS: u64 = 60_000;
 
 section! {
     /// One of `http_sd_configs`.
-    HttpKeys {
+    HttpSdKeys {
         read { url: SpannedText, refresh_interval: SpannedText, }
         shared { http: HttpKeys, }
     }
@@ -45,9 +45,9 @@ pub struct HttpDiscovery {
 }
 
 impl Provider for HttpDiscovery {
-    type Keys = HttpKeys;
+    type Keys = HttpSdKeys;
 
-    fn read(keys: HttpKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
+    fn read(keys: HttpSdKeys, check: &mut ProviderCheck<'_>) -> Option<Self> {
         let place = check.place;
         let url = keys.url.filter(|url| !url.value.is_empty());
         if url.is_none() {

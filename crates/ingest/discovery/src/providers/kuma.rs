@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::ProviderCheck;
 use crate::group::{ADDRESS, LabelMap};
 use crate::list::{
-    Groups, ListClient, ListDiscovery, ListProvider, ListedTarget, REFRESH_MS, add_map, items, text,
+    Groups, ListClient, ListDiscovery, ListProvider, ListedTarget, REFRESH_MS, add_map, items, one_group,
+    text,
 };
 
 /// Type URL of the requested resources.

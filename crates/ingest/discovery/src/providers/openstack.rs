@@ -14,7 +14,7 @@ use super::ProviderCheck;
 use crate::group::{ADDRESS, join_host_port};
 use crate::list::{
     Groups, ListClient, ListDiscovery, ListProvider, ListedTarget, PAGES_MAX, PORT, REFRESH_MS, add_map,
-    found, items, text,
+    found, items, one_group, text,
 };
 
 section! {
