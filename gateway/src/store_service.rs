@@ -119,7 +119,7 @@ impl StoreService {
         let ids: BTreeSet<BlockId> = scope
             .ids
             .iter()
-            .map(|id| id.parse().map_err(|e: String| status(ErrorKind::Invalid, e)))
+            .map(|id| id.parse::<BlockId>().map_err(|e| status(ErrorKind::Invalid, e.to_string())))
             .collect::<Result<_, _>>()?;
         let mut catalogue = self.catalogue.clone();
         let reached = catalogue.wait_for(|state| state.version >= catalogue_version);

@@ -236,6 +236,8 @@ fn without_url(error: &HttpClientError) -> String {
         HttpClientError::Request { reason, .. } => reason.clone(),
         HttpClientError::TooLong { limit, .. } => format!("the answer is longer than {limit} bytes"),
         HttpClientError::BadRequest(_) => "cannot build a request from this configuration".to_owned(),
-        HttpClientError::File { .. } => error.to_string(),
+        HttpClientError::File { .. } | HttpClientError::Connect(_) | HttpClientError::NoAwsRegion => {
+            error.to_string()
+        }
     }
 }
