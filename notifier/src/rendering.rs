@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::LazyLock;
 
+use alertmanager::MessageError;
 use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::receivers::TemplateRenderer;
 use model::TimestampMs;
@@ -54,7 +55,7 @@ impl<'a> MessageRenderer<'a> {
         Self { errors: Some(errors), ..self }
     }
 
-    fn expand(&self, template: &str, mode: EscapeMode) -> Result<String, String> {
+    fn expand(&self, template: &str, mode: EscapeMode) -> Result<String, MessageError> {
         self.templates.expand(OWN_NAME, template, mode, &self.data, &self.now).map_err(|error| {
             if let Some(mut errors) = self.errors.map(RefCell::borrow_mut)
                 && errors.len() < ERRORS_MAX
@@ -62,17 +63,17 @@ impl<'a> MessageRenderer<'a> {
             {
                 errors.push(error.clone());
             }
-            error.to_string()
+            MessageError::Template(error.to_string())
         })
     }
 }
 
 impl TemplateRenderer for MessageRenderer<'_> {
-    fn text(&self, template: &str) -> Result<String, String> {
+    fn text(&self, template: &str) -> Result<String, MessageError> {
         self.expand(template, EscapeMode::Text)
     }
 
-    fn html(&self, template: &str) -> Result<String, String> {
+    fn html(&self, template: &str) -> Result<String, MessageError> {
         self.expand(template, EscapeMode::Html)
     }
 

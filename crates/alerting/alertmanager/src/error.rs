@@ -33,7 +33,7 @@ pub enum StateError {
 /// Why no message can be built for a notification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// A template that names the destination failed, with the renderer's message.
+    /// A template failed, with the renderer's message.
     #[error("{0}")]
     Template(String),
     /// The caller did not pass the content of this file.

@@ -186,13 +186,13 @@ pub trait TemplateRenderer {
     ///
     /// # Errors
     /// A message that names the position in the template.
-    fn text(&self, template: &str) -> Result<String, String>;
+    fn text(&self, template: &str) -> Result<String, MessageError>;
 
     /// Renders a template as HTML, in which values are escaped.
     ///
     /// # Errors
     /// A message that names the position in the template.
-    fn html(&self, template: &str) -> Result<String, String>;
+    fn html(&self, template: &str) -> Result<String, MessageError>;
 
     /// Returns a renderer that lists at most this many alerts, firing ones by preference, and reports no failure.
     fn trial(&self, alerts_max: usize) -> Box<dyn TemplateRenderer + '_>;
@@ -245,7 +245,7 @@ impl ReceiverInput<'_> {
         if template.is_empty() {
             Ok(String::new())
         } else {
-            self.renderer.text(template).map_err(MessageError::Template)
+            self.renderer.text(template)
         }
     }
 

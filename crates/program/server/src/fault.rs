@@ -46,6 +46,8 @@ impl FatalError {
     }
 }
 
+impl Error for FatalError {}
+
 impl Display for FatalError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.line)

@@ -51,12 +51,14 @@ impl WebAccess {
             None => new_token().map_err(|error| error.to_string()),
         };
         let token = token.map_err(|reason| fault(&reason))?;
-        let make = move |files: &mut FollowedFiles| -> Result<_, String> {
+        let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
             let (rules, warnings) = read(&file, files)?;
             warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
             Ok(rules)
         };
-        let rules = Arc::new(FollowedValue::new("web configuration", make).map_err(|reason| fault(&reason))?);
+        let rules = Arc::new(
+            FollowedValue::new("web configuration", make).map_err(|error| fault(&error.to_string()))?,
+        );
         let has_tls = rules.get().tls.is_some();
         context.spawn("web configuration", Arc::clone(&rules).follow(context.shutdown()));
         Ok(Self { access: HttpAccess::new(rules, Some(&token)), own: Some(OwnClient { token, has_tls }) })
@@ -97,8 +99,8 @@ pub(crate) fn new_token() -> io::Result<String> {
 ///
 /// # Errors
 /// What is wrong, with the file.
-pub fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), String> {
-    let of_file = |reason: String| format!("{}: {reason}", file.display());
+pub fn read(file: &Path, files: &mut FollowedFiles) -> Result<(AccessRules, Vec<String>), FatalError> {
+    let of_file = |reason: String| FatalError::usage(format!("{}: {reason}", file.display()));
     let text = files.read(file).map_err(|error| of_file(error.to_string()))?;
     let text = config::decode(text).map_err(|error| of_file(error.to_string()))?;
     let base_dir = file.parent().unwrap_or(Path::new(""));
@@ -230,7 +232,10 @@ mod tests {
         ] {
             let file = dir.path().join("web.yml");
             std::fs::write(&file, &text).expect("a file");
-            let fault = read(&file, &mut FollowedFiles::default()).err().unwrap_or_default();
+            let fault = read(&file, &mut FollowedFiles::default())
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
             assert!(fault.contains(expected) && fault.is_empty() == expected.is_empty(), "{text}: {fault}");
             assert!(!fault.contains("doe"), "{fault}");
         }

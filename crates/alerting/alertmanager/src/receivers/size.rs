@@ -3,6 +3,7 @@
 //! A text is cut only if it is too long with a single alert, since a cut may break its markup.
 
 use super::{ReceiverInput, TemplateRenderer};
+use crate::MessageError;
 use crate::message::to_json;
 
 /// The most that a service takes.
@@ -69,7 +70,7 @@ impl SizeLimit {
 }
 
 impl TextMarkup {
-    fn render(self, renderer: &dyn TemplateRenderer, template: &str) -> Result<String, String> {
+    fn render(self, renderer: &dyn TemplateRenderer, template: &str) -> Result<String, MessageError> {
         match self {
             Self::Plain => renderer.text(template),
             Self::Html => renderer.html(template),
@@ -128,7 +129,7 @@ impl ReceiverInput<'_> {
     /// services. It is at fault only if it fails before it is too large.
     pub(super) fn most_alerts<T>(
         &self,
-        make: impl Fn(usize) -> Result<T, String>,
+        make: impl Fn(usize) -> Result<T, MessageError>,
         fits: impl Fn(&T) -> bool,
     ) -> AlertsFit<T> {
         let mut too_many = self.message.alerts.len();

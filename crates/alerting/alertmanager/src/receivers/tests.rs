@@ -25,11 +25,11 @@ const ENDS_AT_MS: i64 = 1_798_089_738_125;
 struct PlainRenderer;
 
 impl TemplateRenderer for PlainRenderer {
-    fn text(&self, template: &str) -> Result<String, String> {
+    fn text(&self, template: &str) -> Result<String, MessageError> {
         Ok(template.to_owned())
     }
 
-    fn html(&self, template: &str) -> Result<String, String> {
+    fn html(&self, template: &str) -> Result<String, MessageError> {
         Ok(template.to_owned())
     }
 

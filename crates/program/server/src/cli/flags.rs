@@ -12,6 +12,7 @@ use model::TimestampMs;
 use model::time::{format_duration_ms, parse_duration_ms};
 
 use super::web::WebFlags;
+use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 
 /// The default interval for checking the configuration file, if automatic reload is enabled.
@@ -420,18 +421,22 @@ pub struct RoleFlags {
 }
 
 /// Reads a time: `now`, seconds since 1970, or RFC 3339.
-pub fn time_ms(text: &str) -> Result<TimestampMs, String> {
+pub fn time_ms(text: &str) -> Result<TimestampMs, FatalError> {
     if text == "now" {
         return Ok(TimestampMs::now());
     }
     if let Ok(seconds) = text.parse::<f64>() {
         let ms = (seconds * 1000.0).round();
         let in_range = ms.abs() < 9e15;
-        return if in_range { Ok(TimestampMs(ms as i64)) } else { Err("time out of range".to_owned()) };
+        return if in_range {
+            Ok(TimestampMs(ms as i64))
+        } else {
+            Err(FatalError::usage("time out of range"))
+        };
     }
     let time: Result<jiff::Timestamp, _> = text.parse();
     time.map(|time| TimestampMs(time.as_millisecond()))
-        .map_err(|_| "expected RFC 3339 or Unix seconds".to_owned())
+        .map_err(|_| FatalError::usage("expected RFC 3339 or Unix seconds"))
 }
 
 /// Reads a size: a number of bytes, or a number with a unit.
@@ -440,14 +445,14 @@ pub(super) fn size_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// Reads a duration such as `1h30m`.
-pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    Ok(Duration::from_millis(parse_duration_ms(text)?))
+pub fn duration_or_zero(text: &str) -> Result<Duration, FatalError> {
+    Ok(Duration::from_millis(parse_duration_ms(text).map_err(FatalError::usage)?))
 }
 
 /// Reads a duration above zero.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    match parse_duration_ms(text)? {
-        0 => Err("the duration must be above zero".to_owned()),
+pub fn duration(text: &str) -> Result<Duration, FatalError> {
+    match parse_duration_ms(text).map_err(FatalError::usage)? {
+        0 => Err(FatalError::usage("the duration must be above zero")),
         ms => Ok(Duration::from_millis(ms)),
     }
 }
