@@ -66,7 +66,7 @@ impl AccessFlags {
 pub struct HttpFlags {
     /// HTTP client configuration (basic_auth, authorization, tls_config) in promtool's format
     #[arg(long = "http.config.file", value_name = "FILE")]
-    pub(crate) http_config_file: Option<PathBuf>,
+    pub http_config_file: Option<PathBuf>,
 }
 
 impl WebFlags {
