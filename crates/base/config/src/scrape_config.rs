@@ -147,6 +147,7 @@ fn build<D: Discovery>(
     let given = raw.params.into_iter().flatten();
     let given = given.map(|(name, values)| (name, texts(Some(values))));
     let scheme = faults.convert_given(&place.key("scheme"), raw.scheme.as_ref(), parse_scheme);
+    let mut rules = |key, raw| relabel::build_all(raw, name_validation, &place.key(key), faults);
     ScrapeConfig {
         job_name,
         scrape_interval_ms,
@@ -171,18 +172,8 @@ fn build<D: Discovery>(
             .unwrap_or(global.extra_scrape_metrics),
         histograms,
         failure_log: log_file(raw.scrape_failure_log_file, sources).or_else(|| global.failure_log.clone()),
-        relabel: relabel::build_all(
-            raw.relabel_configs,
-            name_validation,
-            &place.key("relabel_configs"),
-            faults,
-        ),
-        metric_relabel: relabel::build_all(
-            raw.metric_relabel_configs,
-            name_validation,
-            &place.key("metric_relabel_configs"),
-            faults,
-        ),
+        relabel: rules("relabel_configs", raw.relabel_configs),
+        metric_relabel: rules("metric_relabel_configs", raw.metric_relabel_configs),
         static_configs: static_configs(
             raw.static_configs,
             name_validation,
