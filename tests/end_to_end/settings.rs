@@ -149,7 +149,7 @@ async fn settings_change_only_when_the_ingesters_agree() {
     let waiting =
         ["global.external_labels", "storage.tsdb.out_of_order_time_window"].map(|key| (key, "agreement"));
     let yaml = until_not_applied(&api, &waiting).await;
-    assert!(yaml.contains("cluster: \"eu\"") && !yaml.contains("1h"), "{yaml}");
+    assert!(yaml.contains("cluster: eu") && !yaml.contains("1h"), "{yaml}");
 
     // The next leader knows who has asked.
     cluster.kill(&leader).await;
