@@ -11,11 +11,13 @@ RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi
     cargo build --release --locked --package norn --target "$HOST" && \
     mkdir /image && mv "target/$HOST/release/norn" /image/ && \
     mkdir -p /image/etc/ssl/certs && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ && \
-    mkdir -m 1777 /image/tmp /image/data && \
+    mkdir -m 1777 /image/tmp && mkdir -p /owned/data && \
     echo 'norn:x:65532:65532::/:' >/image/etc/passwd
 
 # .ci/release replaces the stage above with a folder of the same layout.
 FROM scratch
 COPY --from=build /image/ /
+# The default data directory, so that `docker run IMAGE standalone` can write.
+COPY --from=build --chown=65532:65532 /owned/ /
 USER 65532:65532
 ENTRYPOINT ["/norn"]
