@@ -177,7 +177,7 @@ const OWNERS: [DependencyOwner; 23] = [
     DependencyOwner { dependency: "tonic-prost*", crates: &["proto", "otlp"], roles: false },
     DependencyOwner {
         dependency: "prost",
-        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write"],
+        crates: &["proto", "otlp", "api", "ingester", "remote_read", "remote_write", "tools"],
         roles: false,
     },
     DependencyOwner {
