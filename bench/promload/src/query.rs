@@ -2,7 +2,7 @@
 use crate::measure::{canonical, cpu_seconds, fnv, point, quantile_ms};
 use crate::workload::{Pod, Workload, mix, parse_dur};
 use clap::Args;
-use reqwest::Client;
+use reqwest::{Client, Url};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -126,16 +126,20 @@ fn summarise(data: &Value) -> Summary {
     s
 }
 
+/// Adds parameters to a URL; `extra` are given as `NAME=VALUE`.
+pub(crate) fn with_parameters(url: &str, params: &[(&str, String)], extra: &[String]) -> Result<Url, String> {
+    let mut url = Url::parse_with_params(url, params).map_err(|error| format!("{url}: {error}"))?;
+    url.query_pairs_mut().extend_pairs(extra.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))));
+    Ok(url)
+}
+
 async fn fetch(
     client: &Client,
     url: &str,
     params: &[(&'static str, String)],
     extra: &[String],
 ) -> Result<Vec<u8>, String> {
-    let mut req = client.get(url).query(params);
-    for p in extra {
-        req = req.query(&[p.split_once('=').unwrap_or((p, ""))]);
-    }
+    let req = client.get(with_parameters(url, params, extra)?);
     let resp = req.send().await.map_err(|e| format!("{e:?}"))?;
     let ok = resp.status().is_success();
     let status = resp.status();

@@ -179,10 +179,8 @@ impl Checker {
     async fn fetch(&self, query: &str, time: &str) -> Result<Value, String> {
         self.c.queries.fetch_add(1, Relaxed);
         let url = format!("{}/api/v1/query", self.args.url.trim_end_matches('/'));
-        let mut req = self.client.get(url).query(&[("query", query), ("time", time)]);
-        for p in &self.args.param {
-            req = req.query(&[p.split_once('=').unwrap_or((p, ""))]);
-        }
+        let params = [("query", query.to_owned()), ("time", time.to_owned())];
+        let req = self.client.get(crate::query::with_parameters(&url, &params, &self.args.param)?);
         let resp = req.send().await.map_err(|e| format!("{e:?}"))?;
         let status = resp.status();
         let body = resp.bytes().await.map_err(|e| format!("{e:?}"))?;

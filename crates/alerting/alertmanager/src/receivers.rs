@@ -242,11 +242,7 @@ pub struct HttpMessage {
 
 impl ReceiverInput<'_> {
     fn text(&self, template: &str) -> Result<String, MessageError> {
-        if template.is_empty() {
-            Ok(String::new())
-        } else {
-            self.renderer.text(template)
-        }
+        if template.is_empty() { Ok(String::new()) } else { self.renderer.text(template) }
     }
 
     /// Renders a template, or the default if it fails.
