@@ -29,7 +29,7 @@ pub(super) struct FoundBlock {
     pub(super) id: BlockId,
     /// Absent if there is no catalogue and the block's own metadata cannot be read.
     pub(super) meta: Option<BlockMeta>,
-    /// `active`, `tombstoned`, `quarantined: ...` as the catalogue says; `stored`, `incomplete: ...` or `damaged: ...` as the
+    /// `active`, `tombstoned`, `set aside: ...` as the catalogue says; `stored`, `incomplete: ...` or `damaged: ...` as the
     /// bucket shows.
     pub(super) state: String,
 }
@@ -127,7 +127,8 @@ impl BlockStore {
                 meta: Some(entry.meta.clone()),
                 state: match (&entry.state, &entry.set_aside) {
                     (BlockState::Tombstoned { reason, .. }, _) => format!("tombstoned: {reason}"),
-                    (BlockState::Active, Some(reason)) => format!("quarantined: {reason}"),
+                    // Scripts read this value, so it keeps its released name.
+                    (BlockState::Active, Some(reason)) => format!("set aside: {reason}"),
                     (BlockState::Active, None) => "active".to_owned(),
                 },
             });
