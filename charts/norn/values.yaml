@@ -251,7 +251,7 @@ alertmanager:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 512Mi}
 
-# TLS and users of the HTTP servers: docs/operations/closed-doors.md
+# TLS and users of the HTTP servers: docs/operations/security.md
 web:
   # -- Secret with web.yml, in the format of Prometheus's --web.config.file, and the certificates that it names; mounted as /etc/norn/web
   configSecret: ""
