@@ -202,7 +202,6 @@ fn node(
     let directory = directory.join(name);
     let has_grpc = !matches!(role, MemberRole::Compactor | MemberRole::Alertmanager);
     let mut arguments = vec![
-        role.to_string(),
         format!("--config.file={}", directory.join("norn.yml").display()),
         format!("--config.prometheus-file={}", prometheus.display()),
         format!("--log.level={}", flags.process.logs.level.as_str()),
@@ -227,6 +226,7 @@ fn node(
         let flag = argument.trim_start_matches('-').split('=').next().unwrap_or_default();
         !is_foreign_flag(role.as_str(), flag)
     });
+    arguments.insert(0, role.to_string());
     PlannedProcess {
         role: Some(role),
         route_prefix: web.paths().route_prefix().to_owned(),
