@@ -70,6 +70,12 @@ node_packages() {
     (cd ui && npm ci --no-audit --no-fund --loglevel=error)
 }
 
+install_helm() {
+    python_packages norn-chart charts/requirements.txt
+    conda_program "$cache/norn-helm/bin/helm" kubernetes-helm
+    PATH=$cache/norn-helm/bin:$PATH
+}
+
 install_peers() {
     debian_packages chromium-headless-shell curl iproute2 nftables prometheus prometheus-node-exporter python3-aiosmtpd zstd
     [ -x "$NORN_TEST_PROMETHEUS" ] || bench/get-peers "$cache/norn-peers" prometheus

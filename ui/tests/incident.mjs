@@ -68,7 +68,12 @@ export function graphPath({ start, end }, expr, more = {}) {
 /** Clicks on the graph of `graphPath` at a time in seconds, and at a share of its height from above. */
 export async function clickAt(page, { start, end }, seconds, depth = 0.5) {
   const plot = page.locator('.u-over');
-  const { width, height } = await plot.boundingBox();
+  // The plot is replaced when it is drawn again, so it is found and measured in one step.
+  const size = await page.waitForFunction(() => {
+    const box = document.querySelector('.u-over')?.getBoundingClientRect();
+    return box?.width > 0 && { width: box.width, height: box.height };
+  });
+  const { width, height } = await size.jsonValue();
   await plot.click({ position: { x: (width * (seconds - start)) / (end - start), y: height * depth } });
   await page.waitForURL((url) => url.searchParams.get('g0.changed_at') === written(seconds));
 }
