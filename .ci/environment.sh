@@ -20,6 +20,7 @@ set -a
 : "${RUST_TEST_THREADS:=$(($(nproc) + 2))}"
 set +a
 
+background_stages=()
 norn=$CARGO_TARGET_DIR/debug/norn
 simulation=$CARGO_TARGET_DIR/debug/simulation
 
@@ -100,22 +101,37 @@ build() {
     cargo test --workspace --locked --no-run --quiet
 }
 
-# Runs the stages that are named, or all of $stages, each in a shell of its own.
-run_stages() {
+# Cargo compares only the times of files, so it would take what another checkout built later for current.
+use_target_dir() {
+    CARGO_TARGET_DIR=$1
+    [ "$(cat "$1/checkout" 2>/dev/null)" != "$PWD" ] || return 0
+    cargo clean --workspace --locked --quiet
+    mkdir -p "$1"
+    echo "$PWD" >"$1/checkout"
+}
+
+run_in_turn() {
     local stage
-    [ $# -gt 0 ] || set -- "${stages[@]}"
     for stage; do
-        declare -F "stage_$stage" >/dev/null || { echo "no stage $stage; there are: ${stages[*]}" >&2; exit 2; }
-    done
-    # Cargo compares only the times of files, so it would run the tests that another checkout built later.
-    if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2>/dev/null)" != "$PWD" ]; then
-        cargo clean --workspace --locked --quiet
-        mkdir -p "$CARGO_TARGET_DIR"
-        echo "$PWD" >"$CARGO_TARGET_DIR/checkout"
-    fi
-    for stage; do
+        declare -F "stage_$stage" >/dev/null || { echo "no stage $stage; there are: ${stages[*]} ${background_stages[*]}" >&2; exit 2; }
         printf '\n==== %s (after %d s)\n' "$stage" "$SECONDS"
         ("stage_$stage")
     done
-    printf '\n==== done (after %d s)\n' "$SECONDS"
+}
+
+# Runs the stages that are named, or all.
+run_stages() {
+    use_target_dir "$CARGO_TARGET_DIR"
+    if [ $# -gt 0 ]; then
+        run_in_turn "$@"
+        return
+    fi
+    # In a process group of its own, so that a failure here ends its compilers too.
+    set -m
+    (renice -n 19 -p "$BASHPID" >/dev/null; run_in_turn "${background_stages[@]}") >"$CARGO_TARGET_DIR/background.log" 2>&1 </dev/null &
+    background=$!
+    set +m
+    trap 'kill -- "-$background" 2>/dev/null || true; cat "$CARGO_TARGET_DIR/background.log"' EXIT
+    run_in_turn "${stages[@]}"
+    wait "$background"
 }
