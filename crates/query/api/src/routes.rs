@@ -61,7 +61,7 @@ const SEARCHED: &[Parameter] = &[
 pub fn query_routes(api: QueryApi) -> RouteTable {
     let cors = from_fn_with_state(api.status.external.origins.clone(), cross_origin);
     let api = Arc::new(api);
-    let groups = [queries, series, targets_and_rules, statuses, administration];
+    let groups = [queries, series, targets_and_rules, statuses, cluster_statuses, administration];
     RouteTable::new(groups.iter().flat_map(|group| group(&api))).wrap(|_, route| route.layer(cors.clone()))
 }
 
@@ -239,6 +239,11 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
             status::wal_replay,
             Object,
         )),
+    ]
+}
+
+fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
+    vec![
         Endpoint::new(Read, "/api/v1/status/cluster", "Show members, shards and jobs").serve(route(
             api,
             cluster::cluster,

@@ -200,7 +200,7 @@ fn alertmanagers_are_typed() {
     let config = parse(
         "alerting:\n  alert_relabel_configs: [{regex: replica, action: labeldrop}]\n  alertmanagers:\n  - scheme: https\n    path_prefix: /am\n    \
          timeout: 3s\n    api_version: v2\n    basic_auth: {username: u, password: p}\n    static_configs: [{targets: ['a:9093', ]}]\n    \
-         static_configs: [{targets: [a]}]\n    relabel_configs: [{source_labels: [x], regex: y, action: keep}]\n  \
+         relabel_configs: [{source_labels: [x], regex: y, action: keep}]\n  \
          - static_configs: [{targets: ['b:9093']}]\n",
     )
     .expect("accepted");

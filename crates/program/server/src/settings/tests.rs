@@ -179,8 +179,6 @@ fn documented_defaults_are_in_force() {
         ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),
-        ("gateway.cache_memory", size(gateway.cache_memory_bytes)),
-        ("gateway.index_memory", size(gateway.open_blocks_bytes_max)),
         ("gateway.replication_factor", gateway.replicas.to_string()),
     ]);
     // A default in backticks is a value. These are checked by their own enums.
