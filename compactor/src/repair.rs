@@ -25,6 +25,8 @@ use crate::{CompactorConfig, CompactorError};
 
 /// Maximum pause before a block is verified again, and so the maximum wait after restoring its objects.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// Maximum wait until a release shows in this process's copy of the state.
+const COMMIT_SEEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Worker that verifies damaged blocks.
 pub(crate) struct RepairWorker {
@@ -78,7 +80,7 @@ impl RepairWorker {
             let is_whole = self.is_whole(&entry.meta).await;
             turn.at = Instant::now() + turn.backoff.next_pause();
             if is_whole {
-                self.take_back(entry.meta.id, fence).await;
+                self.take_back(entry.meta.id, state, fence).await;
             }
         }
     }
@@ -99,12 +101,16 @@ impl RepairWorker {
         }
     }
 
-    async fn take_back(&self, id: BlockId, fence: &LeaseFence) {
+    async fn take_back(&self, id: BlockId, seen: &ControlState, fence: &LeaseFence) {
         let command = ControlCommand::TakeBackBlocks { ids: vec![id], fence: fence.clone() };
         match self.session.propose(&command).await {
             Ok(_) => {
                 self.metrics.taken_back.inc();
                 info!(block = %id, "repaired block released from quarantine");
+                // On a copy of the state that lags, the next round would verify and release the block again.
+                let mut states = self.session.watch();
+                let changed = states.wait_for(|state| state.catalogue != seen.catalogue);
+                drop(tokio::time::timeout(COMMIT_SEEN_TIMEOUT, changed).await);
             }
             Err(error) => {
                 debug!(block = %id, %error, "cannot release a repaired block from quarantine; retrying")
