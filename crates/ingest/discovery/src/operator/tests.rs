@@ -339,6 +339,7 @@ fn enforcing(excluded: Value) -> EnforcedLimits {
 async fn exempt_monitors_keep_the_namespaces_of_their_samples() {
     let api = KubeApi::start().await.expect("a free port");
     for (namespace, name) in [("own", "x"), ("team", "x"), ("team", "y")] {
+        api.put("namespaces", json!({"metadata": {"name": namespace}}));
         api.put("podmonitors", resource(namespace, name, json!({"podMetricsEndpoints": [{"port": "m"}]})));
     }
     for (excluded, expected) in [
