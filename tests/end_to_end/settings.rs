@@ -111,7 +111,7 @@ async fn what_is_not_in_force_is_named_in_the_api_the_log_and_a_metric() {
         assert!(yaml.contains(line), "{line}: {yaml}");
     }
     until_metric(&api, "norn_config_settings_not_applied{reason=\"restart\"} 1").await;
-    assert!(norn.log_text().contains("setting not applied: the cluster has 2h, which is fixed"));
+    assert!(norn.log_text().contains("setting not applied: the cluster has 2h, which was fixed"));
 
     norn.kill();
     let _norn = NornProcess::standalone(dir.path(), port, &flags).await;
