@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn default_set_parses() {
-        let n = DEFAULT.lines().filter(|l| !l.starts_with('#')).map(|l| Item::parse(l).unwrap()).count();
+        let lines = DEFAULT.lines().filter(|l| !l.starts_with('#'));
+        let n = lines.map(Item::parse).collect::<Result<Vec<_>, _>>().unwrap().len();
         assert!(n >= 20);
     }
 

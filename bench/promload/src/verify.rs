@@ -216,7 +216,7 @@ impl Checker {
             let ts = pod.timestamp(w, step);
             for (i, (value, list)) in values.iter().zip(&mut want).enumerate() {
                 let id = (worker as u32, step as u32, ((base + i) / w.batch) as u32);
-                let acked = self.acked.as_ref().map_or(true, |a| a.contains(&id));
+                let acked = self.acked.as_ref().is_none_or(|a| a.contains(&id));
                 list.push(Expected { ts, value: *value, acked });
             }
         }
