@@ -20,7 +20,7 @@ async fn three_become_six_and_three_again_under_load() {
     for old in 0..INGESTERS {
         let name = format!("ingester-{old}");
         let drained = cluster.operate(&["drain", &name]).await.expect("others take over");
-        assert!(drained.contains(&format!("{name} holds nothing any more")), "{drained}");
+        assert!(drained.contains(&format!("{name} is drained")), "{drained}");
     }
     for index in &new {
         cluster.caught_up(*index).await;
