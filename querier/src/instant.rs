@@ -4,7 +4,7 @@ use std::sync::{Arc, Once};
 
 use api::{ApiError, Asked, Queries, Steps};
 use model::{ErrorKind, TimestampMs};
-use promql::{QueryValue, VectorSample};
+use promql::{QueryOptions, QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
 use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, Sample};
@@ -33,6 +33,7 @@ impl Query for InstantService {
         }
         let time = TimestampMs(request.time_ms);
         let run = async |data, options| {
+            let options = QueryOptions { implied_labels: self.clusters.implied_labels(&reach), ..options };
             Ok(self.queries.engine().instant(data, reach.query, time, &options).await?)
         };
         let steps = Steps { start_ms: time, end_ms: time, step_ms: 0 };

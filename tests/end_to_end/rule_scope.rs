@@ -16,6 +16,8 @@ groups:
   - name: own
     rules:
       - {record: "own:cores", expr: "sum(cores)"}
+      - {record: "ratio:cores", expr: "own:cores / count(cores)"}
+      - {record: "default:cores", expr: "own:cores or vector(0)"}
       - {record: "mixin:cores", expr: 'sum(cores{cluster!=""})'}
       - {alert: Down, expr: "up == 0", labels: {team: "ops-{{ $labels.cluster }}"}}
   - name: named
@@ -81,6 +83,8 @@ async fn rules_read_their_own_cluster_unless_they_ask_for_more() {
         ("forced", 10.0),
         ("own", 10.0),
         ("mixin", 10.0),
+        ("ratio", 10.0),
+        ("default", 10.0),
     ] {
         recorded(&api, &format!("{name}:cores"), cores).await;
     }
@@ -102,6 +106,31 @@ async fn rules_read_their_own_cluster_unless_they_ask_for_more() {
         if failing == ["all", "named"] { Ok(()) } else { Err(rules.to_string()) }
     })
     .await;
+}
+
+#[tokio::test]
+async fn recorded_series_match_as_in_prometheus_despite_external_labels() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = r#"
+groups:
+  - name: g
+    rules:
+      - {record: "cores:sum", expr: "sum(cores)"}
+      - {record: "named", expr: 'label_replace(cores:sum, "site", "$1", "cluster", "(.*)")'}
+      - {record: "joined", expr: 'cores:sum * on (cluster) label_replace(vector(2), "cluster", "eu", "", "")'}
+      - {record: "foreign", expr: 'count(label_replace(cores:sum, "cluster", "us", "", "") unless count(cores))'}
+      - {alert: Crowded, expr: "cores:sum / count(cores) > 1"}
+"#;
+    let eu = start_eu(dir.path(), rules, "{}").await;
+    write(&eu, "cores", now_ms(), 10.0).await;
+    for (query, expected) in [
+        (r#"ALERTS{alertname="Crowded"}"#, 1.0),
+        (r#"named{site="eu"}"#, 10.0),
+        ("joined", 20.0),
+        ("foreign", 1.0),
+    ] {
+        recorded(&eu.api(), query, expected).await;
+    }
 }
 
 #[tokio::test]

@@ -40,7 +40,26 @@ impl ClusterSet {
         let Some(own) = self.own.as_ref().filter(|_| self.reads_others()) else {
             return self.view(Completeness::Exact);
         };
-        let clusters = match rule.scope {
+        let clusters = self.clusters_of(rule);
+        let mut chosen = self.named(completeness, &clusters);
+        if let Some(source) = &mut chosen.own {
+            source.view = own.views.pinned(Completeness::Exact);
+        }
+        self.with_other_systems(chosen, &Reach { completeness, clusters, is_own: false })
+    }
+
+    /// Returns the external labels if a rule reads only the own cluster, else none. Such a rule was written for Prometheus, where
+    /// no series has them.
+    pub(crate) fn implied_labels(&self, rule: &RuleReach<'_>) -> LabelSet {
+        let is_own = || !self.reads_others() || self.clusters_of(rule) == self.own_and_named(&[]);
+        let own = self.own.as_ref().filter(|_| is_own());
+        own.map(|own| session::external_labels(&own.views.fleet.session.state()).label_set().clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the names of the clusters that a rule reads; none for all.
+    fn clusters_of(&self, rule: &RuleReach<'_>) -> Vec<String> {
+        match rule.scope {
             RuleScope::All => Vec::new(),
             RuleScope::Unset if self.inherits_global_rules() => Vec::new(),
             RuleScope::Own => self.own_and_named(&[]),
@@ -51,12 +70,7 @@ impl ClusterSet {
                     expr.iter().flat_map(|expr| expr.selectors().flatten()).collect();
                 self.own_and_named(&matchers)
             }
-        };
-        let mut chosen = self.named(completeness, &clusters);
-        if let Some(source) = &mut chosen.own {
-            source.view = own.views.pinned(Completeness::Exact);
         }
-        self.with_other_systems(chosen, &Reach { completeness, clusters, is_own: false })
     }
 
     /// Returns the names of the own cluster, of those that hold its past, and of those that the matchers name.

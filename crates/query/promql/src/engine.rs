@@ -196,6 +196,9 @@ impl Engine {
         {
             Arc::make_mut(&mut engine.config).use_start_timestamps = chosen;
         }
+        if !options.implied_labels.is_empty() {
+            Arc::make_mut(&mut engine.config).implied_labels = options.implied_labels.clone();
+        }
         engine
     }
 }

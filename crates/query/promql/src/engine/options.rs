@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use model::LabelSet;
+
 use crate::control::QueryControl;
 use crate::parser::ParserOptions;
 
@@ -36,6 +38,8 @@ pub struct EngineConfig {
     pub pushdown: bool,
     /// Size of the cache of range query results, in bytes; 0 disables it.
     pub result_cache_bytes_max: u64,
+    /// See [`QueryOptions::implied_labels`].
+    pub implied_labels: LabelSet,
 }
 
 impl Default for EngineConfig {
@@ -56,6 +60,7 @@ impl Default for EngineConfig {
             annotations_max: 10,
             pushdown: true,
             result_cache_bytes_max: 0,
+            implied_labels: LabelSet::default(),
         }
     }
 }
@@ -97,6 +102,9 @@ pub struct QueryOptions {
     pub resolution_max_ms: Option<i64>,
     /// Overrides the engine's setting.
     pub use_start_timestamps: Option<bool>,
+    /// Labels that binary operators take a series to have where it lacks their names. For a query over one cluster these are its
+    /// external labels: a recorded sum has them, and must still match a sum that is computed now.
+    pub implied_labels: LabelSet,
     /// Further cost limits of this query, besides the engine's; `timeout` limits its duration.
     pub cost: CostLimits,
     /// Whether a range query may take steps from an earlier result, where no sample behind them has changed since.

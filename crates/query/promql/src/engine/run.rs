@@ -119,7 +119,9 @@ impl QueryRun<'_> {
     async fn pushed(&self) -> Result<Option<QueryResult>, QueryError> {
         let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
         let divisions = if plan.selects.is_empty() { Vec::new() } else { data.divisions_of(&plan.selects) };
-        let keys = ClusterKeys::of(&divisions).filter(|_| !divisions.is_empty());
+        // Fragments do not carry implied labels, so such a query matches its vectors here.
+        let is_apart = !divisions.is_empty() && engine.config.implied_labels.is_empty();
+        let keys = ClusterKeys::of(&divisions).filter(|_| is_apart);
         let push = QueryPushdown {
             engine,
             expr,

@@ -9,6 +9,7 @@ use super::meter::Meter;
 use super::operands::NodeResult;
 use super::vector::{ABSENT, VectorRows};
 use crate::ast::{BinaryExpr, BinaryOp, PositionRange};
+use crate::engine::EngineConfig;
 use crate::error::QueryError;
 
 /// Computes arithmetic; comparisons yield 0 or 1.
@@ -46,13 +47,13 @@ fn element(binary: &BinaryExpr, left: f64, right: f64, kept: f64) -> f64 {
     }
 }
 
-/// Evaluates a binary operator. `delays_names` says that metric names are removed at the end of the query.
+/// Evaluates a binary operator.
 pub(super) fn evaluate(
     binary: &BinaryExpr,
     span: PositionRange,
     lhs: NodeResult,
     rhs: NodeResult,
-    delays_names: bool,
+    config: &EngineConfig,
     meter: &Meter<'_>,
 ) -> Result<NodeResult, QueryError> {
     let vector = match (lhs, rhs) {
@@ -67,15 +68,15 @@ pub(super) fn evaluate(
             return Ok(NodeResult::Scalar(values));
         }
         (NodeResult::Vector(left), NodeResult::Vector(right)) if binary.op.is_set() => {
-            set::evaluate(binary, left, right, meter)?
+            set::evaluate(binary, left, right, &config.implied_labels, meter)?
         }
         (NodeResult::Vector(left), NodeResult::Vector(right)) => {
-            matching::evaluate(binary, span, &left, &right, delays_names, meter)?
+            matching::evaluate(binary, span, &left, &right, config, meter)?
         }
         (lhs, rhs) => {
             let mut vector = with_scalar(binary, span, lhs, rhs, meter);
             if binary.op.drops_name() || binary.return_bool {
-                vector.drop_names(delays_names, meter)?;
+                vector.drop_names(config.delayed_name_removal, meter)?;
             }
             vector
         }

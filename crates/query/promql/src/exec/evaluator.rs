@@ -152,8 +152,7 @@ impl<'a> Evaluator<'a> {
             NodeKind::Binary(binary) => {
                 let lhs = operands.number();
                 let rhs = operands.number();
-                let delays_names = self.config.delayed_name_removal;
-                binary::evaluate(binary, node.span, lhs, rhs, delays_names, meter)?
+                binary::evaluate(binary, node.span, lhs, rhs, self.config, meter)?
             }
             NodeKind::Aggregate(aggregate) => {
                 let output = AggregateOutput::Values;

@@ -85,6 +85,8 @@ impl FragmentSettings {
             per_step_stats: _,
             scrape_interval_ms: _,
             result_cache_bytes_max: _,
+            // With these, no operator between vectors is pushed down.
+            implied_labels: _,
         } = *config;
         Self {
             lookback_ms,

@@ -16,6 +16,7 @@ use storage::MemoryReservation;
 use super::element;
 use super::histogram::{BinaryOperand, OperatorEval};
 use crate::ast::{BinaryExpr, MatchCardinality, PositionRange, VectorMatching};
+use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::exec::blocks::in_blocks;
 use crate::exec::label_ids::LabelIds;
@@ -50,6 +51,7 @@ pub(super) fn match_groups(
     matching: &VectorMatching,
     left: &VectorRows,
     right: &VectorRows,
+    implied: &LabelSet,
 ) -> Vec<MatchGroup> {
     // As a rule, each series of the smaller side has a group of its own.
     let expected = left.series.len().min(right.series.len());
@@ -58,7 +60,11 @@ pub(super) fn match_groups(
     let signature = match_labels(matching).and_without(NAME_LABELS.into_iter().filter(|_| !matching.on));
     for (is_left, side) in [(true, left), (false, right)] {
         for (row, series) in side.series.iter().enumerate() {
-            let id = ids.project(&series.labels, &signature);
+            let id = if implied.is_empty() {
+                ids.project(&series.labels, &signature)
+            } else {
+                ids.project(&series.labels.with_defaults(implied), &signature)
+            };
             groups.resize_with(ids.len(), MatchGroup::default);
             let group = &mut groups[id as usize];
             if is_left { group.left.push(row as u32) } else { group.right.push(row as u32) }
@@ -131,10 +137,11 @@ pub(super) fn evaluate(
     span: PositionRange,
     left: &VectorRows,
     right: &VectorRows,
-    delays_names: bool,
+    config: &EngineConfig,
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
-    let groups = match_groups(&binary.matching, left, right);
+    let delays_names = config.delayed_name_removal;
+    let groups = match_groups(&binary.matching, left, right, &config.implied_labels);
     let swapped = binary.matching.cardinality == MatchCardinality::OneToMany;
     let (many, one) = if swapped { (right, left) } else { (left, right) };
     let operator = OperatorEval::new(binary);

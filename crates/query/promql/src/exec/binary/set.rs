@@ -1,5 +1,7 @@
 //! `and`, `or`, `unless`: presence decides, values and labels stay.
 
+use model::LabelSet;
+
 use super::matching::match_groups;
 use crate::ast::{BinaryExpr, BinaryOp};
 use crate::error::QueryError;
@@ -16,9 +18,10 @@ pub(super) fn evaluate(
     binary: &BinaryExpr,
     mut left: VectorRows,
     mut right: VectorRows,
+    implied: &LabelSet,
     meter: &Meter<'_>,
 ) -> Result<VectorRows, QueryError> {
-    for group in match_groups(&binary.matching, &left, &right) {
+    for group in match_groups(&binary.matching, &left, &right, implied) {
         meter.check()?;
         match binary.op {
             BinaryOp::And => {
