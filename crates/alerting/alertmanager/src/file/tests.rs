@@ -154,3 +154,11 @@ fn services_that_shut_down_are_warned_of() {
         assert!(expected.is_none_or(|expected| warnings[0].contains(expected)), "{warnings:?}");
     }
 }
+
+#[test]
+fn a_content_type_of_a_mail_is_warned_of() {
+    let mail = "{to: a@b, from: c@d, smarthost: 'e:25', headers: {content-type: text/html}}";
+    let text = format!("route: {{receiver: r}}\nreceivers: [{{name: r, email_configs: [{mail}]}}]");
+    let warnings = read(&text).expect("a valid file").warnings;
+    assert!(warnings.len() == 1 && warnings[0].contains("content-type: has no effect"), "{warnings:?}");
+}

@@ -252,6 +252,10 @@ fn headers(
             faults.at(&place, &value, format!("{} is not the name of a header", quote(&name)));
         } else if headers.contains_key(&canonical) {
             faults.at(&place, &value, format!("duplicate header {} in email config", quote(&canonical)));
+        } else if canonical == "Content-Type" {
+            faults.warn(format!(
+                "{place}: has no effect, since the mail has several parts: write `html` or `text`"
+            ));
         }
         headers.insert(canonical, value.value);
     }
