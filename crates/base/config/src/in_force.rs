@@ -25,10 +25,14 @@ pub struct ShownFile {
 }
 
 impl ShownFile {
-    pub(crate) fn new(mut file: ShownValue) -> Self {
-        file.resolve_aliases();
-        let jobs = file.at("scrape_configs").into_iter().flat_map(ShownValue::items);
-        Self { jobs: jobs.filter_map(|job| Some((job_name(job)?.clone(), job.clone()))).collect(), file }
+    /// `text` is what the values were read from.
+    pub(crate) fn new(mut file: ShownValue, text: &str) -> Self {
+        let jobs_of =
+            |file: &ShownValue| file.at("scrape_configs").map_or(&[][..], ShownValue::items).to_vec();
+        let names: Vec<_> = jobs_of(&file).iter().map(|job| job_name(job).cloned()).collect();
+        file.hide_aliased(text);
+        let jobs = names.into_iter().zip(jobs_of(&file)).filter_map(|(name, job)| Some((name?, job)));
+        Self { jobs: jobs.collect(), file }
     }
 }
 

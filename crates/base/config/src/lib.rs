@@ -165,7 +165,7 @@ pub fn parse_scrape_file<D: Discovery>(
     let mut faults = ConfigFaults::default();
     raw.report(&KeyPath::root(), &mut faults);
     document.warning().into_iter().for_each(|warning| faults.warn(warning));
-    let shown = ShownFile::new(raw.shown());
+    let shown = ShownFile::new(raw.shown(), text);
     let jobs = scrape_config::build_all(raw.scrape_configs, global, sources, &mut faults);
     let warnings = faults.take_warnings();
     faults.into_result(ScrapeFile { jobs, warnings, shown })
@@ -199,7 +199,7 @@ pub fn parse_http_client(text: &str, sources: ValueSources<'_>) -> Result<HttpCl
 impl<D: Discovery> Default for Config<D> {
     fn default() -> Self {
         let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
-        build(raw::File::default(), sources, &mut ConfigFaults::default())
+        build(raw::File::default(), "", sources, &mut ConfigFaults::default())
     }
 }
 
@@ -210,7 +210,7 @@ impl<D: Discovery> Config<D> {
     /// As for [`parse`].
     pub fn parse(text: &str, sources: ValueSources<'_>) -> Result<Self, ConfigError> {
         let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
-        let config = build(raw, sources, &mut faults);
+        let config = build(raw, text, sources, &mut faults);
         faults.into_result(config)
     }
 
@@ -238,10 +238,11 @@ impl<D: Discovery> Config<D> {
 
 fn build<D: Discovery>(
     raw: raw::File<D::Keys>,
+    text: &str,
     sources: ValueSources<'_>,
     faults: &mut ConfigFaults,
 ) -> Config<D> {
-    let shown = ShownFile::new(raw.shown());
+    let shown = ShownFile::new(raw.shown(), text);
     let root = KeyPath::root();
     raw.report(&root, faults);
     let place = root.key("global");

@@ -24,8 +24,6 @@ pub enum ShownValue {
     Scalar(YamlTree),
     /// Written without the password of a URL in it.
     Text(String),
-    /// A text that was taken from a YAML anchor, which may be at a secret.
-    Alias(String),
     /// Written as `<secret>`.
     Secret(Secret),
     /// In the order of the file.
@@ -89,7 +87,7 @@ impl ShownValue {
 
     /// Returns whether it is an empty text.
     pub fn is_blank(&self) -> bool {
-        matches!(self, Self::Text(text) | Self::Alias(text) if text.is_empty())
+        matches!(self, Self::Text(text) if text.is_empty())
     }
 
     /// Returns the items of a list; none for any other value.
@@ -101,22 +99,26 @@ impl ShownValue {
     pub fn hide(&mut self) {
         self.for_each_leaf(&mut |leaf| match leaf {
             Self::Scalar(_) => *leaf = Self::Secret(Secret::new(leaf.to_yaml())),
-            Self::Text(text) | Self::Alias(text) => *leaf = Self::Secret(Secret::new(text.as_str())),
+            Self::Text(text) => *leaf = Self::Secret(Secret::new(text.as_str())),
             _ => {}
         });
     }
 
-    /// Makes a secret of each alias of a secret in this file, and a text of each other one.
-    pub(crate) fn resolve_aliases(&mut self) {
+    /// Hides each text that an alias in the file may have copied from a secret, or to one.
+    pub(crate) fn hide_aliased(&mut self, file: &str) {
         let mut secrets = HashSet::new();
         self.for_each_leaf(&mut |leaf| {
             if let Self::Secret(secret) = leaf {
-                secrets.insert(secret.clone());
+                secrets.insert(secret.expose().to_owned());
             }
         });
+        if secrets.is_empty() {
+            return;
+        }
+        let aliased = &crate::yaml::anchored_scalars(file) & &secrets;
         self.for_each_leaf(&mut |leaf| {
-            if let Self::Alias(text) = leaf {
-                *leaf = secrets.get(&Secret::new(text.as_str())).map_or_else(|| text.shown(), Secret::shown);
+            if matches!(leaf, Self::Text(text) if aliased.contains(text)) {
+                leaf.hide();
             }
         });
     }
@@ -136,7 +138,7 @@ impl Serialize for ShownValue {
         match self {
             Self::Absent => serializer.serialize_unit(),
             Self::Scalar(value) => value.serialize(serializer),
-            Self::Text(text) | Self::Alias(text) => serializer.serialize_str(&without_password(text)),
+            Self::Text(text) => serializer.serialize_str(&without_password(text)),
             Self::Secret(_) => serializer.serialize_str(HIDDEN),
             Self::List(items) => items.serialize(serializer),
             Self::Mapping(entries) => entries.serialize(serializer),
@@ -177,10 +179,7 @@ show! {
     u32 => |number| i64::from(*number).shown(),
     u16 => |number| i64::from(*number).shown(),
     S where S: Section => |section| ShownValue::Section(section.entries()),
-    Spanned<T> where T: Show => |spanned| match spanned.value.shown() {
-        ShownValue::Text(text) if spanned.referenced != spanned.defined => ShownValue::Alias(text),
-        other => other,
-    },
+    Spanned<T> where T: Show => |spanned| spanned.value.shown(),
     Option<T> where T: Show => |value| value.as_ref().map_or(ShownValue::Absent, T::shown),
     Vec<T> where T: Show => |items| ShownValue::List(items.iter().map(T::shown).collect()),
     BTreeMap<String, T> where T: Show =>

@@ -31,7 +31,7 @@ fn parse_ignoring<D: Discovery>(
     unused: &[&str],
 ) -> Result<Config<D>, ConfigError> {
     let (raw, mut faults) = yaml::read_file(text, FileKind::Configuration)?;
-    let mut config = crate::build::<D>(raw, sources, &mut faults);
+    let mut config = crate::build::<D>(raw, text, sources, &mut faults);
     let faults = match faults.into_result(()) {
         Err(ConfigError::Invalid(faults)) => faults,
         other => other.map(|()| Vec::new())?,

@@ -1,5 +1,6 @@
 //! Reads YAML text into raw structs, with errors that name the position and say what to write.
 
+mod anchors;
 mod document;
 mod quoted;
 mod tree;
@@ -9,6 +10,7 @@ use serde_saphyr::Error;
 
 use crate::check::ConfigFaults;
 use crate::error::{ConfigError, TextPosition};
+pub(crate) use anchors::anchored_scalars;
 pub(crate) use document::YamlDocument;
 pub use tree::YamlTree;
 

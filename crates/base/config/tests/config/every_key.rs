@@ -326,12 +326,15 @@ fn no_key_shows_a_secret() {
 
 #[test]
 fn aliases_of_a_secret_are_hidden() {
-    let config = outcome(
-        "scrape_configs: [{job_name: a, bearer_token: &t MARKER}, {job_name: b, bearer_token: *t, params: {a: [*t]}}]",
-    );
-    let shown = config.expect("a valid file").in_force();
-    assert!(
-        shown.jobs["b"].contains("bearer_token: <secret>") && !format!("{shown:?}").contains("MARKER"),
-        "{shown:?}"
-    );
+    for jobs in [
+        "{job_name: a, bearer_token: &t MARKER}, {job_name: b, bearer_token: *t, params: {a: [*t]}}",
+        "{job_name: a, params: {a: [&t MARKER]}}, {job_name: b, bearer_token: *t}",
+        "{job_name: b, bearer_token: &t MARKER, static_configs: [{targets: ['a:1'], labels: {a: *t}}]}",
+    ] {
+        let shown = outcome(&format!("scrape_configs: [{jobs}]")).expect("a valid file").in_force();
+        assert!(
+            shown.jobs["b"].contains("bearer_token: <secret>") && !format!("{shown:?}").contains("MARKER"),
+            "{shown:?}"
+        );
+    }
 }
