@@ -26,7 +26,7 @@ use sizes::{LongFunction, SizeLimits};
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
 /// Lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 11] = [
+const LAYERS: [&[&str]; 12] = [
     &["route_table"],
     &["model", "service"],
     &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
@@ -43,6 +43,7 @@ const LAYERS: [&[&str]; 11] = [
         "http_client",
         "alertmanager",
     ],
+    &["access"],
     &["api", "session", "peers", "discovery", "remote_read", "remote_write", "tracer"],
     &["control"],
     &ROLES,
@@ -134,7 +135,8 @@ const FORBIDDEN: [(&str, &str, &str); 13] = [
 ];
 
 /// Who may use which heavy dependency in production code. A name that ends in `*` stands for all that begin so.
-const OWNERS: [DependencyOwner; 23] = [
+const OWNERS: [DependencyOwner; 24] = [
+    DependencyOwner { dependency: "jsonwebtoken", crates: &["access"], roles: false },
     DependencyOwner { dependency: "aws-*", crates: &["aws_identity"], roles: false },
     DependencyOwner { dependency: "regex*", crates: &["model"], roles: false },
     DependencyOwner { dependency: "openraft*", crates: &["consensus"], roles: false },
@@ -199,7 +201,7 @@ const OWNERS: [DependencyOwner; 23] = [
     DependencyOwner { dependency: "tracing-subscriber", crates: &["service"], roles: false },
     DependencyOwner {
         dependency: "prometheus-client",
-        crates: &["service", "session", "discovery", "remote_write", "tracer", "server"],
+        crates: &["service", "access", "session", "discovery", "remote_write", "tracer", "server"],
         roles: true,
     },
     DependencyOwner { dependency: "clap", crates: &["norn", "server", "tools", "promload"], roles: false },

@@ -21,7 +21,7 @@ pub mod series_labels;
 pub use append::{AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SeriesWrite, WriteRequest};
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
-pub use memory::{MemoryError, MemoryPool, MemoryReservation, QueryMemory};
+pub use memory::{MemoryError, MemoryPool, MemoryReservation, QueryMemory, TenantMemory};
 pub use model::Samples;
 pub use push::{ClusterLabels, FragmentEvaluator, FragmentResult, Seam, SeriesPartition};
 pub use query::{

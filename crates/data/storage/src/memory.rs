@@ -24,7 +24,7 @@ const SMALL_QUERY_SHARE: u64 = 8;
 const RULES_SHARE: u64 = 4;
 
 /// Why bytes are refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemoryError {
     /// The query alone needs too much.
     #[error(
@@ -44,13 +44,24 @@ pub enum MemoryError {
         /// The limit of all queries together.
         bytes_max: u64,
     },
+    /// The queries of one tenant together need too much.
+    #[error(
+        "the queries of tenant {tenant:?} together need more than the {bytes_max} bytes that its limit query_memory in \
+         norn.access_file allows: select less, run fewer at once, or raise the limit"
+    )]
+    Tenant {
+        /// The tenant's name.
+        tenant: Arc<str>,
+        /// Its limit.
+        bytes_max: u64,
+    },
 }
 
 impl MemoryError {
     /// Returns the kind of the error, which says what the caller can do about it.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Query { .. } => ErrorKind::LimitExceeded,
+            Self::Query { .. } | Self::Tenant { .. } => ErrorKind::LimitExceeded,
             Self::Process { .. } => ErrorKind::Unavailable,
         }
     }
@@ -65,6 +76,17 @@ impl From<MemoryError> for StorageError {
     fn from(error: MemoryError) -> Self {
         Self::with_source(error.kind(), error.to_string(), error)
     }
+}
+
+/// The memory of one tenant's queries in a process.
+#[derive(Clone, Debug)]
+pub struct TenantMemory {
+    /// The tenant's name.
+    pub tenant: Arc<str>,
+    /// How many bytes they may hold together.
+    pub bytes_max: u64,
+    /// How many they hold.
+    pub used: Arc<AtomicU64>,
 }
 
 /// The memory of all queries of a process.
@@ -87,17 +109,32 @@ impl MemoryPool {
 
     /// Begins a query that may hold this many bytes.
     pub fn query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        self.begin(bytes_max, self.bytes_max)
+        self.tenant_query(bytes_max, None)
+    }
+
+    /// Begins a query whose bytes count for a tenant too.
+    pub fn tenant_query(self: &Arc<Self>, bytes_max: u64, tenant: Option<TenantMemory>) -> QueryMemory {
+        self.begin(bytes_max, self.bytes_max, tenant)
     }
 
     /// Begins the query of a rule that may hold this many bytes.
     pub fn rule_query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        self.begin(bytes_max, self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE))
+        self.begin(bytes_max, self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE), None)
     }
 
-    fn begin(self: &Arc<Self>, bytes_max: u64, pool_bytes_max: u64) -> QueryMemory {
-        let counts =
-            QueryCounters { bytes_max, pool_bytes_max, used: AtomicU64::new(0), peak: AtomicU64::new(0) };
+    fn begin(
+        self: &Arc<Self>,
+        bytes_max: u64,
+        pool_bytes_max: u64,
+        tenant: Option<TenantMemory>,
+    ) -> QueryMemory {
+        let counts = QueryCounters {
+            bytes_max,
+            pool_bytes_max,
+            tenant,
+            used: AtomicU64::new(0),
+            peak: AtomicU64::new(0),
+        };
         QueryMemory(Arc::new((Arc::clone(self), counts)))
     }
 }
@@ -107,6 +144,7 @@ struct QueryCounters {
     bytes_max: u64,
     /// How far this query may fill the pool.
     pool_bytes_max: u64,
+    tenant: Option<TenantMemory>,
     used: AtomicU64,
     peak: AtomicU64,
 }
@@ -154,6 +192,13 @@ impl QueryMemory {
             counts.used.fetch_sub(bytes, Ordering::Relaxed);
             return Err(MemoryError::Process { bytes_max: pool.bytes_max });
         }
+        if let Some(TenantMemory { tenant, bytes_max, used }) = &counts.tenant
+            && take(used, bytes, *bytes_max).is_none()
+        {
+            counts.used.fetch_sub(bytes, Ordering::Relaxed);
+            pool.used.fetch_sub(bytes, Ordering::Relaxed);
+            return Err(MemoryError::Tenant { tenant: Arc::clone(tenant), bytes_max: *bytes_max });
+        }
         counts.peak.fetch_max(used, Ordering::Relaxed);
         Ok(())
     }
@@ -162,6 +207,9 @@ impl QueryMemory {
         let (pool, counts) = &*self.0;
         counts.used.fetch_sub(bytes, Ordering::Relaxed);
         pool.used.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(tenant) = &counts.tenant {
+            tenant.used.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 }
 
@@ -317,7 +365,7 @@ mod tests {
         let pool = MemoryPool::new(max);
         let big = pool.query(u64::MAX);
         let error = big.reserve(max - 1).unwrap_err();
-        assert_eq!((error, error.kind()), (MemoryError::Process { bytes_max: max }, ErrorKind::Unavailable));
+        assert_eq!((error.kind(), error), (ErrorKind::Unavailable, MemoryError::Process { bytes_max: max }));
         assert_eq!((big.used(), pool.used()), (0, 0), "a refusal takes nothing");
         let held = big.reserve(max - max / SMALL_QUERY_SHARE).unwrap();
         assert!(big.reserve(1).is_err());

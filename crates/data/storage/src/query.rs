@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use model::{
-    LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars, SlotAggregate, TimeRange,
-    TimestampMs,
+    LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars, SlotAggregate,
+    TenantScope, TimeRange, TimestampMs,
 };
 
 use crate::{
@@ -191,6 +191,12 @@ pub trait Queryable: Send + Sync {
         _request: &LabelRequest,
     ) -> Result<LabelResponse<SeriesExemplars>, StorageError> {
         Ok(LabelResponse::whole(Vec::new()))
+    }
+
+    /// Returns the series that the view is restricted to. Its methods see to that, but its partitions do not: whoever uses those
+    /// adds the scope to each select and fragment.
+    fn scope(&self) -> TenantScope {
+        TenantScope::All
     }
 
     /// Returns how many series a select may match at most; more are [`StorageError::too_many_series`].

@@ -1,0 +1,255 @@
+//! Reads `norn.access_file`, and reports all its faults at once.
+
+mod grants;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use config::schema::{
+    ConfigFaults, FileKind, HttpKeys, KeyPath, Section, SpannedText, given, read_file, texts,
+};
+use config::{HttpUrl, ValueSources, section};
+use model::TenantScope;
+use model::labels::quote;
+use service::files::FollowedFiles;
+
+use crate::TenantLimits;
+use crate::grants::Grants;
+use crate::keys::{IssuerConfig, KeySource, parse_keys};
+use crate::tenants::{ListedTenant, NAME_RULE, NAMESPACE_LABEL, Tenants, is_tenant_name};
+
+/// Values of one tenant, and shared ones: each query carries them all as a matcher.
+const VALUES_MAX: usize = 1000;
+
+section! {
+    /// Keys of the file.
+    FileKeys {
+        label: SpannedText,
+        shared: Vec<SpannedText>,
+        platform_namespaces: Vec<SpannedText>,
+        default_limits: LimitKeys,
+        tenants: BTreeMap<String, Option<TenantKeys>>,
+        issuers: BTreeMap<String, Option<IssuerKeys>>,
+        grants: Vec<Option<grants::GrantKeys>>,
+    }
+}
+
+section! {
+    /// One of `tenants`.
+    TenantKeys { values: Vec<SpannedText>, limits: LimitKeys, }
+}
+
+section! {
+    /// Keys of `limits` and `default_limits`.
+    LimitKeys {
+        running_queries: u32,
+        queued_queries: u32,
+        query_memory: SpannedText,
+        query_range: SpannedText,
+        samples_per_second: u64,
+    }
+}
+
+section! {
+    /// One of `issuers`.
+    IssuerKeys {
+        url: SpannedText,
+        audience: SpannedText,
+        groups_claim: String = "groups",
+        jwks_file: SpannedText,
+        http_config: HttpKeys,
+    }
+}
+
+/// An access file that cannot be used. The text names the file, the place and the cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {reason}", file.display())]
+pub struct AccessFileError {
+    file: PathBuf,
+    reason: String,
+}
+
+/// The content of a valid access file.
+#[derive(Debug)]
+pub struct AccessPolicy {
+    /// Who owns which values.
+    pub tenants: Arc<Tenants>,
+    /// Things that are accepted, and should be logged.
+    pub warnings: Vec<String>,
+    pub(crate) grants: Grants,
+    pub(crate) issuers: Vec<IssuerConfig>,
+}
+
+impl AccessPolicy {
+    /// Reads the file and those that it names, for a cluster with these external labels.
+    ///
+    /// # Errors
+    /// With all faults of the file.
+    pub fn read(
+        file: &Path,
+        external_labels: &BTreeMap<String, String>,
+        files: &mut FollowedFiles,
+    ) -> Result<Self, AccessFileError> {
+        let fault = |reason: &dyn std::fmt::Display| AccessFileError {
+            file: file.to_owned(),
+            reason: reason.to_string(),
+        };
+        let text = config::decode(files.read(file).map_err(|error| fault(&error))?)
+            .map_err(|error| fault(&error))?;
+        let (raw, mut faults): (FileKeys, _) =
+            read_file(&text, FileKind::Other).map_err(|error| fault(&error))?;
+        let root = KeyPath::root();
+        raw.report(&root, &mut faults);
+        let tenants = tenants(&raw, &mut faults);
+        if external_labels.contains_key(&tenants.label) {
+            let message = format!(
+                "{} is an external label, which is not stored: choose another",
+                quote(&tenants.label)
+            );
+            faults.add(&root.key("label"), message);
+        }
+        let base_dir = file.parent().unwrap_or(Path::new(""));
+        let raw_issuers = raw.issuers.unwrap_or_default();
+        let names: BTreeSet<String> = raw_issuers.keys().cloned().collect();
+        let mut issuers: Vec<IssuerConfig> = Vec::new();
+        for (name, keys) in raw_issuers {
+            let place = root.key("issuers").key(&name);
+            let Some(issuer) = issuer(name, keys.unwrap_or_default(), &place, base_dir, files, &mut faults)
+            else {
+                continue;
+            };
+            if let Some(same) = issuers.iter().find(|known| known.url == issuer.url) {
+                faults.add(
+                    &place.key("url"),
+                    format!("is the URL of the issuer {} too: keep one", quote(&same.name)),
+                );
+            }
+            issuers.push(issuer);
+        }
+        let grants = grants::build(raw.grants, &tenants, &names, &mut faults);
+        let policy = Self { tenants: Arc::new(tenants), warnings: faults.take_warnings(), grants, issuers };
+        faults.into_result(policy).map_err(|error| fault(&error))
+    }
+}
+
+fn tenants(raw: &FileKeys, faults: &mut ConfigFaults) -> Tenants {
+    let root = KeyPath::root();
+    let mut tenants = Tenants {
+        label: given(raw.label.clone()).unwrap_or_else(|| NAMESPACE_LABEL.to_owned()),
+        shared: texts(raw.shared.clone()).into_iter().collect(),
+        platform_namespaces: texts(raw.platform_namespaces.clone()).into_iter().collect(),
+        default_limits: limits(raw.default_limits.as_ref(), &root.key("default_limits"), faults),
+        ..Tenants::default()
+    };
+    if tenants.label.starts_with("__") {
+        faults.add(&root.key("label"), "names that begin with __ are reserved: write one like namespace");
+    }
+    check_size(&tenants.shared, &root.key("shared"), faults);
+    for (name, keys) in raw.tenants.iter().flatten() {
+        let place = root.key("tenants").key(name);
+        let keys = keys.clone().unwrap_or_default();
+        keys.report(&place, faults);
+        if !is_tenant_name(name) {
+            faults.add(&place, format!("is not the name of a tenant, {NAME_RULE}"));
+        }
+        let values = Some(texts(keys.values))
+            .filter(|values| !values.is_empty())
+            .unwrap_or_else(|| vec![name.clone()]);
+        check_size(&values.iter().cloned().collect(), &place.key("values"), faults);
+        for value in &values {
+            let other = tenants.owners.insert(value.clone(), name.clone()).filter(|other| other != name);
+            if value.is_empty() {
+                faults.add(
+                    &place.key("values"),
+                    "nobody can own series without the label: list \"\" under shared",
+                );
+            } else if let Some(other) = other {
+                let message = format!(
+                    "{} belongs to the tenant {} too: give its readers both tenants",
+                    quote(value),
+                    quote(&other)
+                );
+                faults.add(&place.key("values"), message);
+            }
+        }
+        let limits = limits(keys.limits.as_ref(), &place.key("limits"), faults).or(tenants.default_limits);
+        tenants.listed.insert(name.clone(), ListedTenant { values, limits });
+    }
+    tenants
+}
+
+fn check_size(values: &BTreeSet<String>, place: &KeyPath, faults: &mut ConfigFaults) {
+    // Twice the values, so that the shared ones and a tenant's fit together.
+    let doubled = values.iter().flat_map(|value| [value.clone(), format!("{value}.")]).collect();
+    if values.len() > VALUES_MAX || (!values.is_empty() && TenantScope::of("", doubled).is_none()) {
+        faults.add(place, format!("too many or too long values, expected at most {VALUES_MAX}"));
+    }
+}
+
+fn limits(raw: Option<&LimitKeys>, place: &KeyPath, faults: &mut ConfigFaults) -> TenantLimits {
+    let Some(raw) = raw else { return TenantLimits::default() };
+    raw.report(place, faults);
+    let limits = TenantLimits {
+        running_queries: raw.running_queries.map(|count| count as usize),
+        queued_queries: raw.queued_queries.map(|count| count as usize),
+        query_memory_bytes: faults.size(&place.key("query_memory"), raw.query_memory.as_ref()),
+        query_range_ms: faults.duration(&place.key("query_range"), raw.query_range.as_ref()),
+        samples_per_second: raw.samples_per_second,
+    };
+    for (key, limit) in [
+        ("running_queries", raw.running_queries.map(u64::from)),
+        ("query_memory", limits.query_memory_bytes),
+        ("query_range", limits.query_range_ms),
+        ("samples_per_second", limits.samples_per_second),
+    ] {
+        if limit == Some(0) {
+            faults.add(&place.key(key), "0 would refuse everything: leave the key out for no limit");
+        }
+    }
+    limits
+}
+
+fn issuer(
+    name: String,
+    raw: IssuerKeys,
+    place: &KeyPath,
+    base_dir: &Path,
+    files: &mut FollowedFiles,
+    faults: &mut ConfigFaults,
+) -> Option<IssuerConfig> {
+    raw.report(place, faults);
+    let mut required = |key: &str, value: &Option<SpannedText>, advice: &str| {
+        let value = given(value.clone());
+        if value.is_none() {
+            faults.add(&place.key(key), format!("missing: write {advice}"));
+        }
+        value
+    };
+    let url = required("url", &raw.url, "the claim iss of its tokens");
+    let audience = required("audience", &raw.audience, "the claim aud that tokens for Norn have");
+    let keys = if given(raw.jwks_file.clone()).is_some() {
+        let read = |file: &str| {
+            let file = base_dir.join(file);
+            let bytes = files.read(&file).map_err(|error| error.to_string());
+            let text = bytes.and_then(|bytes| config::decode(bytes).map_err(|error| error.to_string()));
+            text.and_then(|text| parse_keys(text.as_bytes()))
+                .map_err(|reason| format!("{}: {reason}", file.display()))
+        };
+        KeySource::File(faults.convert(&place.key("jwks_file"), raw.jwks_file.as_ref(), read)?)
+    } else {
+        let discovery = |url: &str| {
+            HttpUrl::parse(&format!("{}/.well-known/openid-configuration", url.trim_end_matches('/')))
+        };
+        let document = faults.convert_given(&place.key("url"), raw.url.as_ref(), discovery)?;
+        let http = raw.http_config.unwrap_or_default();
+        let place = place.key("http_config");
+        http.report(&place, faults);
+        let client =
+            config::http_client::build(http, &place, ValueSources { base_dir, variable: &|_| None }, faults);
+        KeySource::Discovery { document, client: Box::new(client) }
+    };
+    Some(IssuerConfig { name, url: url?, audience: audience?, groups_claim: raw.groups_claim, keys })
+}

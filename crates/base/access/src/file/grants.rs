@@ -1,0 +1,157 @@
+//! Reads the section `grants`.
+
+use std::collections::BTreeSet;
+
+use config::schema::{ConfigFaults, KeyPath, Section, SpannedText, given};
+use config::{YamlTree, section};
+use model::labels::quote;
+
+use crate::grants::{Grant, GrantedTenants, Grantee, Grants, Right};
+use crate::tenants::{NAME_RULE, Tenants, is_tenant_name};
+
+/// The length of a SHA-256 in hexadecimal.
+const HASH_DIGITS: usize = 64;
+
+section! {
+    /// One of `grants`.
+    GrantKeys {
+        user: SpannedText,
+        token_sha256: SpannedText,
+        name: SpannedText,
+        certificate: SpannedText,
+        anonymous: bool,
+        issuer: SpannedText,
+        group: SpannedText,
+        subject: SpannedText,
+        service_accounts: SpannedText,
+        tenants: YamlTree,
+        may: Vec<SpannedText>,
+    }
+}
+
+pub(super) fn build(
+    raw: Option<Vec<Option<GrantKeys>>>,
+    tenants: &Tenants,
+    issuers: &BTreeSet<String>,
+    faults: &mut ConfigFaults,
+) -> Grants {
+    let place = KeyPath::root().key("grants");
+    let items = faults.items(&place, raw, "grant");
+    if items.is_empty() {
+        // This is also what a file looks like while it is being written.
+        faults.add(
+            &place,
+            "missing: nobody could do anything; write one like {user: me, tenants: all, may: [read, admin]}",
+        );
+    }
+    let mut grants = Grants::new();
+    for (place, raw) in items {
+        raw.report(&place, faults);
+        let grantee = grantee(&raw, issuers).map_err(|reason| faults.add(&place, reason)).ok();
+        let granted = granted(raw.tenants.as_ref(), tenants)
+            .map_err(|reason| faults.add(&place.key("tenants"), reason))
+            .ok();
+        let rights = rights(raw.may.as_deref().unwrap_or_default(), &place.key("may"), faults);
+        let Some((grantee, tenants)) = grantee.zip(granted) else { continue };
+        if rights.contains(&Right::Admin) && tenants != GrantedTenants::All {
+            faults.add(&place.key("may"), "admin concerns all tenants: write tenants: all, or leave it out");
+        }
+        if tenants == GrantedTenants::Own && !matches!(grantee, Grantee::ServiceAccount { .. }) {
+            faults.add(&place.key("tenants"), "own is the namespace of a service account: list the tenants");
+        }
+        grants.entry(grantee).or_default().push(Grant {
+            name: given(raw.name).unwrap_or_default(),
+            tenants,
+            rights,
+        });
+    }
+    grants
+}
+
+fn grantee(raw: &GrantKeys, issuers: &BTreeSet<String>) -> Result<Grantee, String> {
+    let text = |value: &Option<SpannedText>| given(value.clone());
+    let issuer = || match text(&raw.issuer) {
+        Some(name) if issuers.contains(&name) => Ok(name),
+        Some(name) => Err(format!("the issuer {} is not listed under issuers", quote(&name))),
+        None => Err("issuer is missing: name one of issuers".to_owned()),
+    };
+    let of_issuer = [
+        text(&raw.group).map(|group| Ok(Grantee::Group { issuer: issuer()?, group })),
+        text(&raw.subject).map(|subject| Ok(Grantee::Subject { issuer: issuer()?, subject })),
+        text(&raw.service_accounts).map(|accounts| service_account(issuer()?, &accounts)),
+    ];
+    if text(&raw.issuer).is_some() && of_issuer.iter().all(Option::is_none) {
+        return Err("an issuer needs one of group, subject and service_accounts".to_owned());
+    }
+    let others = [
+        text(&raw.user).map(|user| Ok(Grantee::User(user))),
+        text(&raw.token_sha256).map(|hash| token_hash(&hash)),
+        text(&raw.certificate).map(|name| Ok(Grantee::Certificate(name))),
+        (raw.anonymous == Some(true)).then_some(Ok(Grantee::Anonymous)),
+    ];
+    let mut found = of_issuer.into_iter().chain(others).flatten();
+    match (found.next(), found.next()) {
+        (Some(grantee), None) => grantee,
+        _ => Err("expected exactly one of user, token_sha256, certificate, anonymous, group, subject and service_accounts".to_owned()),
+    }
+}
+
+fn service_account(issuer: String, accounts: &str) -> Result<Grantee, String> {
+    let is_part = |part: &str| part == "*" || !(part.is_empty() || part.contains(['*', ':']));
+    match accounts.split_once(':') {
+        Some((namespace, name)) if is_part(namespace) && is_part(name) => {
+            Ok(Grantee::ServiceAccount { issuer, namespace: namespace.to_owned(), name: name.to_owned() })
+        }
+        _ => Err(format!(
+            "service_accounts is {}, expected namespace:name, each a whole name or *",
+            quote(accounts)
+        )),
+    }
+}
+
+/// The message does not repeat the text, which may be the token itself.
+fn token_hash(hash: &str) -> Result<Grantee, String> {
+    if hash.len() != HASH_DIGITS || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(
+            "token_sha256 is not 64 hexadecimal digits: write what `printf %s TOKEN | sha256sum` prints"
+                .to_owned(),
+        );
+    }
+    Ok(Grantee::TokenHash(hash.to_ascii_lowercase()))
+}
+
+fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, String> {
+    let name = |item: &YamlTree| match item {
+        YamlTree::Text(name) if !is_tenant_name(name) => {
+            Err(format!("{} is not the name of a tenant, {NAME_RULE}", quote(name)))
+        }
+        YamlTree::Text(name) if tenants.values(name).is_empty() => Err(format!(
+            "{} is a value of the tenant {}: name that",
+            quote(name),
+            quote(&tenants.owners[name])
+        )),
+        YamlTree::Text(name) => Ok(name.clone()),
+        _ => Err("expected names: put numbers and words like yes in quotes".to_owned()),
+    };
+    match raw {
+        Some(YamlTree::Text(word)) if word == "all" => Ok(GrantedTenants::All),
+        Some(YamlTree::Text(word)) if word == "own" => Ok(GrantedTenants::Own),
+        Some(YamlTree::Text(word)) if word == "by_header" => Ok(GrantedTenants::ByHeader),
+        Some(YamlTree::List(items)) if !items.is_empty() => {
+            items.iter().map(name).collect::<Result<_, _>>().map(GrantedTenants::Listed)
+        }
+        _ => Err("expected a list like [payments], or one of all, own and by_header".to_owned()),
+    }
+}
+
+fn rights(raw: &[SpannedText], place: &KeyPath, faults: &mut ConfigFaults) -> Vec<Right> {
+    const KNOWN: &str = "read, write, silence and admin";
+    if raw.is_empty() {
+        faults.add(place, format!("missing: list some of {KNOWN}"));
+    }
+    let right = |text: &str| {
+        let known = Right::ALL.into_iter().find(|right| right.as_str() == text);
+        known.ok_or_else(|| format!("{} is not a right, expected one of {KNOWN}", quote(text)))
+    };
+    raw.iter().filter_map(|text| faults.convert(place, Some(text), right)).collect()
+}

@@ -1,0 +1,129 @@
+//! Which tenant owns which values of the label, and which Kubernetes namespaces. Pure.
+
+use std::collections::{BTreeSet, HashMap};
+
+use model::TenantScope;
+
+use crate::TenantLimits;
+
+/// The longest name of a tenant, as in Mimir.
+const NAME_BYTES_MAX: usize = 150;
+/// The label that Kubernetes's conventions give a namespace.
+pub(crate) const NAMESPACE_LABEL: &str = "namespace";
+
+/// The tenants of an access file. One that it does not list owns its name, unless a listed one does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tenants {
+    pub(crate) label: String,
+    /// Values that all readers see.
+    pub(crate) shared: BTreeSet<String>,
+    pub(crate) platform_namespaces: BTreeSet<String>,
+    pub(crate) listed: HashMap<String, ListedTenant>,
+    /// The listed tenant of each value.
+    pub(crate) owners: HashMap<String, String>,
+    pub(crate) default_limits: TenantLimits,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ListedTenant {
+    /// At least one; the first is given to what is written without the label.
+    pub(crate) values: Vec<String>,
+    pub(crate) limits: TenantLimits,
+}
+
+/// What the monitors and rules of a namespace are confined to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamespaceOwner {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The label that tenants own.
+    pub label: String,
+    /// The value that all results get.
+    pub value: String,
+    /// What rules read: that value, and the shared ones.
+    pub readable: TenantScope,
+}
+
+impl Tenants {
+    /// Returns the label that tenants own.
+    pub fn label(&self) -> &str {
+        &self.label
+    }
+
+    /// Returns the values of a tenant; none if its name is a value of another.
+    pub(crate) fn values(&self, tenant: &str) -> Vec<String> {
+        match self.listed.get(tenant) {
+            Some(listed) => listed.values.clone(),
+            None if self.owners.contains_key(tenant) => Vec::new(),
+            None => vec![tenant.to_owned()],
+        }
+    }
+
+    pub(crate) fn limits(&self, tenant: &str) -> TenantLimits {
+        self.listed.get(tenant).map_or(self.default_limits, |listed| listed.limits)
+    }
+
+    /// Returns the name of the tenant that a value belongs to; `None` if nobody can own it.
+    pub fn owner<'a>(&'a self, value: &'a str) -> Option<&'a str> {
+        let unlisted = || Some(value).filter(|name| is_tenant_name(name) && !self.listed.contains_key(*name));
+        self.owners.get(value).map(String::as_str).or_else(unlisted)
+    }
+
+    /// Returns the tenant of a namespace: the owner of that value, or with another label also the tenant of that name.
+    pub(crate) fn of_namespace<'a>(&'a self, namespace: &'a str) -> Option<&'a str> {
+        self.owner(namespace).or((self.label != NAMESPACE_LABEL).then_some(namespace))
+    }
+
+    /// Returns what a namespace's resources are confined to; `None` for a namespace of the platform.
+    pub fn confinement(&self, namespace: &str) -> Option<NamespaceOwner> {
+        if self.platform_namespaces.contains(namespace) {
+            return None;
+        }
+        let tenant = self.of_namespace(namespace);
+        let values = tenant.map(|tenant| self.values(tenant)).unwrap_or_default();
+        let value = values.iter().find(|value| *value == namespace).or(values.first());
+        let value = value.map_or(namespace, String::as_str).to_owned();
+        let readable = self.shared.iter().cloned().chain([value.clone()]).collect();
+        Some(NamespaceOwner {
+            tenant: tenant.unwrap_or(namespace).to_owned(),
+            label: self.label.clone(),
+            value,
+            readable: TenantScope::of(&self.label, readable)
+                .expect("the file's check limits the shared values"),
+        })
+    }
+}
+
+/// Returns whether a text can name a tenant: in a header, a label and a log line as it is. The characters are Mimir's.
+pub(crate) fn is_tenant_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!-_.*'()".contains(&byte))
+}
+
+/// What [`is_tenant_name`] accepts, for messages.
+pub(crate) const NAME_RULE: &str = "expected up to 150 letters, digits and !-_.*'()";
+
+#[cfg(test)]
+mod tests {
+    use crate::file::tests::policy;
+
+    #[test]
+    fn a_namespace_is_confined_to_a_value_of_its_tenant() {
+        for (label, namespace, expected) in [
+            ("namespace", "monitoring", None),
+            ("namespace", "pay-dev", Some(("payments", "pay-dev"))),
+            ("namespace", "shop", Some(("shop", "shop"))),
+            ("namespace", "payments", Some(("payments", "payments"))),
+            ("tenant_id", "payments", Some(("payments", "pay"))),
+            ("tenant_id", "shop", Some(("shop", "shop"))),
+        ] {
+            let text = format!(
+                "{{label: {label}, platform_namespaces: [monitoring], tenants: {{payments: {{values: [pay, pay-dev]}}}}, \
+                 grants: [{{user: a, tenants: all, may: [read]}}]}}"
+            );
+            let owner = policy(&text).expect("a valid file").tenants.confinement(namespace);
+            let found = owner.as_ref().map(|owner| (owner.tenant.as_str(), owner.value.as_str()));
+            assert_eq!(found, expected, "{label} {namespace}");
+        }
+    }
+}
