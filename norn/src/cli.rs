@@ -118,14 +118,16 @@ fn foreign_flags(command: &Command, given: &ArgMatches) -> Vec<String> {
     names.filter(|name| is_foreign_flag(command.get_name(), name)).map(str::to_owned).collect()
 }
 
-/// Returns a command's flags with their values.
+/// Returns a command's flags with their values, also under their former names.
 fn shown(command: &Command, given: &ArgMatches) -> BTreeMap<String, String> {
-    let value = |flag: &clap::Arg| {
+    let mut shown = BTreeMap::new();
+    for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()) {
         let values = given.get_raw(flag.get_id().as_str()).into_iter().flatten();
-        let values: Vec<_> = values.map(|value| value.to_string_lossy()).collect();
-        Some((flag.get_long()?.to_owned(), values.join(",")))
-    };
-    command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(value).collect()
+        let value = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
+        let names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
+        shown.extend(names.map(|name| (name.to_owned(), value.clone())));
+    }
+    shown
 }
 
 fn explain(error: clap::Error) -> NoCommand {
@@ -270,6 +272,10 @@ mod tests {
                 format!("norn {role} --config.file=a --downsampling.5m-after=1d --query.cluster-patience=1s");
             let Ok(line) = parse_text(&text) else { panic!("{text} is refused") };
             assert_eq!(line.ignored.of_other_roles, ignored, "{role}");
+            assert_eq!(
+                ["timeout", "patience"].map(|name| &line.shown[&format!("query.cluster-{name}")]),
+                ["1s"; 2]
+            );
             let Err(NoCommand::Text(help)) = parse_text(&format!("norn {role} --help")) else {
                 panic!("no help")
             };

@@ -7,10 +7,17 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use axum::Router;
+use axum::routing::{get, put};
 use serde_json::json;
+use tests::pki::{CertificateFiles, TestAuthority};
 use tests::signed::{
     ACCESS_KEY, POD_IDENTITY_PATH, ROLE_KEY, SECRET_KEY, SERVICE, SignedServer, VerifiedRequest,
 };
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::{TlsAcceptor, rustls};
 
 use crate::harness::{ApiClient, NornProcess, free_ports, until};
 
@@ -178,6 +185,80 @@ async fn the_bucket_takes_credentials_from_each_source() {
         );
         assert!(expected.err().is_none_or(|reason| stderr.contains(reason)), "{bucket}: {stderr}");
     }
+}
+
+/// Lists a bucket of `aws` with further keys in its file; returns the key that signed the request.
+async fn key_of_listing(mut command: Command, aws: &SignedServer, mut config: serde_json::Value) -> String {
+    let dir = command.get_current_dir().expect("an isolated command").to_owned();
+    config["bucket"] = "b".into();
+    fs::write(dir.join("bucket.yml"), json!({"type": "S3", "config": config}).to_string()).expect("a file");
+    command.args(["bucket", "ls", "--objstore.config-file=bucket.yml"]);
+    let output = tokio::process::Command::from(command).output().await.expect("it starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    aws.verified("/b").pop().expect("a listing").access_key
+}
+
+/// Puts TLS in front of a server, and returns its address.
+async fn behind_tls(files: &CertificateFiles, server: &str) -> String {
+    let certificate = CertificateDer::from_pem_file(&files.certificate).expect("a certificate");
+    let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
+    let provider = std::sync::Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.expect("versions").with_no_client_auth().with_single_cert(vec![certificate], key);
+    let acceptor = TlsAcceptor::from(std::sync::Arc::new(config.expect("they belong together")));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let server = server.to_owned();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(mut near) = acceptor.accept(stream).await else { continue };
+            let mut far = TcpStream::connect(&server).await.expect("the server runs");
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn the_authority_of_the_bucket_is_trusted_for_sts_too() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let aws = SignedServer::start().await.expect("a free port");
+    let authority = TestAuthority::default();
+    authority.write(&dir.path().join("ca.pem"));
+    let address = behind_tls(&authority.issue(dir.path(), "store", &["127.0.0.1"]), aws.address()).await;
+    fs::write(dir.path().join("token"), "pod").expect("a file");
+    let mut command = isolated_norn(dir.path(), &format!("https://{address}"));
+    command.envs([
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"),
+        ("AWS_ROLE_ARN", "r"),
+        ("NO_PROXY", "127.0.0.1"),
+    ]);
+    let config = json!({"endpoint": address, "http_config": {"tls_config": {"ca_file": "ca.pem"}}});
+    assert_eq!(key_of_listing(command, &aws, config).await, ROLE_KEY);
+}
+
+#[tokio::test]
+async fn the_released_variable_names_the_metadata_service() {
+    const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
+    let dir = tempfile::tempdir().expect("a directory");
+    let aws = SignedServer::start().await.expect("a free port");
+    let keys = json!({"Code": "Success", "AccessKeyId": ACCESS_KEY, "SecretAccessKey": SECRET_KEY, "Token": "t",
+        "Expiration": "2100-01-01T00:00:00Z"});
+    let metadata = Router::new()
+        .route("/latest/api/token", put(async || ([("x-aws-ec2-metadata-token-ttl-seconds", "600")], "t")))
+        .route(ROLES, get(async || "node"))
+        .route(&format!("{ROLES}node"), get(async move || keys.to_string()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(axum::serve(listener, metadata).into_future());
+    // Should the variable be ignored, the SDK asks the server of this profile, not the machine's metadata service.
+    let nowhere = format!("[default]\nec2_metadata_service_endpoint = http://{}\n", aws.address());
+    fs::write(dir.path().join("config"), nowhere).expect("a file");
+    let mut command = isolated_norn(dir.path(), &format!("http://{}", aws.address()));
+    command.env_remove("AWS_EC2_METADATA_SERVICE_ENDPOINT").env_remove("AWS_EC2_METADATA_DISABLED");
+    command.envs([("AWS_METADATA_ENDPOINT", url.as_str()), ("AWS_CONFIG_FILE", "config")]);
+    let config = json!({"endpoint": aws.address(), "insecure": true});
+    assert_eq!(key_of_listing(command, &aws, config).await, ACCESS_KEY);
 }
 
 /// Waits for a number of messages at a path, and returns the parameters of the last one.

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use aws_config::Region;
 use aws_config::ecs::EcsCredentialsProvider;
 use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::imds::credentials::ImdsCredentialsProvider;
@@ -16,7 +15,9 @@ use aws_config::provider_config::ProviderConfig;
 use aws_config::retry::RetryConfig;
 use aws_config::sts::AssumeRoleProvider;
 use aws_config::web_identity_token::WebIdentityTokenCredentialsProvider;
+use aws_config::{Region, imds};
 use aws_credential_types::Credentials;
+use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{self, ProvideCredentials as _, SharedCredentialsProvider};
 use object_store::aws::AwsCredential;
 
@@ -38,6 +39,8 @@ pub struct AwsIdentity {
     pub role: Option<AssumedRole>,
     /// Whether the FIPS endpoint of STS is used, unless the environment names an endpoint.
     pub uses_fips_sts: bool,
+    /// The way to all servers that issue the identity's own credentials; without it, the SDK's client.
+    pub transport: Option<Arc<dyn StsTransport>>,
 }
 
 /// An IAM role to assume.
@@ -57,11 +60,14 @@ impl AwsIdentity {
         let region = Region::new(self.region.clone());
         let retries = RetryConfig::standard().with_max_attempts(ATTEMPTS_MAX);
         let uses_fips = self.uses_fips_sts && variable("AWS_ENDPOINT_URL_STS").is_none();
-        let config = ProviderConfig::without_region()
+        let mut config = ProviderConfig::without_region()
             .with_region(Some(region.clone()))
             .with_retry_config(retries.clone())
             .with_use_fips(Some(uses_fips));
-        let own = self.source(&config).provide_credentials().await?;
+        if let Some(transport) = &self.transport {
+            config = config.with_http_client(sdk_client(Arc::clone(transport)));
+        }
+        let own = self.source(&config)?.provide_credentials().await?;
         let Some(role) = &self.role else { return Ok(own) };
         let sts = aws_config::from_env()
             .region(region)
@@ -78,12 +84,12 @@ impl AwsIdentity {
         assumed.build().await.provide_credentials().await
     }
 
-    fn source(&self, config: &ProviderConfig) -> SharedCredentialsProvider {
+    fn source(&self, config: &ProviderConfig) -> Result<SharedCredentialsProvider, CredentialsError> {
         let profile = |name: &str| {
             ProfileFileCredentialsProvider::builder().configure(config).profile_name(name).build()
         };
         let container = EcsCredentialsProvider::builder().configure(config);
-        if let Some(AwsCredential { key_id, secret_key, token }) = &self.keys {
+        Ok(if let Some(AwsCredential { key_id, secret_key, token }) = &self.keys {
             SharedCredentialsProvider::new(Credentials::new(
                 key_id,
                 secret_key,
@@ -107,10 +113,21 @@ impl AwsIdentity {
             SharedCredentialsProvider::new(
                 CredentialsProviderChain::first_try("default profile", profile("default"))
                     .or_else("ECS task", container.build())
-                    .or_else("instance", ImdsCredentialsProvider::builder().configure(config).build()),
+                    .or_else("instance", instance(config)?),
             )
-        }
+        })
     }
+}
+
+fn instance(config: &ProviderConfig) -> Result<ImdsCredentialsProvider, CredentialsError> {
+    let mut client = imds::Client::builder().configure(config);
+    // The SDK knows only the second name. Release 0.2.0 read the first.
+    if let Some(endpoint) = variable("AWS_METADATA_ENDPOINT")
+        && variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").is_none()
+    {
+        client = client.endpoint(endpoint).map_err(CredentialsError::invalid_configuration)?;
+    }
+    Ok(ImdsCredentialsProvider::builder().configure(config).imds_client(client.build()).build())
 }
 
 /// Returns the region of the environment, else of a profile (by default that of `AWS_PROFILE`). Sends no request.

@@ -1,4 +1,4 @@
-//! Lets the SDK assume a role through the caller's HTTP client, which knows the configured proxy and certificates.
+//! Lets the SDK fetch credentials through the caller's HTTP client, which knows the configured proxy and certificates.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -18,6 +18,14 @@ pub type TransportError = Box<dyn std::error::Error + Send + Sync>;
 pub trait StsTransport: Debug + Send + Sync {
     /// Sends a signed request, and returns status and body of the response.
     async fn send(&self, request: Request<Vec<u8>>) -> Result<(StatusCode, Vec<u8>), TransportError>;
+}
+
+#[async_trait::async_trait]
+impl StsTransport for object_store::client::HttpClient {
+    async fn send(&self, request: Request<Vec<u8>>) -> Result<(StatusCode, Vec<u8>), TransportError> {
+        let (head, body) = self.execute(request.map(Into::into)).await?.into_parts();
+        Ok((head.status, body.bytes().await?.into()))
+    }
 }
 
 pub(crate) fn sdk_client(transport: Arc<dyn StsTransport>) -> SharedHttpClient {

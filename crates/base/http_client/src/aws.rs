@@ -74,7 +74,7 @@ async fn credentials_of(config: &Sigv4Config) -> Result<AwsCredentials, HttpClie
     });
     let transport = Arc::new(StsClient(HttpClientSettings::new(&sts_http)));
     let role = role.map(|role| AssumedRole { arn: role.arn, external_id: role.external_id, transport });
-    Ok(AwsCredentials::new(AwsIdentity { region, keys, profile, role, uses_fips_sts }))
+    Ok(AwsCredentials::new(AwsIdentity { region, keys, profile, role, uses_fips_sts, transport: None }))
 }
 
 #[derive(Debug)]

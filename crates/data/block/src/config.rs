@@ -10,9 +10,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_identity::{AwsCredentials, AwsIdentity};
+use aws_identity::{AwsCredentials, AwsIdentity, StsTransport};
 use base64::Engine;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::client::{HttpConnector as _, ReqwestConnector};
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
@@ -167,7 +168,8 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
     let mut builder = builder.with_region(&region);
     if s3.credentials == S3Credentials::Environment {
-        let identity = AwsIdentity { region, ..AwsIdentity::default() };
+        let identity =
+            AwsIdentity { region, transport: sts_transport(s3, &client)?, ..AwsIdentity::default() };
         builder = builder.with_credentials(Arc::new(AwsCredentials::new(identity)));
     }
     let builder = builder
@@ -181,6 +183,16 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let builder =
         if s3.options.sends_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
     encrypted(builder, s3.options.encryption.as_ref())
+}
+
+/// A store behind a private authority usually has its STS behind the same one.
+fn sts_transport(s3: &S3Config, client: &ClientOptions) -> Result<Option<Arc<dyn StsTransport>>, BlockError> {
+    if s3.options.authorities_file.is_none() && !s3.options.accepts_any_certificate {
+        return Ok(None);
+    }
+    // The agents of pods and instances speak plain HTTP.
+    let client = ReqwestConnector::default().connect(&client.clone().with_allow_http(true));
+    Ok(Some(Arc::new(client.map_err(|error| fault(format!("http_config.tls_config: {error}")))?)))
 }
 
 fn client_options(s3: &S3Config) -> Result<ClientOptions, BlockError> {

@@ -119,7 +119,7 @@ async fn a_verification_has_a_line_for_each_fault_and_fails() {
     let bad = second.meta.id.to_string();
     let whole = |built: &BuiltBlock| {
         let bytes = built.series_bytes.len() + built.chunks_bytes.len();
-        format!("{}  ok: 3 series, 4 samples, {bytes} bytes", built.meta.id)
+        format!("{}  whole: 3 series, 4 samples, {bytes} bytes", built.meta.id)
     };
     let (text, fault) = verified(dir.path(), &[], OutputFormat::Table).await;
     assert_eq!((text, fault), (format!("{}\n{}\n", whole(&first), whole(&second)), None));

@@ -80,7 +80,7 @@ async fn named(place: &BlockStore, ids: &[String]) -> Result<Vec<FoundBlock>, Ea
 fn print_lines(verified: &VerifiedBlock, out: &mut dyn Write) -> Result<(), EarlyStop> {
     let VerifiedBlock { block, series, samples, bytes, faults } = verified;
     if faults.is_empty() {
-        writeln!(out, "{block}  ok: {series} series, {samples} samples, {bytes} bytes")?;
+        writeln!(out, "{block}  whole: {series} series, {samples} samples, {bytes} bytes")?;
     }
     for FaultLine { object, place, fault } in faults {
         writeln!(out, "{block}  DAMAGED: {object}: {place}: {fault}")?;
