@@ -1,6 +1,9 @@
 //! Configuration of the gateway.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use config::norn::NornConfig;
 
 /// Limits of the gateway. Start from [`GatewayConfig::default`] and change what the operator set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,8 +14,8 @@ pub struct GatewayConfig {
     pub cache_size_bytes: u64,
     /// Maximum memory for cached pages; 0 disables them.
     pub cache_memory_bytes: u64,
-    /// Number of gateways that own the blocks of a shard, if there are enough.
-    pub replicas: usize,
+    /// The section `norn`, as the process started with it.
+    pub norn: Arc<NornConfig>,
     /// Maximum memory for open blocks; the block in use stays open even if it alone is larger.
     pub open_blocks_bytes_max: u64,
     /// Maximum number of selects that run or stream their response; others wait.
@@ -29,7 +32,7 @@ impl Default for GatewayConfig {
             cache_dir: None,
             cache_size_bytes: 10 << 30,
             cache_memory_bytes: 256 << 20,
-            replicas: cluster::rendezvous::GATEWAY_REPLICAS,
+            norn: Arc::default(),
             open_blocks_bytes_max: 1 << 30,
             selects_in_flight_max: 16,
             select_bytes_max: 512 << 20,

@@ -60,12 +60,8 @@ impl Gateway {
         objects: Arc<dyn ObjectStore>,
         engine: Engine,
     ) -> Result<Self, GatewayError> {
-        for (key, limit) in
-            [("selects_in_flight_max", config.selects_in_flight_max), ("replicas", config.replicas)]
-        {
-            if limit == 0 {
-                return Err(GatewayError::ZeroLimit { key });
-            }
+        if config.selects_in_flight_max == 0 {
+            return Err(GatewayError::ZeroLimit { key: "selects_in_flight_max" });
         }
         let metrics = GatewayMetrics::default();
         context.metrics().register(|registry| metrics.register(registry, &config));
@@ -90,7 +86,7 @@ impl Gateway {
             metrics,
             engine,
         };
-        Ok(Self { context: context.clone(), service, health, name, replicas: config.replicas })
+        Ok(Self { context: context.clone(), service, health, name, replicas: config.norn.gateway.replicas() })
     }
 
     /// Returns the gRPC service.

@@ -58,8 +58,6 @@ use crate::thanos_stores::ThanosStores;
 /// How queries over many clusters are answered.
 #[derive(Clone, Debug, Default)]
 pub struct GlobalQueries {
-    /// The remote clusters, and the address on which other clusters query this one.
-    pub config: GlobalConfig,
     /// Whether this querier has a cluster of its own.
     pub standing: ClusterStanding,
     /// How long a query that allows partial results waits for a cluster.

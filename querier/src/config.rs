@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::{ProcessStatus, QueryLimits};
 use config::HttpClient;
+use config::norn::NornConfig;
 use promql::{Engine, EngineConfig};
 use remote_read::RemoteReads;
 
@@ -24,8 +25,8 @@ pub struct QuerierConfig {
     /// The maximum age of a replica's state for reads while its shard has no leader; zero disables such reads. Rules, and
     /// requests that cannot carry a warning, never use them.
     pub staleness_max: Duration,
-    /// How many gateways serve the blocks of a shard, if there are enough; queries take turns among them.
-    pub gateway_replicas: usize,
+    /// The section `norn`, as the process started with it.
+    pub norn: Arc<NornConfig>,
     /// Whether series may be deleted over HTTP.
     pub admin_api: AdminApi,
     /// The process status that is served over HTTP.
@@ -69,7 +70,7 @@ impl Default for QuerierConfig {
             series_max: 1_000_000,
             leader_patience: Duration::from_secs(5),
             staleness_max: Duration::from_secs(5),
-            gateway_replicas: cluster::rendezvous::GATEWAY_REPLICAS,
+            norn: Arc::default(),
             admin_api: AdminApi::Off,
             status: ProcessStatus::default(),
             remote_reads: Arc::default(),

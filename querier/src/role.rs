@@ -85,7 +85,7 @@ impl QuerierRole {
         let fleet = Arc::new(DataFleet::new(
             Arc::clone(&session),
             metrics.clone(),
-            BlockOwners::new(config.gateway_replicas),
+            BlockOwners::new(config.norn.gateway.replicas()),
             config.leader_patience,
         ));
         let log = Arc::<QueryLog>::default();
@@ -99,12 +99,12 @@ impl QuerierRole {
         let remote_reads = Arc::clone(&config.remote_reads);
         let patience = config.global.patience;
         let thanos =
-            ThanosStores::new(context, &config.global.config, patience).map_err(QuerierError::Clusters)?;
+            ThanosStores::new(context, &config.norn.global, patience).map_err(QuerierError::Clusters)?;
         let engine_of_own = config.engine.clone();
         let limits = FanOutLimits { patience, series_max: config.series_max };
         let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
-        cluster_list.set(&config.global.config)?;
+        cluster_list.set(&config.norn.global)?;
         let queries = Queries::new(QueryPorts {
             engine,
             views: Arc::clone(&clusters) as _,

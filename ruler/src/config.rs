@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::AlertTimes;
 use cluster::{ControlState, MemberRole};
-use config::rules::RuleReads;
+use config::norn::NornConfig;
 use discovery::AlertingConfig;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
@@ -24,8 +25,8 @@ pub struct RulerConfig {
     pub evaluation_interval: Duration,
     /// How far in the past groups without an offset of their own are evaluated.
     pub query_offset: Duration,
-    /// Which clusters the groups read that do not say it themselves.
-    pub reads: RuleReads,
+    /// The section `norn`, as it was last loaded.
+    pub norn: Arc<NornConfig>,
     /// How long one querier may take for one query before the next one is asked.
     pub query_timeout: Duration,
     /// The Alertmanagers that receive alerts.
@@ -87,7 +88,7 @@ impl Default for RulerConfig {
             rule_files: Vec::new(),
             evaluation_interval: Duration::from_secs(60),
             query_offset: Duration::ZERO,
-            reads: RuleReads::default(),
+            norn: Arc::default(),
             query_timeout: Self::QUERY_TIMEOUT,
             alerting: AlertingConfig::default(),
             alerts: AlertSettings::default(),

@@ -125,7 +125,7 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
         interval_ms: group.interval_ms.map_or(interval, |ms| ms as i64).max(1),
         query_offset_ms: group.query_offset_ms.map_or(offset, |ms| ms as i64),
         limit: group.limit,
-        reads: group.reads.or(config.reads),
+        reads: group.reads.or(config.norn.rules),
         inputs: GroupInputs::of(&group.rules, config.syntax.parser),
         rules: group.rules.iter().map(|rule| with_labels(rule, &group.labels)).collect(),
         name: group.name.clone(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::ScrapeDefaults;
-use config::operator::OperatorConfig;
+use config::norn::NornConfig;
 use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use remote_write::RemoteReceivers;
@@ -25,8 +25,8 @@ pub struct ScraperConfig {
     pub jobs: Vec<ScrapeConfig>,
     /// Defaults for the jobs of the operator's resources.
     pub global: ScrapeDefaults,
-    /// Selects the operator's resources; `None` ignores them.
-    pub operator: Option<OperatorConfig>,
+    /// The section `norn`, as the process started with it.
+    pub norn: Arc<NornConfig>,
     /// Kubernetes API servers used by this process, with the metrics of discovery.
     pub clusters: KubernetesClusters,
     /// How many samples may wait for an append, over all targets; above it, whole scrapes are dropped and counted.
@@ -49,11 +49,10 @@ impl ScraperConfig {
     /// Returns the defaults for these jobs.
     pub fn new(jobs: Vec<ScrapeConfig>) -> Self {
         let global = ScrapeDefaults::default();
-        let operator = None;
         Self {
             jobs,
             global,
-            operator,
+            norn: Arc::default(),
             clusters: KubernetesClusters::default(),
             waiting_samples_max: WAITING_SAMPLES_MAX,
             series_bytes_max: SERIES_BYTES_MAX,

@@ -103,7 +103,7 @@ impl Scraper {
             board: Arc::default(),
             jobs: watch::Sender::new(config.jobs.into_iter().map(Arc::new).collect()),
             global: watch::Sender::new(Arc::new(config.global)),
-            operator: config.operator,
+            operator: config.norn.operator.clone(),
             targets: watch::Sender::default(),
             clusters: config.clusters,
         })

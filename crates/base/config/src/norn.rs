@@ -223,6 +223,13 @@ pub struct GatewayConfig {
     pub replication_factor: Option<u32>,
 }
 
+impl GatewayConfig {
+    /// Returns how many gateways serve the blocks of a shard, if there are enough; two by default.
+    pub fn replicas(&self) -> usize {
+        self.replication_factor.unwrap_or(2) as usize
+    }
+}
+
 pub(crate) fn build(
     raw: NornKeys,
     place: &KeyPath,

@@ -12,9 +12,6 @@ pub fn preference(key: &[u8], nodes: impl IntoIterator<Item = NodeId>) -> Vec<No
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
-/// Default number of gateways that serve the blocks of a shard.
-pub const GATEWAY_REPLICAS: usize = 2;
-
 /// Returns the gateways for the blocks of a shard, best first; the first few own them. All blocks of a shard are on the
 /// same gateways, so that each can evaluate queries over them alone.
 pub fn of_shard(shard: ShardId, gateways: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {

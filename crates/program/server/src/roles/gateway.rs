@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use ::gateway::{Gateway, GatewayConfig};
 use block::ObjectStoreConfig;
@@ -16,7 +17,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let settings = builder.settings;
     let session = builder.session(builder.session_config(MemberRole::Gateway));
     let default = GatewayConfig::default();
-    let given = &settings.gateway;
+    let given = &settings.config.norn.gateway;
     let cache_dir = settings.cache_dir.as_path();
     let is_second_copy = match &settings.objects {
         Some(ObjectStoreConfig::Local { dir }) => are_on_one_disk(dir, cache_dir),
@@ -33,7 +34,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             caches_bytes / 4
         }),
         open_blocks_bytes_max: given.index_memory_bytes.unwrap_or(caches_bytes / 4 * 3),
-        replicas: given.replication_factor.map_or(default.replicas, |given| given as usize),
+        norn: Arc::new(settings.config.norn.clone()),
         ..default
     };
     let gateway =

@@ -38,17 +38,10 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         series_max: query.series_max,
         staleness_max: query.staleness_max,
         admin_api: if settings.admin_api { AdminApi::On } else { AdminApi::Off },
-        gateway_replicas: settings
-            .gateway
-            .replication_factor
-            .map_or(cluster::rendezvous::GATEWAY_REPLICAS, |given| given as usize),
+        norn: Arc::new(settings.config.norn.clone()),
         status: status(builder),
         remote_reads,
-        global: GlobalQueries {
-            config: settings.config.norn.global.clone(),
-            standing: settings.standing,
-            patience: query.cluster_timeout,
-        },
+        global: GlobalQueries { standing: settings.standing, patience: query.cluster_timeout },
         push_client: settings.http_client.clone(),
         write_credentials: write_credentials(settings),
         ..QuerierConfig::default()

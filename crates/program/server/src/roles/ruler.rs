@@ -62,7 +62,7 @@ pub(crate) fn with_file(by_flags: &RulerConfig, config: &Config) -> RulerConfig 
         evaluation_interval: Duration::from_millis(config.global.evaluation_interval_ms),
         query_offset: Duration::from_millis(config.global.rule_query_offset_ms),
         alerting: config.alerting.clone(),
-        reads: config.norn.rules,
+        norn: Arc::new(config.norn.clone()),
         ..by_flags.clone()
     }
 }

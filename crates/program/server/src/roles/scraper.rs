@@ -19,7 +19,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         builder.settings.mode == ProcessMode::Role(MemberRole::Scraper) || builder.settings.is_agent;
     let config = ScraperConfig {
         global: settings.global.clone(),
-        operator: settings.norn.operator.clone(),
+        norn: Arc::new(settings.norn.clone()),
         clusters: builder.clusters(),
         remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),
