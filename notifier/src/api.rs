@@ -7,6 +7,7 @@ mod alerts;
 mod body;
 mod fault;
 mod groups;
+mod ownership;
 mod plan;
 mod query;
 mod silences;
@@ -25,7 +26,7 @@ use axum::response::{IntoResponse, Response};
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;
-use route_table::Access::{Read, Write};
+use route_table::Access::{Read, ReadAll, Silence, Write};
 use route_table::{Endpoint, RouteTable, any, get};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -105,7 +106,7 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> RouteTable {
     let routes = [
         Endpoint::new(Read, "/api/v2/status", "Show Alertmanager status and configuration")
             .serve(get(status::status).fallback(read)),
-        Endpoint::new(Read, "/api/v2/receivers", "List receivers")
+        Endpoint::new(ReadAll, "/api/v2/receivers", "List receivers")
             .serve(get(status::receivers).fallback(read)),
         Endpoint::new(Write, "/api/v2/alerts", "List or post alerts")
             .serve(get(alerts::list).on(&[Method::POST], alerts::post).fallback(both)),
@@ -113,12 +114,12 @@ pub(crate) fn routes(api: Arc<AlertmanagerApi>) -> RouteTable {
             .serve(get(groups::list).fallback(read)),
         Endpoint::new(Read, "/api/v2/alerts/plan", "Show planned notifications")
             .serve(get(plan::show).fallback(read)),
-        Endpoint::new(Write, "/api/v2/silences", "List, create or update silences")
+        Endpoint::new(Silence, "/api/v2/silences", "List, create or update silences")
             .serve(get(silences::list).on(&[Method::POST], silences::post).fallback(both)),
-        Endpoint::new(Write, "/api/v2/silence/{id}", "Show or expire a silence")
+        Endpoint::new(Silence, "/api/v2/silence/{id}", "Show or expire a silence")
             .serve(get(silences::show).on(&[Method::DELETE], silences::expire).fallback(one)),
-        Endpoint::new(Write, "/api/v2/", "Not found").serve(any(unknown)),
-        Endpoint::new(Write, "/api/v2/{*rest}", "Not found").serve(any(unknown)),
+        Endpoint::new(Silence, "/api/v2/", "Not found").serve(any(unknown)),
+        Endpoint::new(Silence, "/api/v2/{*rest}", "Not found").serve(any(unknown)),
     ];
     let loaded = middleware::from_fn_with_state(Arc::clone(&api), refuse_unknown);
     RouteTable::with_state(api, routes).wrap(|_, route| route.layer(loaded.clone()))

@@ -99,3 +99,5 @@ mod packages {
 }
 /// Queries over many clusters.
 pub use packages::clusters::v1 as clusters;
+
+pub use link::certificate_names;

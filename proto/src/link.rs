@@ -21,6 +21,13 @@ pub(crate) struct PeerIdentity {
     /// Role in the peer's certificate, empty if it has none; `None` without a certificate.
     pub(crate) role: Option<&'static str>,
     pub(crate) activity: Option<Arc<ConnectionActivity>>,
+    /// The alternative names in the peer's verified certificate; `None` without one.
+    names: Option<Arc<[String]>>,
+}
+
+/// Returns the names in the client certificate of a call; `None` if it came without one.
+pub fn certificate_names(extensions: &http::Extensions) -> Option<Arc<[String]>> {
+    extensions.get::<PeerIdentity>()?.names.clone()
 }
 
 /// Receives the result of the first read: no bytes if the peer closed the connection.
@@ -70,12 +77,14 @@ impl Connected for PeerConnection {
     type ConnectInfo = PeerIdentity;
 
     fn connect_info(&self) -> PeerIdentity {
-        let stream = match &self.stream {
-            Either::Left(stream) => stream,
-            Either::Right(stream) => stream.get_ref().0.get_ref(),
+        let (stream, certificates) = match &self.stream {
+            Either::Left(stream) => (stream, None),
+            Either::Right(stream) => (stream.get_ref().0.get_ref(), stream.get_ref().1.peer_certificates()),
         };
+        let names =
+            certificates.and_then(<[_]>::first).map(|own| service::tls::alternative_names(own).into());
         let activity = self.slot.as_ref().map(|(slot, _)| slot.activity());
-        PeerIdentity { address: stream.peer_addr().ok(), role: self.role, activity }
+        PeerIdentity { address: stream.peer_addr().ok(), role: self.role, activity, names }
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A request is read in full and sent to one member, in this querier's zone if there is one. `copies` decides when another member is
 //! asked too. A write carries the sender's credentials, so that a user who may only read cannot write through a querier; a read
-//! carries the querier's, if it has any. Not here: parsing and handling the requests.
+//! carries the querier's, if it has any. A tenant's request names its tenants, so the member narrows either to them. Not here: parsing and handling the requests.
 
 mod copies;
 
@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use access::{Caller, NEEDS_ACCESS_FILE, TENANT_HEADERS};
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use cluster::{ControlState, MemberRole};
+use cluster::{ClusterLevel, ControlState, MemberRole};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
 use http::header::{
@@ -94,9 +95,13 @@ pub(crate) fn routes(
 
 /// Returns the routes of Alertmanager's API, which notifiers answer.
 pub(crate) fn alertmanager_routes(session: Arc<ClusterSession>, config: &QuerierConfig) -> RouteTable {
-    let routes = ["/api/v2/", "/api/v2/{*rest}"].map(|path| {
-        Endpoint::new(Access::Write, path, "Forward to the built-in Alertmanager")
-            .serve(any(ask_alertmanager))
+    let paths = [
+        ("/api/v2/alerts", Access::Write),
+        ("/api/v2/", Access::Silence),
+        ("/api/v2/{*rest}", Access::Silence),
+    ];
+    let routes = paths.map(|(path, access)| {
+        Endpoint::new(access, path, "Forward to the built-in Alertmanager").serve(any(ask_alertmanager))
     });
     RouteTable::with_state(Arc::new(PushForwarder::new(session, MemberRole::Alertmanager, config)), routes)
 }
@@ -131,6 +136,15 @@ struct ForwardedRequest {
 
 async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Response {
     let (mut parts, body) = request.into_parts();
+    let caller = Caller::of_request(&parts.extensions);
+    if caller.tenant().is_some() {
+        if forward.session.state().level < ClusterLevel::TENANTS {
+            return later(
+                "tenants need cluster level 4, which all members enforce: finish the upgrade (norn admin level)",
+            );
+        }
+        name_tenants(&mut parts.headers, &caller);
+    }
     let memory = api::request_memory(&parts.extensions);
     let body = match api::read_body(body, BODY_BYTES_MAX, &memory).await {
         Ok(body) => body,
@@ -151,6 +165,13 @@ async fn push(State(forward): State<Arc<PushForwarder>>, request: Request) -> Re
     let addresses = forward.order(&forward.session.state());
     let answer = tokio::time::timeout(TIMEOUT, forward.send(&addresses, &push)).await;
     answer.unwrap_or_else(|_| later(&format!("no {} answered in time", forward.role)))
+}
+
+fn name_tenants(headers: &mut HeaderMap, caller: &Caller) {
+    let tenants = HeaderValue::try_from(caller.tenants().join("|")).expect("names of tenants are ASCII");
+    TENANT_HEADERS.iter().for_each(|name| drop(headers.remove(*name)));
+    headers.insert(HeaderName::try_from(TENANT_HEADERS[0]).expect("it is a header's name"), tenants);
+    headers.insert(NEEDS_ACCESS_FILE, HeaderValue::from_static("true"));
 }
 
 async fn ask_alertmanager(State(forward): State<Arc<PushForwarder>>, mut request: Request) -> Response {

@@ -2,12 +2,15 @@
 
 use std::sync::{Arc, Once};
 
+use access::Caller;
 use api::{ApiError, Asked, Queries, Steps};
-use model::{ErrorKind, TimestampMs};
+use model::{ErrorKind, TenantScope, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
-use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, Sample};
+use proto::query::{
+    InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, RuleTenant, Sample,
+};
 use session::ClusterSession;
 use tonic::{Request, Response, Status};
 use tracing::warn;
@@ -25,9 +28,15 @@ pub(crate) struct InstantService {
 #[tonic::async_trait]
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
-        let request = request.into_inner();
-        let reach =
-            RuleReach { scope: request.scope(), is_partial: request.partial_response, query: &request.query };
+        let mut request = request.into_inner();
+        let caller = &caller(request.tenant.take())
+            .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
+        let reach = RuleReach {
+            caller,
+            scope: request.scope(),
+            is_partial: request.partial_response,
+            query: &request.query,
+        };
         if reach.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
             self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
         }
@@ -38,7 +47,7 @@ impl Query for InstantService {
         };
         let steps = Steps { start_ms: time, end_ms: time, step_ms: 0 };
         let asked = Asked { text: reach.query, steps: Some(steps) };
-        let result = self.queries.run_rule(asked, || self.clusters.view_for_rule(&reach), run).await;
+        let result = self.queries.run_rule(caller, asked, || self.clusters.view_for_rule(&reach), run).await;
         let result = result.map_err(|error: ApiError| status(error.kind(), error.to_string()))?;
         Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }
@@ -51,6 +60,11 @@ impl Query for InstantService {
         reached.map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))?;
         Ok(Response::new(ReachResponse {}))
     }
+}
+
+fn caller(tenant: Option<RuleTenant>) -> Option<Caller> {
+    let Some(RuleTenant { name, label, values }) = tenant else { return Some(Caller::UNRESTRICTED) };
+    Some(Caller::of_rule(&name, TenantScope::of(&label, values.into_iter().collect())?))
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]

@@ -131,6 +131,9 @@ fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -
         let reason = report.error.as_deref().unwrap_or("query was canceled in query execution");
         line["error"] = reason.into();
     }
+    if let Some(caller) = &report.caller {
+        line["caller"] = json!({ "name": caller, "tenant": report.tenant.as_deref() });
+    }
     if let Some(origin) = &report.origin {
         let RequestOrigin { client_ip, method, path } = &**origin;
         let client_ip = client_ip.map(|ip| ip.to_string()).unwrap_or_default();

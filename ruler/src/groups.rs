@@ -168,6 +168,7 @@ impl GroupWorkers {
             timeout: config.query_timeout,
             key: group.key(),
             reads: group.reads,
+            owner: group.owner.clone(),
         };
         let notices = GroupNotices {
             group: Arc::clone(&group),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use access::NamespaceOwner;
 use config::TextPosition;
 use config::rules::{RuleConfig, RuleFile, RuleReads, UnknownKeys};
 use promql::ParserOptions;
@@ -21,6 +22,8 @@ pub(crate) struct NamedFile {
     pub(crate) name: String,
     /// Parsed content of the file.
     pub(crate) file: RuleFile,
+    /// What a tenant's rules are confined to; `None` for those of the platform.
+    pub(crate) owner: Option<NamespaceOwner>,
 }
 
 /// A rule group, ready to be evaluated.
@@ -34,6 +37,7 @@ pub(crate) struct LoadedGroup {
     /// 0 for none.
     pub(crate) limit: u64,
     pub(crate) reads: RuleReads,
+    pub(crate) owner: Option<NamespaceOwner>,
     /// The group's labels are merged into each rule's.
     pub(crate) rules: Vec<RuleConfig>,
     pub(crate) inputs: GroupInputs,
@@ -72,7 +76,7 @@ pub(crate) fn load(config: &RulerConfig) -> Result<(Vec<NamedFile>, Vec<PathBuf>
         let text =
             config::read_text(&path).map_err(|source| RulerError::Read { path: path.clone(), source })?;
         match parse_rules(&path, &text, config.syntax) {
-            Ok(file) => read.push(NamedFile { name: path.display().to_string(), file }),
+            Ok(file) => read.push(NamedFile { name: path.display().to_string(), file, owner: None }),
             Err(more) => faults.extend(more),
         }
     }
@@ -126,6 +130,7 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
         query_offset_ms: group.query_offset_ms.map_or(offset, |ms| ms as i64),
         limit: group.limit,
         reads: group.reads.or(config.norn.rules),
+        owner: file.owner.clone(),
         inputs: GroupInputs::of(&group.rules, config.syntax.parser),
         rules: group.rules.iter().map(|rule| with_labels(rule, &group.labels)).collect(),
         name: group.name.clone(),

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{MemberRole, rendezvous};
+use access::NamespaceOwner;
+use cluster::{ClusterLevel, MemberRole, rendezvous};
 use config::rules::{PartialResponse, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimestampMs};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use proto::error::{kind_of_status, row_of};
 use proto::query::query_client::QueryClient;
-use proto::query::{InstantRequest, InstantResponse, RuleScope as WireScope};
+use proto::query::{InstantRequest, InstantResponse, RuleScope as WireScope, RuleTenant};
 use session::ClusterSession;
 use tonic::{Code, Status};
 use tracing::warn;
@@ -49,6 +50,8 @@ pub(crate) struct LiveQueriers {
     /// Spreads groups over queriers: each has its own order of preference.
     pub(crate) key: String,
     pub(crate) reads: RuleReads,
+    /// Restricts the queries of rules and of their templates alike.
+    pub(crate) owner: Option<NamespaceOwner>,
 }
 
 impl LiveQueriers {
@@ -75,6 +78,7 @@ impl LiveQueriers {
             time_ms: time_ms.0,
             scope: scope.into(),
             partial_response,
+            tenant: self.tenant()?,
         };
         for address in self.addresses() {
             let status = match self.ask_one(&address, request.clone()).await {
@@ -90,6 +94,21 @@ impl LiveQueriers {
             last = RulerError::Query { kind, message };
         }
         Err(last)
+    }
+
+    fn tenant(&self) -> Result<Option<RuleTenant>, RulerError> {
+        let Some((owner, scope)) =
+            self.owner.as_ref().and_then(|owner| Some((owner, owner.readable.limited()?)))
+        else {
+            return Ok(None);
+        };
+        if self.session.state().level < ClusterLevel::TENANTS {
+            let message =
+                "rules of tenants need cluster level 4: finish the upgrade (norn admin level)".to_owned();
+            return Err(RulerError::Query { kind: ErrorKind::Unavailable, message });
+        }
+        let values = scope.values().iter().cloned().collect();
+        Ok(Some(RuleTenant { name: owner.tenant.clone(), label: owner.label.clone(), values }))
     }
 
     fn addresses(&self) -> Vec<String> {

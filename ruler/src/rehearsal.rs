@@ -109,7 +109,11 @@ impl RuleRehearsal {
         terms: RehearsalTerms,
     ) -> Self {
         let config = RulerConfig::default();
-        let named = files.iter().map(|(name, file)| NamedFile { name: name.clone(), file: file.clone() });
+        let named = files.iter().map(|(name, file)| NamedFile {
+            name: name.clone(),
+            file: file.clone(),
+            owner: None,
+        });
         let mut groups = Vec::new();
         for file in named {
             groups.extend(resolve(&file, &config).map(|group| {

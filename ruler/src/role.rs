@@ -117,10 +117,11 @@ impl RulerRole {
         let mut seen = rules.subscribe();
         let groups = Arc::clone(&self.groups);
         let shutdown = self.context.shutdown();
-        let read = |name: &str, text: &str| match parse_rules(Path::new(name), text, RuleSyntax::default()) {
-            Ok(file) => Ok(NamedFile { name: name.to_owned(), file }),
-            Err(faults) => Err(faults.join("; ")),
-        };
+        let read =
+            |name: &str, text: &str, owner| match parse_rules(Path::new(name), text, RuleSyntax::default()) {
+                Ok(file) => Ok(NamedFile { name: name.to_owned(), file, owner }),
+                Err(faults) => Err(faults.join("; ")),
+            };
         let follow = async move {
             while seen.changed().await.is_ok() {
                 let resources = seen.borrow_and_update().clone();

@@ -237,8 +237,11 @@ mod tests {
     #[test]
     fn a_group_fails_by_one_rule_and_stalls_without_any_answer() {
         let text = "groups: [{name: g, interval: 30s, rules: [{record: a, expr: x}, {record: b, expr: y}]}]";
-        let file =
-            NamedFile { name: "r.yml".to_owned(), file: config::rules::parse(text).expect("valid rules") };
+        let file = NamedFile {
+            name: "r.yml".to_owned(),
+            file: config::rules::parse(text).expect("valid rules"),
+            owner: None,
+        };
         let status = SharedStatus::new(&resolve(&file, &RulerConfig::default()).next().expect("one group"));
         let after = |seconds| status.problem(Instant::now() + Duration::from_secs(seconds));
         let fail = |index| {

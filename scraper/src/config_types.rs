@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use config::ScrapeDefaults;
 use config::norn::NornConfig;
-use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
+use discovery::{FollowedTenants, ScrapeConfig};
 use remote_write::RemoteReceivers;
 
 /// How many samples may wait for an append, over all targets: about 100 MB.
@@ -27,6 +27,8 @@ pub struct ScraperConfig {
     pub global: ScrapeDefaults,
     /// The section `norn`, as the process started with it.
     pub norn: Arc<NornConfig>,
+    /// Confines the monitors of tenants.
+    pub tenants: FollowedTenants,
     /// Kubernetes API servers used by this process, with the metrics of discovery.
     pub clusters: KubernetesClusters,
     /// How many samples may wait for an append, over all targets; above it, whole scrapes are dropped and counted.
@@ -53,6 +55,7 @@ impl ScraperConfig {
             jobs,
             global,
             norn: Arc::default(),
+            tenants: None,
             clusters: KubernetesClusters::default(),
             waiting_samples_max: WAITING_SAMPLES_MAX,
             series_bytes_max: SERIES_BYTES_MAX,

@@ -4,7 +4,6 @@ use std::num::NonZero;
 use std::sync::Arc;
 
 use config::ScrapeDefaults;
-use config::operator::OperatorConfig;
 use discovery::kubernetes::KubernetesClusters;
 use discovery::{DiscoverySet, OperatorFollower, OperatorJobs, ScrapeConfig};
 use proto::scrape::scrape_server::ScrapeServer;
@@ -55,7 +54,7 @@ pub struct Scraper {
     board: Arc<StatusBoard>,
     jobs: watch::Sender<OperatorJobs>,
     global: watch::Sender<Arc<ScrapeDefaults>>,
-    operator: Option<OperatorConfig>,
+    operator: Option<OperatorFollower>,
     targets: watch::Sender<Arc<TargetList>>,
     clusters: KubernetesClusters,
 }
@@ -103,7 +102,9 @@ impl Scraper {
             board: Arc::default(),
             jobs: watch::Sender::new(config.jobs.into_iter().map(Arc::new).collect()),
             global: watch::Sender::new(Arc::new(config.global)),
-            operator: config.norn.operator.clone(),
+            operator: config.norn.operator.clone().map(|operator| {
+                OperatorFollower::new(operator, config.clusters.clone()).with_tenants(config.tenants)
+            }),
             targets: watch::Sender::default(),
             clusters: config.clusters,
         })
@@ -128,8 +129,7 @@ impl Scraper {
         let operator_jobs = watch::Sender::new(OperatorJobs::from([]));
         let jobs = self.jobs.subscribe();
         let others = operator_jobs.subscribe();
-        if let Some(operator) = &self.operator {
-            let operator = OperatorFollower::new(operator.clone(), self.clusters.clone());
+        if let Some(operator) = self.operator.clone() {
             let global = self.global.subscribe();
             let shutdown = self.context.shutdown();
             self.context.spawn("operator's resources", async move {

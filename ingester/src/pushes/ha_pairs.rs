@@ -195,6 +195,7 @@ impl api::HaPairs for HaPairsPort {
 
     async fn hear(
         &self,
+        caller: &access::Caller,
         sender: HaSender<'_>,
         times: TimeRange,
         example: &SeriesLabels,
@@ -202,13 +203,27 @@ impl api::HaPairs for HaPairsPort {
         let HaSender { pair, replica } = sender;
         let level = self.session.state().level;
         // Ingesters that named a pair differently could elect different replicas, and each drop what the other expects.
-        let pair =
-            if level >= ClusterLevel::HA_PAIR_NAMES { pair.to_string() } else { pair.cluster().to_owned() };
+        let prefix = pair.prefix();
+        let pair = if level >= ClusterLevel::HA_PAIR_NAMES {
+            pair.to_string()
+        } else {
+            format!("{prefix}{}", pair.cluster())
+        };
         if times.is_empty() {
             let elected = self.known(&pair).map_or_else(|| replica.to_owned(), |known| known.replica);
             return Ok(HaVerdict { elected, ..HaVerdict::default() });
         }
         let at_ms = now_ms(&self.control).await?;
+        if !prefix.is_empty() && self.known(&pair).is_none() {
+            let state = self.session.state();
+            let own = state
+                .ha_pairs
+                .iter()
+                .filter(|(name, one)| name.starts_with(&prefix) && !one.is_silent(at_ms));
+            if let Some(message) = caller.exceeds_share("ha_pairs", own.count() + 1, cluster::PAIRS_MAX) {
+                return Err(StorageError::new(ErrorKind::Invalid, message));
+            }
+        }
         let report =
             HaReport { replica: replica.to_owned(), at_ms, oldest_ms: times.start, newest_ms: times.end };
         let state = self.elect(&pair, &report, level).await?;

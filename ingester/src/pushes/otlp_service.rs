@@ -71,7 +71,8 @@ impl OtlpService {
         if otlp_method(request.uri().path()) != Some("Export") {
             return Err(Status::unimplemented("unknown method: this service has only Export"));
         }
-        api::warn_of_tenant(|name| request.headers().contains_key(name));
+        let caller = access::Caller::of_request(request.extensions());
+        api::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
         let memory = self.pool.request();
         let message = read_message(request, &memory).await.inspect_err(|status| {
             let kind = match status.code() {
@@ -80,7 +81,7 @@ impl OtlpService {
             };
             self.receiver.count_unread(&StorageError::new(kind, status.message()));
         })?;
-        let received = self.receiver.receive_grpc(message.bytes, message.compression, &memory).await;
+        let received = self.receiver.receive_grpc(&caller, message.bytes, message.compression, &memory).await;
         received.map_err(|pushed| match pushed.fate {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),

@@ -54,7 +54,10 @@ impl PushedGroupSampler {
             request.series.extend(ended.map(|labels| series(labels, time_ms, model::stale_nan())));
             stored = current;
             let samples = request.series.len() as u64;
-            let pushed = self.intake.push(Protocol::Pushgateway, request, Vec::from_iter(repeated)).await;
+            let pushed = self
+                .intake
+                .push(Protocol::Pushgateway, &access::Caller::UNRESTRICTED, request, Vec::from_iter(repeated))
+                .await;
             if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.fate {
                 let refusal = PushRefusal { reason: RefusalReason::Unavailable, samples, example };
                 self.intake.count_lost(Protocol::Pushgateway, &refusal);

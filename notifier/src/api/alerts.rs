@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use access::Caller;
 use alertmanager::file::AlertMatcher;
-use alertmanager::{AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert};
+use alertmanager::{
+    ALERTS_MAX, AlertFingerprint, AlertmanagerCommand, InhibitionIndex, LastSteps, PostedAlert,
+};
 use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use model::labels::quote;
@@ -13,6 +16,7 @@ use service::WorkSize;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
 use super::fault::ApiFault;
+use super::ownership::{ApiCaller, owns_alert};
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
 use super::{AlertmanagerApi, HiddenBy, HidingState, answer, shown_alert};
 use crate::metrics::StatusLabel;
@@ -22,6 +26,7 @@ const SMALL_BODY_BYTES_MAX: usize = 8 << 10;
 
 /// Which alerts are asked for.
 pub(super) struct AlertFilter {
+    pub(super) caller: Caller,
     matchers: Vec<AlertMatcher>,
     pub(super) receivers: ReceiverFilter,
     with_active: bool,
@@ -30,8 +35,9 @@ pub(super) struct AlertFilter {
 }
 
 impl AlertFilter {
-    pub(super) fn read(parameters: &QueryParameters) -> Result<Self, ApiFault> {
+    pub(super) fn read(caller: Caller, parameters: &QueryParameters) -> Result<Self, ApiFault> {
         Ok(Self {
+            caller,
             matchers: query::matchers(parameters, "filter").map_err(ApiFault::content)?,
             receivers: ReceiverFilter::read(parameters)?,
             with_active: flag(parameters, "active"),
@@ -43,7 +49,10 @@ impl AlertFilter {
     /// Returns the reasons why an alert is hidden, if the filter selects the alert.
     pub(super) fn find(&self, alert: &PostedAlert, hiding: &HidingState<'_>) -> Option<HiddenBy> {
         let label = |name: &str| Some(alert.labels.get(name)).filter(|value| !value.is_empty());
-        if alert.ends_at < hiding.at || !query::holds(&self.matchers, label) {
+        if alert.ends_at < hiding.at
+            || !owns_alert(&self.caller, alert)
+            || !query::holds(&self.matchers, label)
+        {
             return None;
         }
         let hidden = hiding.of(alert);
@@ -58,13 +67,14 @@ impl AlertFilter {
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    api.list(move |api| listed(api, &parameters)).await
+    api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
-    let filter = AlertFilter::read(parameters)?;
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = AlertFilter::read(caller, parameters)?;
     let (snapshot, silences) = api.snapshot();
     let mut found = snapshot.look(&silences, &LastSteps::default(), |look| {
         let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts);
@@ -91,12 +101,13 @@ fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Respons
 
 pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     request: Request,
 ) -> Result<Response, ApiFault> {
     let request = body::receive(request).await?;
     let size = WorkSize::small_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
     let book = Arc::clone(&api.book);
-    let (commands, faults) = size.run(move || read_posted(&api, &request)).await??;
+    let (commands, faults) = size.run(move || read_posted(&api, &caller, &request)).await??;
     // Valid alerts are accepted even if others are invalid.
     futures::future::try_join_all(commands.into_iter().map(|command| book.commit(command))).await?;
     if faults.is_empty() { Ok(().into_response()) } else { Err(ApiFault::content(faults.join("\n"))) }
@@ -105,6 +116,7 @@ pub(super) async fn post(
 /// Reads posted alerts. Returns the commands that store the valid ones, and the faults of the others.
 fn read_posted(
     api: &AlertmanagerApi,
+    caller: &Caller,
     request: &ReceivedRequest,
 ) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiFault> {
     let posted = body::read(request, "alerts")?;
@@ -121,7 +133,8 @@ fn read_posted(
     let mut valid = Vec::new();
     let mut faults = Vec::new();
     for alert in posted {
-        let alert = alert.check()?.into_alert(now, i64::try_from(resolve_timeout_ms).unwrap_or(i64::MAX));
+        let alert =
+            alert.check()?.into_alert(caller, now, i64::try_from(resolve_timeout_ms).unwrap_or(i64::MAX));
         let status = match &alert {
             Ok(alert) if alert.is_resolved(now) => "resolved",
             _ => "firing",
@@ -136,6 +149,18 @@ fn read_posted(
         }
     }
     let state = Arc::clone(&api.view.borrow().state);
+    if caller.tenant().is_some() && valid.iter().any(|alert| state.alert(&alert.labels).is_none()) {
+        // Known alerts are still renewed and resolved.
+        let mut held = state.alerts().filter(|alert| owns_alert(caller, alert)).count();
+        let mut refusal = None;
+        valid.retain(|alert| {
+            let is_new = state.alert(&alert.labels).is_none();
+            held += usize::from(is_new);
+            refusal = refusal.take().or_else(|| caller.exceeds_share("alerts", held, ALERTS_MAX));
+            !is_new || refusal.is_none()
+        });
+        faults.extend(refusal);
+    }
     Ok((AlertmanagerCommand::put_alerts(state.news(valid)), faults))
 }
 
@@ -179,8 +204,14 @@ impl PostedBody {
     }
 
     /// Converts the body to an alert, and fills in the times that the sender left out.
-    fn into_alert(self, now: TimestampMs, resolve_timeout_ms: i64) -> Result<PostedAlert, String> {
-        let labels = self.labels.unwrap_or_default();
+    fn into_alert(
+        self,
+        caller: &Caller,
+        now: TimestampMs,
+        resolve_timeout_ms: i64,
+    ) -> Result<PostedAlert, String> {
+        let mut labels = self.labels.unwrap_or_default();
+        caller.label(&mut labels).map_err(|error| error.to_string())?;
         if labels.contains_key("") {
             return Err("invalid label set: invalid name \"\"".to_owned());
         }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use access::Caller;
 use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::alerts::AlertFilter;
 use super::fault::ApiFault;
+use super::ownership::{ApiCaller, owns_alert};
 use super::query::{QueryParameters, flag};
 use super::{AlertmanagerApi, HidingState, answer, shown_alert};
 use crate::rendering::render_route_labels;
@@ -18,13 +20,14 @@ use crate::snapshot::NotifierSnapshot;
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    api.list(move |api| listed(api, &parameters)).await
+    api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
-    let filter = AlertFilter::read(parameters)?;
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+    let filter = AlertFilter::read(caller, parameters)?;
     let with_muted = flag(parameters, "muted");
     let (snapshot, silences) = api.snapshot();
     let shown = snapshot.look(&silences, &LastSteps::default(), |look| {
@@ -67,11 +70,13 @@ fn groups(
         });
         let labels: TextMap =
             group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        // The labels of a route may be made of any alert of the group.
+        let is_own = group.alerts.iter().all(|grouped| owns_alert(&filter.caller, look.alerts[grouped.alert]));
         json!({
             "alerts": shown.collect::<Vec<_>>(),
             "labels": labels,
             "receiver": { "name": receiver },
-            "routeLabels": route_labels(snapshot, look, &group, external_url),
+            "routeLabels": if is_own { route_labels(snapshot, look, &group, external_url) } else { TextMap::new() },
         })
     });
     shown.collect()

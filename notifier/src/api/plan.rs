@@ -6,26 +6,31 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use alertmanager::{AlertFingerprint, AlertStatus, LastSteps, LogKey, PlannerInput, plan};
+use access::Caller;
+use alertmanager::{AlertFingerprint, AlertStatus, GroupedAlert, LastSteps, LogKey, PlannerInput, plan};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::fault::ApiFault;
+use super::ownership::{ApiCaller, owns_alert};
 use super::{AlertmanagerApi, answer, time};
 use crate::attempts::DeliveryFailure;
 use crate::queues::{DeliveryReport, IntegrationKey};
 
-pub(super) async fn show(State(api): State<Arc<AlertmanagerApi>>) -> Result<Response, ApiFault> {
+pub(super) async fn show(
+    State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
+) -> Result<Response, ApiFault> {
     let failures = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        Ok(answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures))))
+        Ok(answer(&snapshot.look(&silences, &LastSteps::default(), |look| shown(look, &failures, &caller))))
     })
     .await
 }
 
-fn shown(look: &PlannerInput<'_>, report: &DeliveryReport) -> Value {
+fn shown(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
     let plan = plan(look);
     let mut by_group: HashMap<(&str, &str), Vec<Value>> = HashMap::new();
     let mut add = |key, reason: &str, failure: &DeliveryFailure| {
@@ -53,26 +58,36 @@ fn shown(look: &PlannerInput<'_>, report: &DeliveryReport) -> Value {
         let shown = errors.iter().map(|error| json!({ "integration": name(key), "error": error }));
         template_errors.entry(group_of(key)).or_default().extend(shown);
     }
-    let groups = plan.groups.iter().map(|group| {
-        let receiver = look.config.receivers[look.routes.route(group.route).receiver].name.as_str();
-        let alerts = group.alerts.iter().filter(|grouped| !look.alerts[grouped.alert].is_resolved(look.now));
-        let alerts = alerts.map(|grouped| {
-            let mut shown = fate(&grouped.fate);
-            shown["fingerprint"] =
-                json!(AlertFingerprint::of(&look.alerts[grouped.alert].labels).to_string());
-            shown
+    let is_own = |grouped: &GroupedAlert| owns_alert(caller, look.alerts[grouped.alert]);
+    let groups = plan
+        .groups
+        .iter()
+        .filter(|group| caller.tenant().is_none() || group.alerts.iter().any(is_own))
+        .map(|group| {
+            let receiver = look.config.receivers[look.routes.route(group.route).receiver].name.as_str();
+            let alerts = group
+                .alerts
+                .iter()
+                .filter(|grouped| is_own(grouped) && !look.alerts[grouped.alert].is_resolved(look.now));
+            // An error may quote any alert of the group.
+            let key = Some((group.key.as_str(), receiver)).filter(|_| group.alerts.iter().all(is_own));
+            let alerts = alerts.map(|grouped| {
+                let mut shown = fate(&grouped.fate);
+                shown["fingerprint"] =
+                    json!(AlertFingerprint::of(&look.alerts[grouped.alert].labels).to_string());
+                shown
+            });
+            json!({
+                "key": group.key,
+                "receiver": receiver,
+                "failures": key.and_then(|key| by_group.get(&key)).cloned().unwrap_or_default(),
+                "templateErrors": key.and_then(|key| template_errors.get(&key)).cloned().unwrap_or_default(),
+                "mutedBy": group.muted_by,
+                "lastLookAt": group.flushed_at.map(time),
+                "nextLookAt": time(group.next_flush),
+                "alerts": alerts.collect::<Vec<_>>(),
+            })
         });
-        json!({
-            "key": group.key,
-            "receiver": receiver,
-            "failures": by_group.get(&(group.key.as_str(), receiver)).cloned().unwrap_or_default(),
-            "templateErrors": template_errors.get(&(group.key.as_str(), receiver)).cloned().unwrap_or_default(),
-            "mutedBy": group.muted_by,
-            "lastLookAt": group.flushed_at.map(time),
-            "nextLookAt": time(group.next_flush),
-            "alerts": alerts.collect::<Vec<_>>(),
-        })
-    });
     json!({ "groups": groups.collect::<Vec<_>>() })
 }
 

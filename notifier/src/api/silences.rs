@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use access::Caller;
 use alertmanager::file::AlertMatcher;
 use alertmanager::{
-    AlertmanagerCommand, CommandResult, SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence,
+    AlertmanagerCommand, CommandResult, SILENCES_MAX, SilenceDraft, SilenceId, SilenceMatcher, SilenceState,
+    StoredSilence,
 };
 use axum::extract::{Path, Query, Request, State};
 use axum::http::HeaderMap;
@@ -17,22 +19,26 @@ use uuid::Uuid;
 
 use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
 use super::fault::ApiFault;
+use super::ownership::{ApiCaller, confine, owns_silence};
 use super::query::{self, QueryParameters, flag};
 use super::{AlertmanagerApi, answer, time};
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiFault> {
-    api.list(move |api| listed(api, &parameters)).await
+    api.list(move |api| listed(api, caller, &parameters)).await
 }
 
-fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Response, ApiFault> {
+fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiFault> {
     let filter = query::matchers(parameters, "filter").map_err(ApiFault::content)?;
     let state = Arc::clone(&api.view.borrow().state);
     let now = TimestampMs::now();
     let is_wanted = |silence: &&Arc<StoredSilence>| {
-        flag(parameters, silence.draft.state(now).as_str()) && has_matchers(&silence.draft, &filter)
+        owns_silence(&caller, &silence.draft)
+            && flag(parameters, silence.draft.state(now).as_str())
+            && has_matchers(&silence.draft, &filter)
     };
     let mut found: Vec<&Arc<StoredSilence>> = state.silences().filter(is_wanted).collect();
     // Active silences that end soonest, pending ones that begin soonest, and those that expired last come first.
@@ -46,20 +52,25 @@ fn listed(api: &AlertmanagerApi, parameters: &QueryParameters) -> Result<Respons
 
 pub(super) async fn show(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     Path(id): Path<String>,
 ) -> Result<Response, ApiFault> {
     let id = read_id(&id)?;
     let state = Arc::clone(&api.view.borrow().state);
-    let silence = state.silence(id).ok_or(ApiFault::NotFound)?;
+    let silence = state
+        .silence(id)
+        .filter(|silence| owns_silence(&caller, &silence.draft))
+        .ok_or(ApiFault::NotFound)?;
     Ok(answer(&shown(silence, TimestampMs::now())))
 }
 
 pub(super) async fn expire(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     Path(id): Path<String>,
 ) -> Result<Response, ApiFault> {
     let id = read_id(&id)?;
-    if api.view.borrow().state.silence(id).is_none() {
+    if !api.view.borrow().state.silence(id).is_some_and(|silence| owns_silence(&caller, &silence.draft)) {
         return Err(ApiFault::NotFound);
     }
     api.book.commit(AlertmanagerCommand::ExpireSilence { id, at: TimestampMs::now() }).await?;
@@ -68,18 +79,20 @@ pub(super) async fn expire(
 
 pub(super) async fn post(
     State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
     request: Request,
 ) -> Result<Response, ApiFault> {
     let request = body::receive(request).await?;
     let given_id = given_id(&request.headers);
     // Even a short pattern may take long to compile.
-    let (edited, draft, now) = service::blocking(move || read_checked(&request)).await??;
-    let not_found = || ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned());
+    let reader = caller.clone();
+    let (edited, draft, now) = service::blocking(move || read_checked(&reader, &request)).await??;
     let edited = match edited.as_str() {
         "" => None,
         id => Some(id.parse().map_err(|_| not_found())?),
     };
     let new_id = given_id.unwrap_or_else(|| SilenceId::from_random(Uuid::new_v4().into_bytes()));
+    check_tenant(&api, &caller, edited, new_id)?;
     // Not checked by the state: replicas of different releases must apply the same commands.
     let checking = Arc::clone(&api);
     let checked = service::blocking(move || {
@@ -94,10 +107,42 @@ pub(super) async fn post(
     }
 }
 
+fn not_found() -> ApiFault {
+    ApiFault::Sentence(axum::http::StatusCode::NOT_FOUND, "silence not found".to_owned())
+}
+
+/// Checks that a tenant changes only a silence of its own, and has room for a new one.
+fn check_tenant(
+    api: &AlertmanagerApi,
+    caller: &Caller,
+    edited: Option<SilenceId>,
+    new_id: SilenceId,
+) -> Result<(), ApiFault> {
+    if caller.tenant().is_none() {
+        return Ok(());
+    }
+    let state = Arc::clone(&api.view.borrow().state);
+    let is_own = |silence: &Arc<StoredSilence>| owns_silence(caller, &silence.draft);
+    if !edited.is_none_or(|id| state.silence(id).is_some_and(is_own))
+        || !state.silence(new_id).is_none_or(is_own)
+    {
+        return Err(not_found());
+    }
+    // Expired silences count, as they do for the cluster's limit. A change may leave one behind.
+    let held = state.silences().filter(|silence| is_own(silence)).count() + usize::from(edited.is_none());
+    caller
+        .exceeds_share("silences", held, SILENCES_MAX)
+        .map_or(Ok(()), |message| Err(ApiFault::content(message)))
+}
+
 /// Reads a valid silence. Returns it between the id of the one that it changes and the time at which it was checked.
-fn read_checked(request: &ReceivedRequest) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
+fn read_checked(
+    caller: &Caller,
+    request: &ReceivedRequest,
+) -> Result<(String, SilenceDraft, TimestampMs), ApiFault> {
     let posted = body::read(request, "silence")?;
-    let (edited, draft) = read_draft(&posted)?;
+    let (edited, mut draft) = read_draft(&posted)?;
+    confine(caller, &mut draft).map_err(|fault| ApiFault::content(format!("invalid silence: {fault}")))?;
     let now = TimestampMs::now();
     if draft.starts_at >= draft.ends_at {
         return Err(ApiFault::content("Failed to create silence: start time must be before end time"));

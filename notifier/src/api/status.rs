@@ -7,14 +7,19 @@ use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::fault::ApiFault;
+use super::ownership::ApiCaller;
 use super::query::{QueryParameters, ReceiverFilter};
 use super::{AlertmanagerApi, answer, time};
 
 /// The release whose API this is; `amtool` warns when it is not its own.
 const ALERTMANAGER_VERSION: &str = "0.34.0";
 
-pub(super) async fn status(State(api): State<Arc<AlertmanagerApi>>) -> Response {
-    let original = api.setup.borrow().config.shown.clone();
+pub(super) async fn status(
+    State(api): State<Arc<AlertmanagerApi>>,
+    ApiCaller(caller): ApiCaller,
+) -> Response {
+    // Clients ask for the version, so everybody gets the rest.
+    let original = if caller.is_admin() { api.setup.borrow().config.shown.clone() } else { String::new() };
     answer(&json!({
         // There is no gossip: replicas agree by the book.
         "cluster": { "peers": [], "status": "disabled" },

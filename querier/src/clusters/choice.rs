@@ -190,7 +190,7 @@ impl ClusterSet {
 
 impl ViewSource for ClusterSet {
     fn view(&self, completeness: Completeness) -> Arc<dyn Queryable> {
-        self.view_of(&completeness.into())
+        self.view_of(&Reach::new(&access::Caller::UNRESTRICTED, completeness))
     }
 
     fn view_of(&self, reach: &Reach) -> Arc<dyn Queryable> {

@@ -16,6 +16,7 @@ use super::{ClusterSet, KnownCluster};
 
 /// What a rule asks for.
 pub(crate) struct RuleReach<'a> {
+    pub(crate) caller: &'a access::Caller,
     pub(crate) scope: RuleScope,
     /// Whether another cluster may be missing. The own one never may: its alerts would resolve.
     pub(crate) is_partial: bool,
@@ -45,7 +46,7 @@ impl ClusterSet {
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pinned(Completeness::Exact);
         }
-        self.with_other_systems(chosen, &Reach { completeness, clusters, is_own: false })
+        self.with_other_systems(chosen, &Reach { clusters, ..Reach::new(rule.caller, completeness) })
     }
 
     /// Returns the external labels if a rule reads only the own cluster, else none. Such a rule was written for Prometheus, where

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access::Caller;
 use api::Completeness;
 use model::{ErrorKind, TimeRange};
 use proto::error::status;
@@ -21,19 +22,22 @@ impl Store for ThanosServices {
     type SeriesStream = MessageStream<SeriesResponse>;
 
     async fn series(&self, request: Request<SeriesRequest>) -> Result<Response<Self::SeriesStream>, Status> {
-        Ok(Response::new(series::series(self, request.into_inner()).await?))
+        let caller = Caller::of_request(request.extensions());
+        Ok(Response::new(series::series(self, &caller, request.into_inner()).await?))
     }
 
     async fn label_names(
         &self,
         request: Request<LabelNamesRequest>,
     ) -> Result<Response<LabelNamesResponse>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let request = request.into_inner();
         let completeness =
             completeness(request.partial_response_disabled, request.partial_response_strategy());
         let wanted = wanted(&request.matchers, (request.start, request.end), request.limit).await?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_names(&wanted).await?);
-        let mut names = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
+        let mut names =
+            self.queries.read_own(&caller, completeness, run).await.map_err(|error| refuse(&error))?;
         let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();
         names.values.retain(|name| !dropped.contains(name.as_str()));
         let (names, warnings) = reported(names, completeness);
@@ -44,6 +48,7 @@ impl Store for ThanosServices {
         &self,
         request: Request<LabelValuesRequest>,
     ) -> Result<Response<LabelValuesResponse>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let request = request.into_inner();
         if request.label.is_empty() {
             return Err(status(ErrorKind::Invalid, "label name parameter cannot be empty"));
@@ -55,7 +60,8 @@ impl Store for ThanosServices {
             completeness(request.partial_response_disabled, request.partial_response_strategy());
         let wanted = wanted(&request.matchers, (request.start, request.end), request.limit).await?;
         let run = async |data: Arc<dyn Queryable>| Ok(data.label_values(&request.label, &wanted).await?);
-        let values = self.queries.read_own(completeness, run).await.map_err(|error| refuse(&error))?;
+        let values =
+            self.queries.read_own(&caller, completeness, run).await.map_err(|error| refuse(&error))?;
         let (values, warnings) = reported(values, completeness);
         Ok(Response::new(LabelValuesResponse { values, warnings }))
     }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use access::Caller;
 use api::{ActiveAlert, AlertList, Completeness, RuleGroup, RuleKind};
 use model::cardinality::NameCount;
 use model::{ErrorKind, MetricMetadata as Entry, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
@@ -56,8 +57,11 @@ impl Rules for ThanosServices {
     type RulesStream = MessageStream<RulesResponse>;
 
     async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<Self::RulesStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let kind = request.into_inner().r#type();
-        let found = self.rules.groups(AlertList::Listed, &[]).await.map_err(|error| unavailable(&error))?;
+        let found = api::own_rules(&*self.rules, &caller, AlertList::Listed, &[])
+            .await
+            .map_err(|error| unavailable(&error))?;
         let external = self.external();
         let groups = found.groups.into_iter().map(|mut group| {
             group.rules.retain(|rule| match kind {
@@ -147,8 +151,10 @@ impl Targets for ThanosServices {
         &self,
         request: Request<TargetsRequest>,
     ) -> Result<Response<Self::TargetsStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let state = request.into_inner().state();
-        let mut found = self.targets.targets(&[]).await.map_err(|error| unavailable(&error))?;
+        let mut found =
+            api::own_targets(&*self.targets, &caller, &[]).await.map_err(|error| unavailable(&error))?;
         match state {
             targets_request::State::Any => {}
             targets_request::State::Active => found.dropped.clear(),
@@ -196,6 +202,7 @@ impl Exemplars for ThanosServices {
         &self,
         request: Request<ExemplarsRequest>,
     ) -> Result<Response<Self::ExemplarsStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let request = request.into_inner();
         let query = promql::parse_with(&request.query, self.queries.engine().config().parser);
         let query = query.map_err(|error| status(ErrorKind::Invalid, error.to_string()))?;
@@ -206,8 +213,10 @@ impl Exemplars for ThanosServices {
         let range = TimeRange::from_ms(request.start, request.end);
         let wanted = LabelRequest { selectors, range, limit: None };
         let run = async |data: Arc<dyn Queryable>| Ok(data.exemplars(&wanted).await?);
-        let found =
-            self.queries.read_own(completeness(false, request.partial_response_strategy()), run).await;
+        let found = self
+            .queries
+            .read_own(&caller, completeness(false, request.partial_response_strategy()), run)
+            .await;
         let LabelResponse { values, warnings } = found.map_err(|error| refuse(&error))?;
         let all = values.iter().map(|series| exemplars_response::Result::Data(wire_exemplars(series)));
         let all = all.chain(warnings.into_iter().map(exemplars_response::Result::Warning));
@@ -236,10 +245,11 @@ impl Metadata for ThanosServices {
         request: Request<MetricMetadataRequest>,
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
         let completeness = completeness(false, request.get_ref().partial_response_strategy());
+        let caller = Caller::of_request(request.extensions());
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
         let family = Some(metric.as_str()).filter(|family| !family.is_empty());
         let run = async |data: Arc<dyn Queryable>| Ok(data.metadata(family).await?);
-        let found = self.queries.read_own(completeness, run).await;
+        let found = self.queries.read_own(&caller, completeness, run).await;
         let LabelResponse { values, warnings } = found.map_err(|error| refuse(&error))?;
         let mut families: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
         for entry in values {
@@ -269,10 +279,11 @@ impl Statistics for ThanosServices {
         &self,
         request: Request<TsdbStatisticsRequest>,
     ) -> Result<Response<Self::TSDBStatisticsStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let TsdbStatisticsRequest { tenant, limit, .. } = request.into_inner();
         let limit = usize::try_from(limit).unwrap_or(0).clamp(1, STATISTICS_MAX);
         let run = async |data: Arc<dyn Queryable>| Ok(data.cardinality(limit).await?);
-        let found = self.queries.read_own(Completeness::Exact, run).await;
+        let found = self.queries.read_own(&caller, Completeness::Exact, run).await;
         let entry = wire_statistics(&found.map_err(|error| refuse(&error))?, limit);
         let statistics = TsdbStatistics { statistics: HashMap::from([(tenant, entry)]) };
         let result = Some(tsdb_statistics_response::Result::Statistics(statistics));

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Caller;
 use api::{Asked, Completeness, Reach, Steps};
 use model::{ErrorKind, LabelSet, TimestampMs};
 use promql::{QueryOptions, QueryResult, QueryValue};
@@ -43,8 +44,8 @@ impl QueryTerms {
         }
     }
 
-    fn reach(&self) -> Reach {
-        Reach::own(if self.is_partial_enabled { Completeness::Partial } else { Completeness::Exact })
+    fn reach(&self, caller: &Caller) -> Reach {
+        Reach::own(caller, if self.is_partial_enabled { Completeness::Partial } else { Completeness::Exact })
     }
 }
 
@@ -62,6 +63,7 @@ impl Query for ThanosServices {
     type QueryRangeStream = MessageStream<QueryRangeResponse>;
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let request = request.into_inner();
         let time_ms = match request.time_seconds {
             0 => TimestampMs::now(),
@@ -79,7 +81,7 @@ impl Query for ThanosServices {
         };
         let steps = Steps { start_ms: time_ms, end_ms: time_ms, step_ms: 0 };
         let asked = Asked { text: query, steps: Some(steps) };
-        let result = self.queries.run(asked, terms.reach(), terms.options(), run).await;
+        let result = self.queries.run(asked, terms.reach(&caller), terms.options(), run).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryResponse {
             result: Some(match part {
@@ -96,6 +98,7 @@ impl Query for ThanosServices {
         &self,
         request: Request<QueryRangeRequest>,
     ) -> Result<Response<Self::QueryRangeStream>, Status> {
+        let caller = Caller::of_request(request.extensions());
         let request = request.into_inner();
         let ms = |seconds: i64| seconds.saturating_mul(1000);
         let start_ms = TimestampMs(ms(request.start_time_seconds));
@@ -118,7 +121,7 @@ impl Query for ThanosServices {
             Ok(self.queries.engine().range(data, query, start_ms, end_ms, step_ms, &options).await?)
         };
         let asked = Asked { text: query, steps: Some(Steps { start_ms, end_ms, step_ms }) };
-        let result = self.queries.run(asked, terms.reach(), terms.options(), run).await;
+        let result = self.queries.run(asked, terms.reach(&caller), terms.options(), run).await;
         let (result, _) = result.map_err(|error| refuse(&error))?;
         let wrap = |part| QueryRangeResponse {
             result: Some(match part {

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access::Caller;
 use futures::TryStreamExt as _;
 use model::{ErrorKind, LabelSet, Samples, SlotAggregate, TimeRange};
 use proto::error::status;
@@ -39,9 +40,10 @@ struct SentSeries {
 /// Answers the call `Series` of Thanos's StoreAPI.
 pub(super) async fn series(
     store: &ThanosServices,
+    caller: &Caller,
     request: SeriesRequest,
 ) -> Result<MessageStream<SeriesResponse>, Status> {
-    let selected = select(store, &request).await?;
+    let selected = select(store, caller, &request).await?;
     let range = TimeRange::from_ms(request.min_time, request.max_time);
     let batch_series = usize::try_from(request.response_batch_size).unwrap_or(0);
     let mut packer = SeriesPacker { batch_series, ..SeriesPacker::default() };
@@ -53,7 +55,11 @@ pub(super) async fn series(
     Ok(Box::pin(messages.map_err(|error| status(error.kind, error.to_string()))))
 }
 
-async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentSeries, Status> {
+async fn select(
+    store: &ThanosServices,
+    caller: &Caller,
+    request: &SeriesRequest,
+) -> Result<SentSeries, Status> {
     let matchers = matchers(&request.matchers).await?;
     if matchers.is_empty() {
         return Err(status(ErrorKind::Invalid, "no matchers specified"));
@@ -69,7 +75,7 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
         series_limit: None,
     };
     let listed = LabelRequest { selectors: vec![matchers], range, limit: None };
-    let memory = store.queries.engine().query_memory();
+    let memory = store.queries.memory_of(caller);
     let run = |data: Arc<dyn Queryable>| {
         let wanted = &wanted;
         let listed = &listed;
@@ -86,7 +92,7 @@ async fn select(store: &ThanosServices, request: &SeriesRequest) -> Result<SentS
         }
     };
     let completeness = completeness(request.partial_response_disabled, request.partial_response_strategy());
-    let read = store.queries.read_own(completeness, run).await;
+    let read = store.queries.read_own(caller, completeness, run).await;
     let (labels, held, warnings) = read.map_err(|error| refuse(&error))?;
     let with_samples =
         held.series.iter().map(|series| (series.labels.clone(), Some(Arc::clone(&series.samples))));

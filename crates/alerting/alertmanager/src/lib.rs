@@ -39,4 +39,4 @@ pub use planner::{
 pub use routing::{CompiledRoute, RoutingTree};
 pub use silence::{SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence};
 pub use silence_index::SilenceIndex;
-pub use state::{AlertmanagerState, CommandResult, StateSnapshot};
+pub use state::{ALERTS_MAX, AlertmanagerState, CommandResult, SILENCES_MAX, StateSnapshot};

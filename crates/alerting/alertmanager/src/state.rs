@@ -20,11 +20,11 @@ use crate::log::{LogEntry, LogKey};
 use crate::silence::{SilenceDraft, SilenceId, SilenceState, StoredSilence};
 
 /// The maximum number of posted alerts, including resolved ones that are not notified yet.
-const ALERTS_MAX: usize = 100_000;
+pub const ALERTS_MAX: usize = 100_000;
 /// The maximum bytes of labels, annotations and URLs of all posted alerts.
 const ALERT_BYTES_MAX: usize = 128 << 20;
 /// The maximum number of silences, including expired ones.
-const SILENCES_MAX: usize = 10_000;
+pub const SILENCES_MAX: usize = 10_000;
 /// The maximum number of log entries.
 const LOG_ENTRIES_MAX: usize = 200_000;
 /// The maximum number of alerts in all log entries together.

@@ -1,5 +1,6 @@
 //! The sender of a request, with the tenants that it may use for that request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use crate::{TABLE_SHARE, TenantLimit, TenantLimits};
 
 /// The headers by which clients of Mimir and of Thanos choose tenants.
 pub const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
+/// The header on a tenant's request that a querier forwards. A member without an access file refuses it.
+pub const NEEDS_ACCESS_FILE: &str = "norn-needs-access-file";
 
 /// The sender of a request. Its scopes are those of the one right that the request needs. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -138,11 +141,24 @@ impl Caller {
         }
     }
 
+    /// Applies [`Caller::value_to_add`] to the labels of an alert or of a pushed group.
+    ///
+    /// # Errors
+    /// As that does.
+    pub fn label(&self, labels: &mut BTreeMap<String, String>) -> Result<(), ForeignValue> {
+        if let Some(own) = self.own().limited()
+            && let Some(value) = self.value_to_add(labels.get(own.label()).map_or("", String::as_str))?
+        {
+            labels.insert(own.label().to_owned(), value.to_owned());
+        }
+        Ok(())
+    }
+
     /// Takes pushed samples from the tenant's rate; returns the message for the sender if it is used up.
-    pub fn exceeds_rate(&self, samples: u64) -> Option<String> {
+    pub fn exceeds_rate(&self, samples: impl FnOnce() -> u64) -> Option<String> {
         let per_second = self.limits().samples_per_second?;
         let tenant = self.tenant()?;
-        (!self.account()?.admits(samples, per_second)).then(|| {
+        (!self.account()?.admits(samples(), per_second)).then(|| {
             let message = format!(
                 "tenant {tenant:?} sends more than the {per_second} samples a second that its limit samples_per_second in \
                  norn.access_file allows: send again later, or raise the limit"

@@ -19,7 +19,7 @@ mod refusal;
 mod tenants;
 
 pub use account::{TenantLimit, TenantLimits};
-pub use caller::{Caller, ForeignValue, TENANT_HEADERS};
+pub use caller::{Caller, ForeignValue, NEEDS_ACCESS_FILE, TENANT_HEADERS};
 pub use control::{AccessControl, Credentials, Need};
 pub use file::{AccessFileError, AccessPolicy};
 pub use grants::Right;

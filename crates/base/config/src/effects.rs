@@ -102,29 +102,32 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.limits", Reload),
     ("norn.ha_pairs", Reload),
     ("norn.rules", Reload),
+    ("norn.access_file", Restart),
 ];
 
 /// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
-const IN_EITHER_FILE: [&str; 4] =
-    ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.alertmanager.config_file"];
+const IN_EITHER_FILE: [&str; 5] =
+    ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.access_file", "norn.alertmanager.config_file"];
 
 impl<D> Config<D> {
     /// Returns the value of a key in the file that it is read from, and in the other file.
     fn values(&self, key: &str) -> (Option<&ShownValue>, Option<&ShownValue>) {
         let main = self.shown.file.at(key);
         match &self.shown_node {
+            Some(node) if IN_EITHER_FILE.contains(&key) => (main.or(node.file.at(key)), None),
             Some(node) if key.starts_with("norn.") => (node.file.at(key), main),
             Some(node) => (main, node.file.at(key)),
             None => (main, None),
         }
     }
 
-    /// Takes the section `norn` from another file. Its limits, HA labels and rules count only if this one has none.
+    /// Takes the section `norn` from another file. Its limits, HA labels, rules and access file count only if this one has none.
     pub fn take_norn_from(&mut self, node: Self) {
         let own = std::mem::replace(&mut self.norn, node.norn);
         self.norn.limits = own.limits.or(self.norn.limits.take());
         self.norn.ha_pairs = own.ha_pairs.or(self.norn.ha_pairs.take());
         self.norn.rules = own.rules.or(self.norn.rules);
+        self.norn.access_file = own.access_file.or(self.norn.access_file.take());
         self.shown_node = Some(node.shown);
     }
 
@@ -143,7 +146,7 @@ impl<D> Config<D> {
     pub fn unread_keys(&self) -> Vec<&'static str> {
         let is_unread = |key: &&str| {
             let (counted, other) = self.values(key);
-            other.is_some() && other != counted && !IN_EITHER_FILE.contains(key)
+            other.is_some() && other != counted
         };
         SETTING_EFFECTS.iter().map(|(key, _)| *key).filter(is_unread).collect()
     }

@@ -48,6 +48,7 @@ section! {
         limits: SeriesLimitsKeys,
         ha_pairs: ha_pairs::HaPairsKeys,
         rules: RulesKeys,
+        access_file: SpannedText,
     }
 }
 
@@ -140,6 +141,8 @@ pub struct NornConfig {
     pub ha_pairs: Option<HaPairLabels>,
     /// What rule groups read unless they say it themselves.
     pub rules: RuleReads,
+    /// The file with tenants and grants; without it everybody may do everything.
+    pub access_file: Option<PathBuf>,
 }
 
 /// Limits on the number of series; 0 means unlimited.
@@ -248,6 +251,7 @@ pub(crate) fn build(
         rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
         ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
+        access_file: text(raw.access_file).map(|path| base_dir.join(path)),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster::build(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),
         node: node(raw.node.unwrap_or_default(), &place.key("node"), faults),

@@ -8,6 +8,10 @@ use crate::{MetricType, TimestampMs};
 
 /// Maximum size of one group, as [`PushedGroup::bytes`] counts it.
 pub const GROUP_BYTES_MAX: usize = 128 << 10;
+/// Maximum number of groups.
+pub const GROUPS_MAX: usize = 5_000;
+/// Maximum bytes of all groups together.
+pub const GROUPS_BYTES_MAX: usize = 8 << 20;
 
 /// Labels that identify a group; they always include `job`.
 pub type GroupLabels = BTreeMap<String, String>;

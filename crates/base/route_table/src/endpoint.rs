@@ -5,12 +5,36 @@
 pub enum Access {
     /// Reports health or readiness; the only kind that needs no credentials.
     Probe,
-    /// Only reads, even by `POST`.
+    /// Only reads, even by `POST`. Its handler shows a tenant only what that may see.
     Read,
-    /// Changes something by any method but `GET`.
+    /// Only reads, and shows something of all tenants.
+    ReadAll,
+    /// Only reads, and shows the cluster's configuration or state.
+    Inspect,
+    /// Stops one of the caller's queries.
+    Cancel,
+    /// Writes samples or alerts by any method but `GET`, which is like `Read`.
     Write,
-    /// Like `Write`, and its handler refuses unless a flag enables it.
+    /// Like `Write`, for silences.
+    Silence,
+    /// Changes the cluster, and its handler refuses unless a flag enables it.
     Admin,
+}
+
+impl Access {
+    /// Returns the name that the OpenAPI document and the manual use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Probe => "probe",
+            Self::Read => "read",
+            Self::ReadAll => "read all",
+            Self::Inspect => "inspect",
+            Self::Cancel => "cancel",
+            Self::Write => "write",
+            Self::Silence => "silence",
+            Self::Admin => "admin",
+        }
+    }
 }
 
 /// A parameter of the query string or form, with its name.

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::ServiceContext;
 use crate::connection_limit::ConnectionLimit;
 use crate::metrics::TextFormat;
-pub use access::{AccessRules, HttpAccess, RateLimiter};
+pub use access::{AccessRules, HttpAccess, HttpCredentials, RateLimiter};
 pub use connections::CONNECTIONS_MAX;
 use connections::LimitedListener;
 pub(crate) use measure::HttpMetrics;
@@ -57,12 +57,12 @@ pub fn base_routes(context: &ServiceContext) -> RouteTable {
     let routes = [
         Endpoint::new(Access::Probe, "/-/healthy", "Liveness probe").serve(get(healthy)),
         Endpoint::new(Access::Probe, "/-/ready", "Readiness probe").serve(get(ready)),
-        Endpoint::new(Access::Read, "/metrics", "Metrics of this process").serve(get(metrics)),
+        Endpoint::new(Access::ReadAll, "/metrics", "Metrics of this process").serve(get(metrics)),
     ];
     RouteTable::with_state(context.clone(), routes)
 }
 
-/// Returns a router with only [`base_routes`], for a process that is still starting.
+/// Returns a router with only [`base_routes`].
 pub fn base_router(context: &ServiceContext) -> Router {
     base_routes(context).into_router()
 }

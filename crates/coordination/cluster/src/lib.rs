@@ -46,7 +46,7 @@ pub use delete::{
     DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,
 };
 pub use error::{FormatError, InvalidDelete, RebuildError, UnknownRole};
-pub use ha_pair::{ElectedReplica, HaReport};
+pub use ha_pair::{ElectedReplica, HaReport, PAIRS_MAX};
 pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};

@@ -7,15 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::TimestampMs;
-use model::pushed::{GROUP_BYTES_MAX, GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use model::pushed::{
+    GROUP_BYTES_MAX, GROUPS_BYTES_MAX, GROUPS_MAX, GroupLabels, OtherFamilies, PushedFamily, PushedGroup,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::state::StateError;
-
-/// Maximum number of groups.
-const GROUPS_MAX: usize = 5_000;
-/// Maximum bytes of all groups together.
-const BYTES_MAX: usize = 8 << 20;
 
 /// A change of the pushed groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -108,8 +105,10 @@ impl PushedGroups {
                 "a group of {bytes} bytes, at most {GROUP_BYTES_MAX} are kept"
             )));
         }
-        if bytes + others.sum::<usize>() > BYTES_MAX {
-            return Err(StateError::Limit(format!("all groups together take more than {BYTES_MAX} bytes")));
+        if bytes + others.sum::<usize>() > GROUPS_BYTES_MAX {
+            return Err(StateError::Limit(format!(
+                "all groups together take more than {GROUPS_BYTES_MAX} bytes"
+            )));
         }
         match place {
             Ok(place) => self.0[place] = Arc::new(group),
@@ -172,7 +171,7 @@ mod tests {
         let mut groups = PushedGroups::default();
         let mut large = push("a", &["x"], OtherFamilies::Kept, 1);
         large.families.get_mut("x").unwrap().samples = "x".repeat(GROUP_BYTES_MAX - 100);
-        for job in 0..BYTES_MAX / GROUP_BYTES_MAX {
+        for job in 0..GROUPS_BYTES_MAX / GROUP_BYTES_MAX {
             groups.push(GroupPush { labels: labels(&job.to_string()), ..large.clone() }).unwrap();
         }
         assert!(matches!(groups.push(large.clone()), Err(StateError::Limit(_))), "all together");

@@ -23,7 +23,7 @@ mod sink;
 pub use discoveries::{DiscoverySet, FoundTargets};
 pub use error::DiscoveryError;
 pub use group::TargetGroup;
-pub use operator::{AlertmanagerResources, OperatorFollower, OperatorJobs};
+pub use operator::{AlertmanagerResources, FollowedTenants, OperatorFollower, OperatorJobs};
 pub use providers::DiscoveryConfig;
 pub use providers::dns::services;
 pub use providers::file::read as read_target_file;

@@ -12,6 +12,7 @@
 //! Not here: sharding. Scrapers share targets by themselves, and rulers the groups of rules.
 
 mod alertmanager;
+mod confine;
 mod enforce;
 mod files;
 mod identity;
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use access::{NamespaceOwner, Tenants};
 use config::discovery::KubernetesServer;
 use config::operator::{EnforcedKind, EnforcedLimits, OperatorConfig, ResourceSelection};
 use config::{ScrapeDefaults, ValueSources};
@@ -60,6 +62,14 @@ pub type OperatorJobs = Arc<[Arc<ScrapeConfig>]>;
 pub struct OperatorFollower {
     config: OperatorConfig,
     clusters: KubernetesClusters,
+    tenants: FollowedTenants,
+}
+
+/// The tenants of `norn.access_file`, now and after each change; `None` without that file.
+pub type FollowedTenants = Option<watch::Receiver<Arc<Tenants>>>;
+
+fn owner_of(tenants: &FollowedTenants, resource: &ResourceFacts) -> Option<NamespaceOwner> {
+    tenants.as_ref()?.borrow().confinement(&resource.namespace)
 }
 
 /// Result of translating a resource.
@@ -87,7 +97,13 @@ struct FollowedKind<T> {
 impl OperatorFollower {
     /// Creates the follower; it sends no request before it runs.
     pub fn new(config: OperatorConfig, clusters: KubernetesClusters) -> Self {
-        Self { config, clusters }
+        Self { config, clusters, tenants: None }
+    }
+
+    /// Confines the monitors and rules outside the platform's namespaces to their tenants.
+    #[must_use]
+    pub fn with_tenants(self, tenants: FollowedTenants) -> Self {
+        Self { tenants, ..self }
     }
 
     /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
@@ -112,11 +128,15 @@ impl OperatorFollower {
                 let server = config.server.clone();
                 let enforced = config.enforced.clone();
                 let file_namespaces = file_namespaces.clone();
+                let tenants = self.tenants.clone();
                 Box::new(move |resource, secrets| {
                     let mut jobs = translate(resource, secrets)?;
                     files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
                     enforcer.apply_to_jobs(kind, resource, &mut jobs);
-                    let translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
+                    let narrowed = owner_of(&tenants, resource)
+                        .and_then(|owner| confine::jobs(&owner, &resource.namespace, &mut jobs));
+                    let mut translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
+                    translated.warnings.extend(narrowed);
                     identity::check(&translated.made, &resource.namespace, &file_namespaces)?;
                     Ok(translated)
                 })
@@ -142,25 +162,29 @@ impl OperatorFollower {
                 .follow::<Probe>(&config.probes, checked(EnforcedKind::Probes, Box::new(translate::probe)));
             let scrape_config = checked(EnforcedKind::ScrapeConfigs, Box::new(translate::scrape_config));
             follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
+            follower.tenants = self.tenants.clone();
             follower.run(global, |made, _| replace_if_changed(&jobs, made)).await;
         })
     }
 
     /// Keeps the rules in line with the `PrometheusRule`s, until it is dropped. `read` is given the name and the text of a rule
-    /// file, and returns what is kept of it, or why it is not valid.
+    /// file and what it is confined to, and returns what is kept of it, or why it is not valid.
     pub async fn run_rules<T: Clone + PartialEq + Send + Sync + 'static>(
         self,
-        read: fn(&str, &str) -> Result<T, String>,
+        read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, String>,
         rules: watch::Sender<Arc<[T]>>,
     ) {
         let metrics = self.clusters.metrics().clone();
         let mut follower = ResourceFollower::new(self.connect().await, &self.config, metrics);
         let enforcer = NamespaceEnforcer::new(&self.config.enforced, &follower.namespace);
+        follower.tenants = self.tenants.clone();
+        let tenants = self.tenants.clone();
         let translate = move |resource: &ResourceFacts, _: &ReadSecrets| {
             let file = format!("{}-{}-{}.yaml", resource.namespace, resource.name, resource.uid);
             let mut groups = translate::rule_groups(resource);
             enforcer.apply_to_rules(resource, &mut groups)?;
-            let made = vec![read(&file, &serde_json::json!({ "groups": groups }).to_string())?];
+            let owner = owner_of(&tenants, resource).inspect(|owner| confine::rules(owner, &mut groups));
+            let made = vec![read(&file, &serde_json::json!({ "groups": groups }).to_string(), owner)?];
             Ok(TranslatedResource { made, warnings: Vec::new() })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
@@ -188,6 +212,8 @@ struct ResourceFollower<T> {
     namespaces: Option<Arc<ObjectWatch<BTreeMap<String, String>>>>,
     /// The state of the namespace watches.
     changes: Vec<watch::Receiver<WatchState>>,
+    /// A change of these translates all resources again.
+    tenants: FollowedTenants,
     secrets: ReadSecrets,
     /// Why resources are left out, by kind, namespace and name.
     rejected: ResourceMessages,
@@ -208,6 +234,7 @@ impl<T> ResourceFollower<T> {
             followed: Vec::new(),
             namespaces: None,
             changes: Vec::new(),
+            tenants: None,
             secrets: ReadSecrets::default(),
             rejected: ResourceMessages::new(),
             warned: ResourceMessages::new(),
@@ -282,6 +309,7 @@ impl<T> ResourceFollower<T> {
             tokio::select! {
                 () = any_change => tokio::time::sleep(GATHER_PAUSE).await,
                 Ok(()) = global.changed() => {}
+                Some(()) = async { self.tenants.as_mut()?.changed().await.ok() } => {}
                 () = tokio::time::sleep(SECRETS_PAUSE) => {}
             }
         }

@@ -18,12 +18,13 @@ use tokio::net::TcpListener;
 use tonic::Status;
 use tonic::service::Routes;
 
+use crate::admission::Admission;
 use crate::fault::FatalError;
 use crate::settings::ProcessSettings;
 use crate::{access, listen};
 
 /// Why the process does not start, or refuses a call.
-const OPEN_TO_ALL: &str = "norn.global.listen_address would let anyone read what --web.config.file protects: \
+const OPEN_TO_ALL: &str = "norn.global.listen_address would let anyone read what --web.config.file or norn.access_file protects: \
     set norn.global.tls.client_ca_file, or norn.global.allow_unauthenticated: true if a service mesh or a NetworkPolicy guards the port";
 
 /// The listener for the queriers of other clusters.
@@ -32,31 +33,33 @@ pub(crate) struct ClustersPort {
     tls: Option<Arc<FollowedValue<Acceptor>>>,
     /// The HTTP rules that close this port when they ask for credentials; `None` if it does not depend on them.
     closed_by: Option<HttpAccess>,
+    admission: Admission,
 }
 
 impl ClustersPort {
     /// Binds the port, if this process has one.
     ///
     /// # Errors
-    /// One line: the port would be a way around `http`, its address is taken, or its certificates cannot be read.
+    /// One line: the port would be a way around `admission`, its address is taken, or its certificates cannot be read.
     pub(crate) async fn bind(
         settings: &ProcessSettings,
-        http: &HttpAccess,
+        admission: &Admission,
         context: &ServiceContext,
     ) -> Result<Option<Self>, FatalError> {
         let Some(address) = settings.cluster_listen_address() else { return Ok(None) };
         let norn = &settings.config.norn;
-        let closed_by = depends_on_http(norn).then(|| http.clone());
+        let closed_by = depends_on_http(norn).then(|| admission.http.clone());
         if closed_by.as_ref().is_some_and(HttpAccess::needs_credentials) {
             return Err(FatalError::usage(OPEN_TO_ALL));
         }
         let socket = listen::bind(address, "norn.global.listen_address").await?;
         let tls = access::for_other_clusters(norn, context)?;
-        Ok(Some(Self { socket, tls, closed_by }))
+        Ok(Some(Self { socket, tls, closed_by, admission: admission.clone() }))
     }
 
     /// Serves the routes until shutdown.
     pub(crate) fn serve(self, routes: Routes, context: &ServiceContext) {
+        let routes = self.admission.for_other_clusters(routes);
         let routes = match self.closed_by {
             Some(http) => {
                 let guard = middleware::from_fn_with_state(http, refuse_while_closed);

@@ -1,7 +1,7 @@
-//! Protects against cross-site requests: a browser sends the user's credentials with any request that a page makes.
+//! What every HTTP request passes: its [`Admission`], and a check against cross-site requests, since a browser sends the user's
+//! credentials with any request that a page makes. The request gets its [`storage::RequestMemory`] here too.
 //!
-//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them. Since every
-//! request passes here, a header that names a tenant is noticed here too, and the request gets its [`storage::RequestMemory`].
+//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use model::Matcher;
 use route_table::{Access, RouteTable};
 use storage::RequestPool;
 
+use crate::admission::Admission;
 use crate::settings::ProcessSettings;
 
 /// The header that says where a browser's request comes from (W3C, Fetch Metadata).
@@ -29,31 +30,51 @@ struct OwnPages {
     origins: Option<Arc<Matcher>>,
 }
 
-/// Returns the router that serves each route under its access rule.
-pub(crate) fn protect(routes: RouteTable, settings: &ProcessSettings, pool: Arc<RequestPool>) -> Router {
-    let own = OwnPages { external_url: settings.external_url.clone(), origins: settings.cors_origin.clone() };
-    let guarded = routes.wrap(|endpoint, route| {
-        route.layer(middleware::from_fn_with_state((endpoint.access, own.clone(), Arc::clone(&pool)), guard))
-    });
-    guarded.into_router()
+/// What the guards of all routes share.
+pub(crate) struct RouteGuard {
+    own: OwnPages,
+    admission: Admission,
+    pool: Arc<RequestPool>,
+}
+
+impl RouteGuard {
+    pub(crate) fn new(settings: &ProcessSettings, admission: Admission, pool: Arc<RequestPool>) -> Arc<Self> {
+        let own =
+            OwnPages { external_url: settings.external_url.clone(), origins: settings.cors_origin.clone() };
+        Arc::new(Self { own, admission, pool })
+    }
+
+    /// Returns the router that serves each route under its access rule.
+    pub(crate) fn protect(self: &Arc<Self>, routes: RouteTable) -> Router {
+        let guarded = routes.wrap(|endpoint, route| {
+            route.layer(middleware::from_fn_with_state((endpoint.access, Arc::clone(self)), guard))
+        });
+        guarded.into_router()
+    }
 }
 
 async fn guard(
-    State((access, own, pool)): State<(Access, OwnPages, Arc<RequestPool>)>,
-    mut request: Request,
+    State((access, shared)): State<(Access, Arc<RouteGuard>)>,
+    request: Request,
     next: Next,
 ) -> Response {
-    api::warn_of_tenant(|name| request.headers().contains_key(name));
-    let is_change = matches!(access, Access::Write | Access::Admin)
-        && !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-    if is_change && !own.may_change(request.headers()) {
+    let RouteGuard { own, admission, pool } = &*shared;
+    let (mut head, body) = request.into_parts();
+    let is_change = matches!(access, Access::Cancel | Access::Write | Access::Silence | Access::Admin)
+        && !matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    if is_change && !own.may_change(&head.headers) {
         let text = "cross-site request refused: allow its origin with --web.cors.origin\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     }
+    match admission.admit(access, is_change, &head.headers).await {
+        Ok(Some(caller)) => drop(head.extensions.insert(caller)),
+        Ok(None) => {}
+        Err(refusal) => return refusal,
+    }
     // Held until the response is there, whatever the handler does with the request.
     let memory = pool.request();
-    request.extensions_mut().insert(memory.clone());
-    next.run(request).await
+    head.extensions.insert(memory.clone());
+    next.run(Request::from_parts(head, body)).await
 }
 
 impl OwnPages {

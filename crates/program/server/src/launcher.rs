@@ -98,7 +98,7 @@ async fn launch(flags: &ClusterFlags) -> Result<(), FatalError> {
     let data_dir = flags.data_dir.canonicalize();
     let data_dir = data_dir.map_err(|error| cannot_write(&flags.data_dir, &error))?;
     let _held = DataDir::open(&data_dir.join(plan::DIRECTORY))?;
-    let doors = WebAccess::new(&flags.process.web.access, &data_dir)?;
+    let doors = WebAccess::new(flags, &data_dir)?;
     let plan = match flags.clusters {
         Some(count) => ClusterPlan::of_clusters(flags, count, &data_dir)?,
         None => ClusterPlan::new(flags, &data_dir, doors.as_ref())?,

@@ -11,6 +11,7 @@
 //! The public modules let the crate `tools` read files and keys exactly as a server does. Not here: what the roles do.
 
 pub mod access;
+mod admission;
 mod agent;
 mod bucket_watch;
 pub mod cli;

@@ -26,14 +26,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tracing::{info, warn};
 
+use crate::admission::Admission;
 use crate::cli::{IgnoredFlags, LogFlags};
 use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
 use crate::fault::FatalError;
+use crate::guard::RouteGuard;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
 use crate::web_access::WebAccess;
-use crate::{guard, listen, reload, request_pool, roles};
+use crate::{listen, reload, request_pool, roles};
 
 /// How long the workers have to end after a signal.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
@@ -79,7 +81,8 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         grpc.as_ref().map(address_of).transpose()?.map(|bound| settings.node.advertised(bound));
     let _held = hold_data_dir(&settings)?;
     let web_access = WebAccess::open(&settings.access, &context)?;
-    let clusters = ClustersPort::bind(&settings, &web_access.access, &context).await?;
+    let admission = Admission::open(&settings.config, web_access.access.clone(), &context)?;
+    let clusters = ClustersPort::bind(&settings, &admission, &context).await?;
     settings.features.report();
     settings::report(&settings.config);
     if settings.scrapes_itself {
@@ -95,12 +98,14 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
         early_grpc,
         objects,
         request_pool: request_pool.clone(),
+        admission: admission.clone(),
     };
     let gate = context.gate("roles");
     let scheme = web_access.scheme();
     let connections_max = settings.connections_max.map(|count| count as usize);
-    let site = HttpSite { paths: settings.web.clone(), access: web_access.access, connections_max };
-    let early = serve_early(&context, &http, &site)?;
+    let site = HttpSite { paths: settings.web.clone(), access: admission.http.clone(), connections_max };
+    let guard = RouteGuard::new(&settings, admission, request_pool);
+    let early = serve_early(&context, &http, &site, &guard)?;
     let mut built = tokio::select! {
         built = roles::build(&settings, place, &context) => built?,
         _ = signals.next() => return Ok(()),
@@ -110,7 +115,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     let routes = service::http::base_routes(&context).merge(reload_route).merge(crate::runbooks::routes());
     let routes = routes.merge(std::mem::take(&mut built.http));
     let routes = api::with_openapi(routes, &settings.external_url, settings.cors_origin.clone());
-    let router = guard::protect(routes, &settings, request_pool);
+    let router = guard.protect(routes);
     let router = if settings.is_agent { crate::agent::restrict(router) } else { router };
     context.spawn("http server", service::http::serve(&context, http, router, site));
     drop(early);
@@ -191,10 +196,11 @@ fn serve_early(
     context: &ServiceContext,
     listener: &TcpListener,
     site: &HttpSite,
+    guard: &Arc<RouteGuard>,
 ) -> Result<DropGuard, FatalError> {
     let second = second_handle(listener)?;
     let unavailable = async || (StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
-    let router = service::http::base_router(context).fallback(unavailable);
+    let router = guard.protect(service::http::base_routes(context)).fallback(unavailable);
     let over = CancellationToken::new();
     let serve = service::http::serve_until(context, second, router, site.clone(), over.clone());
     context.spawn("early http server", serve);

@@ -50,6 +50,7 @@ pub(crate) struct ProcessContext {
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<Arc<dyn ObjectStore>>,
     pub(crate) request_pool: Arc<storage::RequestPool>,
+    pub(crate) admission: crate::admission::Admission,
 }
 
 /// The roles of this process, built and not started.
@@ -154,7 +155,7 @@ pub(crate) async fn build(
         );
     }
     let guard = CallGuard::new(credentials.clone());
-    if settings.access.web_config_file().is_some() {
+    if settings.access.web_config_file().is_some() || place.admission.has_file() {
         guard.close_to_exporters();
     }
     let builder = RoleBuilder {

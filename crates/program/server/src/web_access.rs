@@ -41,7 +41,10 @@ impl WebAccess {
     /// # Errors
     /// One line with what is wrong in the file, or in one that it names.
     pub(crate) fn open(flags: &AccessFlags, context: &ServiceContext) -> Result<Self, FatalError> {
-        let Some(file) = flags.web_config_file().map(Path::to_owned) else { return Ok(Self::default()) };
+        let file = flags.web_config_file().map(Path::to_owned);
+        if file.is_none() && flags.token_file.is_none() {
+            return Ok(Self::default());
+        }
         let fault =
             |reason: &dyn std::fmt::Display| FatalError::usage(format!("--web.config.file: {reason}"));
         let token = match &flags.token_file {
@@ -52,7 +55,8 @@ impl WebAccess {
         };
         let token = token.map_err(|reason| fault(&reason))?;
         let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
-            let (rules, warnings) = read(&file, files)?;
+            let Some(file) = &file else { return Ok(AccessRules::default()) };
+            let (rules, warnings) = read(file, files)?;
             warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
             Ok(rules)
         };

@@ -5,6 +5,7 @@
 mod files;
 mod round_trip;
 mod samples;
+pub(crate) mod tenants;
 
 use std::io::{Read, Write};
 

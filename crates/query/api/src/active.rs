@@ -13,8 +13,8 @@ use crate::targets::rfc3339;
 const TOP_DEFAULT: usize = 100;
 
 /// Lists the running and waiting queries, oldest first.
-pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, ApiError> {
-    let active = served.queries.active();
+pub(crate) async fn list(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let active = served.queries.active(&params.caller);
     Ok(ApiAnswer::new(active.len() * 8, move |json| {
         json.array(&active, |json, query| {
             json.object(|json| {
@@ -33,7 +33,7 @@ pub(crate) async fn list(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswer, 
 /// Lists the cost of recent queries by query text, most expensive first.
 pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
-    let mut costs = served.queries.costs();
+    let mut costs = served.queries.costs(&params.caller);
     costs.truncate(limit);
     Ok(ApiAnswer::new(costs.len() * 10, move |json| {
         json.array(&costs, |json, cost| {
@@ -56,7 +56,7 @@ pub(crate) async fn top(served: Arc<QueryApi>, params: Params) -> Result<ApiAnsw
 pub(crate) async fn cancel(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let id = &params.path;
     let fault = |_| ApiError::parameter("id", format!("{id:?} is not the id of a query"));
-    if !served.queries.cancel(id.parse().map_err(fault)?) {
+    if !served.queries.cancel(&params.caller, id.parse().map_err(fault)?) {
         return Err(ApiError::NotFound(format!("there is no active query with the id {id}")));
     }
     Ok(ApiAnswer::new(1, |json| json.text_map([("status", "cancelled")])))

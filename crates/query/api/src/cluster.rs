@@ -30,6 +30,8 @@ const BLOCKS_MAX: usize = 10_000;
 const VALUES_DEFAULT: usize = 100;
 /// Maximum number of values per response.
 const VALUES_MAX: usize = 1000;
+/// Among how many of the largest values those of a tenant are looked for.
+const OWN_VALUES_SEARCHED_MAX: usize = 10_000;
 /// About how many JSON elements a member, a replica or a block has.
 const ELEMENTS_PER_ENTRY: usize = 12;
 
@@ -46,7 +48,16 @@ pub(crate) async fn cluster(served: Arc<QueryApi>, _: Params) -> Result<ApiAnswe
 /// Returns how much of each series limit is used.
 pub(crate) async fn limits(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let values_max = number(&params, "limit", 1, VALUES_MAX, VALUES_DEFAULT)?;
-    let mut limits = served.cluster.limits(values_max).await?;
+    let mut limits = match params.caller.own().limited() {
+        None => served.cluster.limits(values_max).await?,
+        Some(own) => {
+            let mut limits = served.cluster.limits(OWN_VALUES_SEARCHED_MAX).await?;
+            limits.values.retain(|one| limits.label == own.label() && own.values().contains(&one.value));
+            limits.series = limits.values.iter().map(|one| one.series).sum();
+            limits.values.truncate(values_max);
+            limits
+        }
+    };
     let warnings = std::mem::take(&mut limits.warnings);
     let weight = limits.values.len() * ELEMENTS_PER_ENTRY;
     let write = move |json: &mut JsonWriter| write_limits(json, &limits);

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TimestampMs;
+use model::{TenantScope, TimestampMs};
 
 /// Number of finished queries that are remembered.
 const ENDED_MAX: usize = 10_000;
@@ -12,6 +12,8 @@ const ENDED_MAX: usize = 10_000;
 /// The cost of one query.
 #[derive(Clone, Debug)]
 pub(crate) struct EndedQuery {
+    /// What it could read.
+    pub(crate) scope: TenantScope,
     pub(crate) text: Arc<str>,
     pub(crate) ended_ms: TimestampMs,
     pub(crate) queued: Duration,
@@ -56,10 +58,10 @@ impl Ended {
         self.0.push_back(query);
     }
 
-    /// Returns the cost of each text, longest total evaluation time first.
-    pub(crate) fn costs(&self) -> Vec<QueryCost> {
+    /// Returns the cost of each text that was asked within a scope, longest total evaluation time first.
+    pub(crate) fn costs(&self, scope: &TenantScope) -> Vec<QueryCost> {
         let mut by_text = HashMap::<&Arc<str>, QueryCost>::new();
-        for query in &self.0 {
+        for query in self.0.iter().filter(|query| scope.covers(&query.scope)) {
             let cost = by_text.entry(&query.text).or_insert_with(|| QueryCost::new(&query.text));
             cost.add(query);
         }
@@ -102,6 +104,7 @@ mod tests {
 
     fn query(text: &str, seconds: u64, peak_bytes: u64) -> EndedQuery {
         EndedQuery {
+            scope: TenantScope::All,
             text: text.into(),
             ended_ms: TimestampMs(seconds as i64),
             queued: Duration::from_secs(1),
@@ -116,7 +119,7 @@ mod tests {
     fn queries_of_one_text_cost_together() {
         let mut ended = Ended::default();
         [query("b", 3, 5), query("a", 4, 1), query("b", 2, 7)].into_iter().for_each(|one| ended.push(one));
-        let costs = ended.costs();
+        let costs = ended.costs(&TenantScope::All);
         let seconds = costs.iter().map(|cost| (&*cost.text, cost.evaluated.as_secs())).collect::<Vec<_>>();
         assert_eq!(seconds, [("b", 5), ("a", 4)], "the dearest first");
         let b = &costs[0];
@@ -129,7 +132,7 @@ mod tests {
         let mut ended = Ended::default();
         ended.push(query("old", 9, 0));
         (0..ENDED_MAX).for_each(|_| ended.push(query("new", 1, 0)));
-        let costs = ended.costs();
+        let costs = ended.costs(&TenantScope::All);
         assert_eq!(costs.iter().map(|cost| (&*cost.text, cost.count)).collect::<Vec<_>>(), [("new", 10_000)]);
     }
 }

@@ -23,7 +23,7 @@ pub(crate) async fn preview(served: Arc<QueryApi>, params: Params) -> Result<Api
     let (selectors, range) = selection(&served, &params).await?;
     let request = LabelRequest { selectors, range, limit: None };
     let run = async |data: Arc<dyn Queryable>| Ok(data.series(&request).await?);
-    let found = served.queries.read_own(Completeness::Exact, run).await?;
+    let found = served.queries.read_own(&params.caller, Completeness::Exact, run).await?;
     let mut series: Vec<LabelSet> = found.values;
     let series_count = series.len();
     let mut by_name: BTreeMap<&str, usize> = BTreeMap::new();

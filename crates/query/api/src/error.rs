@@ -1,8 +1,9 @@
 //! Errors of a request, and their HTTP status.
 
+use access::TenantLimit;
 use model::ErrorKind;
 use promql::QueryError;
-use storage::{RequestMemoryError, StorageError};
+use storage::{MemoryError, RequestMemoryError, StorageError};
 
 /// Why a request has no result.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +47,14 @@ pub enum ApiError {
         /// How many may wait.
         queued_max: usize,
     },
+    /// The query was refused a place because of its tenant's other queries.
+    #[error("{message}")]
+    TenantLimit {
+        /// The limit that was reached.
+        limit: TenantLimit,
+        /// Names the tenant, the limit and the setting.
+        message: String,
+    },
     /// The request changes stored data, but the admin API is disabled.
     #[error("admin APIs disabled")]
     AdminDisabled,
@@ -86,8 +95,10 @@ impl ApiError {
             Self::BadData(_) | Self::Parameter { .. } => ErrorKind::Invalid,
             Self::Query(error) => error.kind(),
             Self::Storage(error) => error.kind,
-            Self::QueueTimeout { .. } => ErrorKind::Timeout,
-            Self::QueueFull { .. } | Self::AdminDisabled => ErrorKind::Unavailable,
+            Self::QueueTimeout { .. } | Self::TenantLimit { limit: TenantLimit::RunningQueries, .. } => {
+                ErrorKind::Timeout
+            }
+            Self::QueueFull { .. } | Self::TenantLimit { .. } | Self::AdminDisabled => ErrorKind::Unavailable,
             Self::NotFound(_) => ErrorKind::NotFound,
             Self::Internal(_) => ErrorKind::Internal,
         }
@@ -104,6 +115,19 @@ impl ApiError {
         }
         let row = proto::error::row_of(self.kind());
         (row.http, row.prometheus)
+    }
+
+    /// Returns the tenant's limit on places or memory that caused the error.
+    pub(crate) fn tenant_limit(&self) -> Option<TenantLimit> {
+        let memory = match self {
+            Self::TenantLimit { limit, .. } => return Some(*limit),
+            Self::Query(QueryError::Memory(error)) => error,
+            Self::Query(QueryError::Storage(error)) | Self::Storage(error) => {
+                error.source.as_ref()?.downcast_ref()?
+            }
+            _ => return None,
+        };
+        matches!(memory, MemoryError::Tenant { .. }).then_some(TenantLimit::QueryMemory)
     }
 
     /// Returns whether a fresh view may give an answer.

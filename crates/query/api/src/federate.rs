@@ -26,7 +26,7 @@ use crate::ApiError;
 use crate::endpoint::{compress, takes_gzip};
 use crate::params::Params;
 use crate::query_api::QueryApi;
-use crate::sources::Completeness;
+use crate::sources::{Completeness, Reach};
 use families::Newest;
 use format::{FederateFormat, Wire};
 use protobuf_text::Layout;
@@ -69,7 +69,7 @@ async fn answer(
     let engine = served.queries.engine();
     let now_ms = served.queries.now_ms();
     let range = TimeRange::new(now_ms - engine.config().lookback_ms, now_ms);
-    let memory = engine.query_memory();
+    let memory = served.queries.memory_of(&params.caller);
     let requests = &selectors;
     let held = &memory;
     let run = |data: Arc<dyn Queryable>| async move {
@@ -79,7 +79,7 @@ async fn answer(
         }
         Ok::<_, ApiError>(sets)
     };
-    let sets = served.queries.read(Completeness::Strict, run).await?;
+    let sets = served.queries.read(Reach::new(&params.caller, Completeness::Strict), run).await?;
     let mut reserved = memory.empty();
     let written = tokio::task::spawn_blocking(move || {
         let newest = newest(&sets, range)?;

@@ -4,6 +4,7 @@
 //! result says what a sender must know: stored; refused permanently, with counts and the first reasons; or to be sent
 //! again later.
 
+mod ownership;
 mod pairs;
 mod refusals;
 mod senders;
@@ -12,6 +13,7 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use access::Caller;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use model::{ErrorKind, MetricMetadata};
@@ -97,11 +99,14 @@ impl Intake {
     pub async fn push(
         &self,
         protocol: Protocol,
-        request: WriteRequest,
-        left_out: Vec<PushRefusal>,
+        caller: &Caller,
+        mut request: WriteRequest,
+        mut left_out: Vec<PushRefusal>,
     ) -> Pushed {
-        let pushed = self.store(protocol, request, left_out).await;
+        left_out.extend(ownership::keep_own(caller, &mut request.series));
+        let pushed = self.store(protocol, caller, request, left_out).await;
         let pushed = pushed.unwrap_or_else(|error| Pushed::failed(&error));
+        caller.count_written(pushed.stored());
         self.observer.pushed(protocol, &pushed);
         pushed
     }
@@ -126,6 +131,7 @@ impl Intake {
     async fn store(
         &self,
         protocol: Protocol,
+        caller: &Caller,
         mut request: WriteRequest,
         left_out: Vec<PushRefusal>,
     ) -> Result<Pushed, StorageError> {
@@ -133,9 +139,15 @@ impl Intake {
             // Groups are sampled by one ingester, whatever labels they have.
             Protocol::Pushgateway => DroppedSeries::default(),
             Protocol::RemoteWrite1 | Protocol::RemoteWrite2 | Protocol::Otlp => {
-                keep_elected(&*self.pairs, &mut request.series).await?
+                keep_elected(&*self.pairs, caller, &mut request.series).await?
             }
         };
+        let samples =
+            || request.series.iter().map(|one| (one.samples.len() + one.histograms.len()) as u64).sum();
+        if let Some(message) = caller.exceeds_rate(samples) {
+            // Not 429, on which Prometheus drops the samples.
+            return Err(StorageError::new(ErrorKind::Unavailable, message));
+        }
         let mut pushed = match dropped.refusals.first() {
             None => self.append(protocol, request).await?,
             Some(refusal) if request.series.is_empty() => {

@@ -83,7 +83,8 @@ pub use sources::{
     LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport,
     RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule,
     RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
-    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, ViewSource,
+    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, ViewSource, own_rules,
+    own_targets,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;

@@ -35,7 +35,7 @@ fn document(routes: &[&Route], external_url: &str) -> Value {
     for route in routes {
         let Endpoint { path, access, summary, .. } = route.endpoint;
         let methods: Vec<&str> = route.methods.iter().map(Method::as_str).collect();
-        let access = format!("{access:?}").to_lowercase();
+        let access = access.as_str();
         all.push(json!({"path": path, "methods": methods, "access": access, "summary": summary}));
         if let Some(path) = path.strip_prefix("/api/v1").filter(|_| !methods.is_empty()) {
             paths.insert(path.to_owned(), path_item(route, path));

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use access::Caller;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -84,6 +85,7 @@ impl OtlpReceiver {
     /// The outcome of the push, when it cannot be decoded or is not known to be stored.
     pub async fn receive_grpc(
         &self,
+        caller: &Caller,
         message: Bytes,
         compression: Compression,
         memory: &RequestMemory,
@@ -91,7 +93,7 @@ impl OtlpReceiver {
         let decode = move |memory: &RequestMemory| {
             otlp::from_protobuf(&compression.decompress(message, MESSAGE_BYTES_MAX, memory)?, memory)
         };
-        self.receive(Box::new(decode), memory).await
+        self.receive(caller, Box::new(decode), memory).await
     }
 
     /// Counts a gRPC call whose message was not read.
@@ -101,6 +103,7 @@ impl OtlpReceiver {
 
     async fn receive(
         &self,
+        caller: &Caller,
         decode: DecodeRequest,
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, Pushed> {
@@ -116,7 +119,7 @@ impl OtlpReceiver {
         if !(self.stores_deltas)() {
             left_out.extend(take_deltas(&mut translated.request.series));
         }
-        let pushed = self.intake.push(Protocol::Otlp, translated.request, left_out).await;
+        let pushed = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
         let partial_success = match &pushed.fate {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
@@ -162,7 +165,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
             Form::Json => otlp::from_json(&body, memory),
         }
     };
-    match receiver.receive(Box::new(decode), &memory).await {
+    match receiver.receive(&Caller::of_request(&parts.extensions), Box::new(decode), &memory).await {
         Ok(response) => respond(form, &response),
         Err(pushed) => refuse(form, &pushed),
     }

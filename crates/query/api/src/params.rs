@@ -6,6 +6,7 @@
 
 pub(crate) mod parsing;
 
+use access::Caller;
 use axum::extract::{FromRequestParts as _, RawPathParams, Request};
 use http::HeaderMap;
 use model::{Matcher, TimeRange, TimestampMs};
@@ -23,13 +24,14 @@ const MAX_TIME: (&str, TimestampMs) =
     ("292277025-08-18T07:12:54.999999999Z", TimestampMs((i64::MAX / 1000 - 62_135_596_801) * 1000 + 999));
 
 /// All parameters of a request, those of the body first.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Params {
     pairs: Vec<(String, String)>,
     /// The part of the path that is variable, unescaped; empty where there is none.
     pub(crate) path: String,
     headers: HeaderMap,
     pub(crate) memory: RequestMemory,
+    pub(crate) caller: Caller,
 }
 
 impl Params {
@@ -40,7 +42,8 @@ impl Params {
         let path = variable.ok().and_then(|variable| Some(variable.iter().next()?.1.to_owned()));
         let memory = request_memory(&parts.extensions);
         let pairs = form::read(&parts, body, &memory).await?;
-        Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers, memory })
+        let caller = Caller::of_request(&parts.extensions);
+        Ok(Self { pairs, path: path.unwrap_or_default(), headers: parts.headers, memory, caller })
     }
 
     /// Returns a header's first value, `""` when it is not there or no text.

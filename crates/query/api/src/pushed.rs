@@ -12,13 +12,14 @@ mod read;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use access::Caller;
 use async_trait::async_trait;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, Method, StatusCode, header};
 use model::ErrorKind;
-use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
+use model::pushed::{GROUPS_BYTES_MAX, GROUPS_MAX, GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use route_table::{Access, Endpoint, RouteTable, get, on};
 use storage::{RequestMemory, StorageError};
 use tokio::task::{JoinError, spawn_blocking};
@@ -115,8 +116,31 @@ impl IntoResponse for Refusal {
     }
 }
 
-async fn show(State(groups): State<Groups>) -> Response {
-    match groups.groups().await {
+async fn own_groups(groups: &Groups, caller: &Caller) -> Result<Vec<Arc<PushedGroup>>, StorageError> {
+    let mut found = groups.groups().await?;
+    found.retain(|group| caller.own().contains(|label| group.labels.get(label).map(String::as_str)));
+    Ok(found)
+}
+
+/// Refuses a push of so many bytes if the tenant's other groups leave no room for it.
+fn check_share(
+    caller: &Caller,
+    own: &[Arc<PushedGroup>],
+    labels: &GroupLabels,
+    bytes: usize,
+) -> Result<(), String> {
+    let others = || own.iter().filter(|group| group.labels != *labels);
+    if caller.tenant().is_none() {
+        return Ok(());
+    }
+    let bytes = bytes + others().map(|group| group.bytes()).sum::<usize>();
+    let refusal = caller.exceeds_share("pushed_groups", others().count() + 1, GROUPS_MAX);
+    refusal.or_else(|| caller.exceeds_share("pushed_bytes", bytes, GROUPS_BYTES_MAX)).map_or(Ok(()), Err)
+}
+
+async fn show(State(groups): State<Groups>, request: Request) -> Response {
+    let caller = Caller::of_request(request.extensions());
+    match own_groups(&groups, &caller).await {
         Ok(groups) => json::respond(&groups),
         Err(error) => Refusal::from(error).into_response(),
     }
@@ -138,9 +162,12 @@ async fn change(State((groups, intake)): State<(Groups, Arc<Intake>)>, request: 
 
 async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Refusal> {
     let (parts, body) = request.into_parts();
-    let Some(labels) = read::group_labels(parts.uri.path())? else {
+    let Some(mut labels) = read::group_labels(parts.uri.path())? else {
         return Err(Refusal(StatusCode::NOT_FOUND, "404 page not found".to_owned()));
     };
+    let caller = Caller::of_request(&parts.extensions);
+    // All series of the group get the label from its key.
+    caller.label(&mut labels).map_err(|error| error.to_string())?;
     if parts.method == Method::DELETE {
         groups.delete(labels).await?;
         return Ok(StatusCode::ACCEPTED);
@@ -156,9 +183,13 @@ async fn try_change(groups: &Groups, request: Request) -> Result<StatusCode, Ref
         memory.reserve(PARSED_BYTES_PER_BYTE * body.len()).map_err(StorageError::from)?;
         read::families(format, &body, &group).map_err(Refusal::from)
     });
-    let checked = match families.await?? {
+    let families = families.await??;
+    let known = own_groups(groups, &caller).await?;
+    let bytes =
+        families.iter().flatten().map(|(name, family)| name.len() + family.help.len() + family.samples.len());
+    check_share(&caller, &known, &labels, bytes.sum())?;
+    let checked = match families {
         Ok(families) => {
-            let known = groups.groups().await?;
             let group = labels.clone();
             spawn_blocking(move || read::check_types(&families, &group, &known).map(|()| families)).await?
         }

@@ -6,23 +6,28 @@
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
 //!    permit is released and its entry removed.
 //!
-//! Queries, reads of labels and the queries of rules each have their own `gate`.
+//! Queries, reads of labels and the queries of rules each have their own `gate`, where tenants take `turns`. Every view is
+//! `scoped` to its caller here, so no handler can forget that.
 
 mod gate;
+mod scoped;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TimestampMs;
+use access::Caller;
+use model::{TenantScope, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
-use storage::{Queryable, ShardRead};
+use storage::{QueryMemory, Queryable, ShardRead};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 
 use self::gate::{GateLane, QueryGate};
+use self::scoped::ScopedView;
 use crate::ApiError;
 use crate::costs::{Ended, EndedQuery, QueryCost};
 use crate::origin::RequestOrigin;
@@ -55,6 +60,8 @@ pub struct ActiveQuery {
 }
 
 struct RunningQuery {
+    /// What it can read.
+    scope: TenantScope,
     text: Arc<str>,
     started_ms: TimestampMs,
     began: Instant,
@@ -113,6 +120,7 @@ fn span_of(asked: Asked<'_>) -> Span {
 /// Removes a query from the list and notifies the observer, however the query ends.
 struct TrackedQuery<'a> {
     queries: &'a Queries,
+    caller: &'a Caller,
     id: u64,
     began: Instant,
     report: QueryReport,
@@ -127,13 +135,16 @@ impl Drop for TrackedQuery<'_> {
         self.report.evaluated = self.began.elapsed().saturating_sub(self.report.queued);
         self.report.text = Arc::clone(&entry.text);
         self.queries.ports.observer.finished(&self.report);
+        // The samples that remote evaluators read are known only at the end.
+        let samples_read = self.report.samples_read.max(entry.control.samples_read());
+        self.caller.count_query(samples_read, self.report.evaluated);
         self.queries.ended.lock().push(EndedQuery {
+            scope: entry.scope,
             text: entry.text,
             ended_ms: self.queries.now_ms(),
             queued: self.report.queued,
             evaluated: self.report.evaluated,
-            // The samples that remote evaluators read are known only at the end.
-            samples_read: self.report.samples_read.max(entry.control.samples_read()),
+            samples_read,
             peak_bytes: entry.control.memory_bytes_peak(),
             succeeded: self.report.succeeded,
         });
@@ -158,6 +169,11 @@ impl Queries {
         &self.ports.engine
     }
 
+    /// Returns a memory budget for a read of a caller that is not evaluated.
+    pub fn memory_of(&self, caller: &Caller) -> QueryMemory {
+        self.engine().clone().for_tenant(caller.memory()).query_memory()
+    }
+
     /// Returns the wall clock, ms since the epoch.
     pub(crate) fn now_ms(&self) -> TimestampMs {
         (self.ports.now_ms)()
@@ -175,12 +191,18 @@ impl Queries {
     pub async fn run<'a, F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
         asked: impl Into<Asked<'a>>,
-        reach: impl Into<Reach>,
+        reach: Reach,
         options: QueryOptions,
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
-        let reach = reach.into();
-        self.run_at(&self.gate, asked.into(), || self.ports.views.view_of(&reach), options, run).await
+        self.run_at(
+            (&self.gate, &reach.caller),
+            asked.into(),
+            || self.ports.views.view_of(&reach),
+            options,
+            run,
+        )
+        .await
     }
 
     /// Runs the query of a rule with a view of the caller's. No other query takes its place or its memory.
@@ -189,16 +211,17 @@ impl Queries {
     /// Fails like [`Queries::run`].
     pub async fn run_rule<F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
+        caller: &Caller,
         asked: Asked<'_>,
         view: impl Fn() -> Arc<dyn Queryable>,
         run: impl Fn(Arc<dyn Queryable>, QueryOptions) -> F,
     ) -> Result<QueryResult, ApiError> {
-        Ok(self.run_at(&self.rule_gate, asked, view, QueryOptions::default(), run).await?.0)
+        Ok(self.run_at((&self.rule_gate, caller), asked, view, QueryOptions::default(), run).await?.0)
     }
 
     async fn run_at<F: Future<Output = Result<QueryResult, ApiError>>>(
         &self,
-        gate: &QueryGate,
+        (gate, caller): (&QueryGate, &Caller),
         asked: Asked<'_>,
         view: impl Fn() -> Arc<dyn Queryable>,
         options: QueryOptions,
@@ -206,13 +229,16 @@ impl Queries {
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
         let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
-        let control = self.engine().for_rules(gate.is_for_rules).control(Some(timeout));
+        let control =
+            self.engine().for_rules(gate.is_for_rules).for_tenant(caller.memory()).control(Some(timeout));
+        let view = || ScopedView::around(view(), caller, self.ports.now_ms);
         let span = span_of(asked);
         let answer = async {
-            let mut tracked = self.track(asked.text, &control);
+            let mut tracked = self.track(caller, asked.text, &control);
             tracked.report.steps = asked.steps;
             let answer = self.run_tracked(&mut tracked, (gate, timeout), view, (options, control), run).await;
             if let Err(error) = &answer {
+                count_refusal(caller, error);
                 let reason = error.to_string();
                 Span::current().record("otel.status_description", &reason);
                 tracked.report.error = Some(reason);
@@ -237,7 +263,7 @@ impl Queries {
         };
         let mut lane = GateLane::Local;
         let (mut result, data) = loop {
-            let turn = gate.enter(lane, deadline, timeout);
+            let turn = gate.enter(lane, tracked.caller, deadline, timeout);
             let place = tokio::select! {
                 // A place that is free at once needs no waiter for the stop.
                 biased;
@@ -268,11 +294,13 @@ impl Queries {
     /// Fails like [`Queries::run`].
     pub(crate) async fn read<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
-        reach: impl Into<Reach>,
+        reach: Reach,
         run: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        let reach = reach.into();
-        self.read_through(|| self.ports.views.view_of(&reach), run).await
+        let view = || ScopedView::around(self.ports.views.view_of(&reach), &reach.caller, self.ports.now_ms);
+        self.read_through(&reach.caller, view, run)
+            .await
+            .inspect_err(|error| count_refusal(&reach.caller, error))
     }
 
     /// Runs a read for another system, with [`Reach::own`].
@@ -281,14 +309,15 @@ impl Queries {
     /// Fails like [`Queries::run`].
     pub async fn read_own<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
+        caller: &Caller,
         completeness: Completeness,
         run: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        self.read(Reach::own(completeness), run).await
+        self.read(Reach::own(caller, completeness), run).await
     }
 
     /// Runs a read for the querier of another cluster, with a view of the caller's, and again with a fresh one when it became too
-    /// old.
+    /// old. The view is not scoped, so that querier needs the right to read all tenants.
     ///
     /// # Errors
     /// Fails like [`Queries::run`].
@@ -297,11 +326,12 @@ impl Queries {
         view: impl Fn() -> V,
         run: impl Fn(V) -> F,
     ) -> Result<T, ApiError> {
-        self.read_through(view, run).await
+        self.read_through(&Caller::UNRESTRICTED, view, run).await
     }
 
     async fn read_through<V: Clone, T, F: Future<Output = Result<T, ApiError>>>(
         &self,
+        caller: &Caller,
         view: impl Fn() -> V,
         run: impl Fn(V) -> F,
     ) -> Result<T, ApiError> {
@@ -309,7 +339,7 @@ impl Queries {
         let deadline = Instant::now() + timeout;
         let mut lane = GateLane::Local;
         loop {
-            let place = self.label_gate.enter(lane, deadline, timeout).await?;
+            let place = self.label_gate.enter(lane, caller, deadline, timeout).await?;
             if let Some(answer) = place.run(read_fresh(&view, &run)).await {
                 return Ok(answer?.0);
             }
@@ -317,8 +347,8 @@ impl Queries {
         }
     }
 
-    /// Returns the queries that run or wait, the oldest first.
-    pub fn active(&self) -> Vec<ActiveQuery> {
+    /// Returns the queries that run or wait within the caller's scope, the oldest first.
+    pub fn active(&self, caller: &Caller) -> Vec<ActiveQuery> {
         let active = self.active.lock();
         let shown = |(id, entry): (&u64, &RunningQuery)| ActiveQuery {
             id: *id,
@@ -329,25 +359,27 @@ impl Queries {
             samples_read: entry.control.samples_read(),
             memory_bytes: entry.control.memory_bytes(),
         };
-        active.by_id.iter().map(shown).collect()
+        active.by_id.iter().filter(|(_, entry)| caller.readable().covers(&entry.scope)).map(shown).collect()
     }
 
-    /// Returns the cost of recent queries by query text, most expensive first.
-    pub fn costs(&self) -> Vec<QueryCost> {
-        self.ended.lock().costs()
+    /// Returns the cost of recent queries within the caller's scope by query text, most expensive first.
+    pub fn costs(&self, caller: &Caller) -> Vec<QueryCost> {
+        self.ended.lock().costs(caller.readable())
     }
 
-    /// Stops a query; `false` when there is none by that id.
-    pub fn cancel(&self, id: u64) -> bool {
-        let control = self.active.lock().by_id.get(&id).map(|entry| entry.control.clone());
+    /// Stops a query; `false` when there is none by that id within the caller's scope.
+    pub fn cancel(&self, caller: &Caller, id: u64) -> bool {
+        let is_visible = |entry: &&RunningQuery| caller.readable().covers(&entry.scope);
+        let control = self.active.lock().by_id.get(&id).filter(is_visible).map(|entry| entry.control.clone());
         control.inspect(QueryControl::cancel).is_some()
     }
 
-    fn track(&self, text: &str, control: &QueryControl) -> TrackedQuery<'_> {
+    fn track<'a>(&'a self, caller: &'a Caller, text: &str, control: &QueryControl) -> TrackedQuery<'a> {
         self.ports.observer.started();
         let began = Instant::now();
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let entry = RunningQuery {
+            scope: caller.readable().clone(),
             text,
             started_ms: self.now_ms(),
             began,
@@ -358,14 +390,25 @@ impl Queries {
         active.last_id += 1;
         let id = active.last_id;
         active.by_id.insert(id, entry);
-        let report = QueryReport { origin: RequestOrigin::current(), ..QueryReport::default() };
-        TrackedQuery { queries: self, id, began, report }
+        let report = QueryReport {
+            origin: RequestOrigin::current(),
+            caller: caller.name().map(str::to_owned),
+            tenant: caller.tenant().cloned(),
+            ..QueryReport::default()
+        };
+        TrackedQuery { queries: self, caller, id, began, report }
     }
 
     fn set_waiting(&self, id: u64, is_waiting: bool) {
         if let Some(entry) = self.active.lock().by_id.get_mut(&id) {
             entry.is_waiting = is_waiting;
         }
+    }
+}
+
+fn count_refusal(caller: &Caller, error: &ApiError) {
+    if let Some(limit) = error.tenant_limit() {
+        caller.count_refusal(limit, &error.to_string());
     }
 }
 

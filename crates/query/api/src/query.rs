@@ -138,7 +138,7 @@ pub(crate) fn reach(params: &Params) -> Reach {
         Some(true) => Completeness::Partial,
         _ => Completeness::Strict,
     };
-    Reach { completeness, clusters: clusters(params), is_own: false }
+    Reach { clusters: clusters(params), ..Reach::new(&params.caller, completeness) }
 }
 
 /// Returns the names of the clusters that are asked; none for all.

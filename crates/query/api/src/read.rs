@@ -56,11 +56,12 @@ fn refuse(error: &ApiError) -> Response {
 
 async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, ApiError> {
     let request_memory = request_memory(request.extensions());
+    let caller = access::Caller::of_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &request_memory).await;
     let body = body.map_err(storage::StorageError::from)?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
-    let memory = served.queries.engine().query_memory();
+    let memory = served.queries.memory_of(&caller);
     let requests = &queries;
     let held = &memory;
     let run = |data: Arc<dyn Queryable>| async move {
@@ -76,7 +77,7 @@ async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, Ap
         }
         Ok(answers)
     };
-    let selected = served.queries.read_own(Completeness::Exact, run).await?;
+    let selected = served.queries.read_own(&caller, Completeness::Exact, run).await?;
     if form == ResponseType::StreamedXorChunks {
         return Ok(chunked::respond(selected));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
-use route_table::Access::{Admin, Read, Write};
+use route_table::Access::{Admin, Cancel, Inspect, Read, ReadAll};
 use route_table::Parameter::{self, Count, Text, Texts, Time};
 use route_table::Reply::{self, List, ListOfTexts, Object};
 use route_table::{Endpoint, Route, RouteTable, get};
@@ -14,7 +14,8 @@ use crate::query_api::QueryApi;
 use crate::search::SearchSubject;
 use crate::{
     active, admin, changes, cluster, deletes, exemplars, explain, features, federate, ha_pairs, hints, joins,
-    labels, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets, tsdb,
+    labels, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets, tenant,
+    tsdb,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -151,7 +152,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
             targets::scrape_pools,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/scrape_pools/config", "Show the configuration of a job")
+        Endpoint::new(Inspect, "/api/v1/scrape_pools/config", "Show the configuration of a job")
             .requires(&[Text("scrapePool")])
             .serve(route(api, status::job_config, Object)),
         Endpoint::new(Read, "/api/v1/targets", "List targets")
@@ -160,7 +161,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Read, "/api/v1/targets/metadata", "List metric metadata by target")
             .accepts(&[Text("match_target"), Text("metric"), Count("limit")])
             .serve(route(api, targets::metadata, List)),
-        Endpoint::new(Read, "/api/v1/targets/relabel_steps", "Show the result of each relabeling rule")
+        Endpoint::new(Inspect, "/api/v1/targets/relabel_steps", "Show the result of each relabeling rule")
             .requires(&[Text("scrapePool"), Text("labels")])
             .serve(route(api, targets::relabel_steps, Object)),
         Endpoint::new(Read, "/api/v1/rules", "List rules")
@@ -176,7 +177,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
             ])
             .serve(route(api, rules::rules, Object)),
         Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(api, rules::alerts, Object)),
-        Endpoint::new(Read, "/api/v1/alertmanagers", "List discovered Alertmanagers").serve(route(
+        Endpoint::new(Inspect, "/api/v1/alertmanagers", "List discovered Alertmanagers").serve(route(
             api,
             rules::alertmanagers,
             Object,
@@ -186,7 +187,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
 
 fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
     vec![
-        Endpoint::new(Read, "/api/v1/stores", "List stores, as Thanos does").serve(route(
+        Endpoint::new(ReadAll, "/api/v1/stores", "List stores, as Thanos does").serve(route(
             api,
             stores::stores,
             Object,
@@ -208,30 +209,30 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
             status::build_info,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/runtimeinfo", "Show runtime information").serve(route(
+        Endpoint::new(Inspect, "/api/v1/status/runtimeinfo", "Show runtime information").serve(route(
             api,
             status::runtime_info,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/flags", "List the flags of the process").serve(route(
+        Endpoint::new(Inspect, "/api/v1/status/flags", "List the flags of the process").serve(route(
             api,
             status::flags,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/config", "Show the configuration").serve(route(
+        Endpoint::new(Inspect, "/api/v1/status/config", "Show the configuration").serve(route(
             api,
             status::config,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/tsdb", "Show cardinality statistics")
+        Endpoint::new(ReadAll, "/api/v1/status/tsdb", "Show cardinality statistics")
             .accepts(&[Count("limit")])
             .serve(route(api, tsdb::tsdb, Object)),
-        Endpoint::new(Read, "/api/v1/status/tsdb/blocks", "List blocks as Prometheus does").serve(route(
+        Endpoint::new(Inspect, "/api/v1/status/tsdb/blocks", "List blocks as Prometheus does").serve(route(
             api,
             cluster::tsdb_blocks,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/self_metrics", "Show the metrics of the process itself")
+        Endpoint::new(ReadAll, "/api/v1/status/self_metrics", "Show the metrics of the process itself")
             .accepts(&[Text("metric_name_pattern")])
             .serve(route(api, own_metrics::self_metrics, List)),
         Endpoint::new(Read, "/api/v1/status/walreplay", "Show WAL replay progress").serve(route(
@@ -244,25 +245,30 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
 
 fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
     vec![
-        Endpoint::new(Read, "/api/v1/status/cluster", "Show members, shards and jobs").serve(route(
+        Endpoint::new(Inspect, "/api/v1/status/cluster", "Show members, shards and jobs").serve(route(
             api,
             cluster::cluster,
             Object,
         )),
-        Endpoint::new(Read, "/api/v1/status/blocks", "List the catalogue of blocks")
+        Endpoint::new(Inspect, "/api/v1/status/blocks", "List the catalogue of blocks")
             .accepts(&[Count("limit"), Count("offset")])
             .serve(route(api, cluster::blocks, Object)),
         Endpoint::new(Read, "/api/v1/status/limits", "Show series limits and their usage")
             .accepts(&[Count("limit")])
             .serve(route(api, cluster::limits, Object)),
-        Endpoint::new(Read, "/api/v1/status/ha_pairs", "List HA pairs and their elected replicas")
+        Endpoint::new(Read, "/api/v1/status/caller", "Show the caller and its tenants").serve(route(
+            api,
+            tenant::caller,
+            Object,
+        )),
+        Endpoint::new(Inspect, "/api/v1/status/ha_pairs", "List HA pairs and their elected replicas")
             .serve(route(api, ha_pairs::list, Object)),
         Endpoint::new(Read, "/api/v1/status/active_queries", "List running and queued queries").serve(route(
             api,
             active::list,
             List,
         )),
-        Endpoint::new(Write, "/api/v1/status/active_queries/{id}/cancel", "Cancel a query")
+        Endpoint::new(Cancel, "/api/v1/status/active_queries/{id}/cancel", "Cancel a query")
             .serve(post_route(api, active::cancel, Object)),
         Endpoint::new(Read, "/api/v1/status/top_queries", "List the cost of recent queries")
             .accepts(&[Count("limit")])

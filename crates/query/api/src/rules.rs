@@ -12,7 +12,9 @@ use crate::json_writer::{JsonWriter, Members};
 use crate::params::Params;
 use crate::query::clusters;
 use crate::query_api::QueryApi;
-use crate::sources::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind};
+use crate::sources::{
+    ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, own_rules,
+};
 use crate::targets::rfc3339;
 
 /// Which rules are asked for; an empty list leaves nothing out.
@@ -32,7 +34,8 @@ pub(crate) async fn rules(served: Arc<QueryApi>, params: Params) -> Result<ApiAn
     let wanted = Wanted::read(&served, &params).await?;
     let limit = page_size(&params)?;
     let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
-    let RuleGroups { mut groups, warnings } = served.rules.groups(alerts, &clusters(&params)).await?;
+    let RuleGroups { mut groups, warnings } =
+        own_rules(&*served.rules, &params.caller, alerts, &clusters(&params)).await?;
     for group in &mut groups {
         let is_meant = wanted.has_group(group);
         group.rules.retain(|rule| is_meant && wanted.has_rule(rule));
@@ -127,7 +130,7 @@ impl Wanted {
 
 /// All alerts that are pending or firing.
 pub(crate) async fn alerts(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let found = served.rules.groups(AlertList::Listed, &clusters(&params)).await?;
+    let found = own_rules(&*served.rules, &params.caller, AlertList::Listed, &clusters(&params)).await?;
     let RuleGroups { groups, warnings } = found;
     let alerts = groups.into_iter().flat_map(|group| group.rules).filter_map(|rule| match rule.kind {
         RuleKind::Alerting { alerts, .. } => alerts,

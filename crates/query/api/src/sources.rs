@@ -4,6 +4,7 @@ mod admin;
 mod cluster;
 mod queries;
 mod rules;
+mod scoped;
 mod status;
 mod targets;
 
@@ -14,6 +15,8 @@ pub use cluster::{
 };
 pub use queries::{Asked, Completeness, QueryLimits, QueryObserver, QueryReport, Reach, Steps, ViewSource};
 pub use rules::{ActiveAlert, AlertList, Alertmanagers, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource};
+pub(crate) use scoped::own_metadata;
+pub use scoped::{own_rules, own_targets};
 pub use status::{ProcessStatus, RetentionStatus, ShownConfig, UnappliedSetting};
 pub use targets::{
     ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,

@@ -11,7 +11,9 @@ use crate::json_writer::JsonWriter;
 use crate::params::{Params, parsing, selector};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
-use crate::sources::{ActiveTarget, RelabelStep, TargetMetadata, Targets, TargetsMetadata};
+use crate::sources::{
+    ActiveTarget, RelabelStep, TargetMetadata, Targets, TargetsMetadata, own_metadata, own_targets,
+};
 
 /// Go's text for a time that was never set.
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -22,7 +24,7 @@ pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Api
     let is_shown = |kind: &str| state.is_empty() || state == "any" || state == kind;
     let pool = params.get("scrapePool");
     let is_in_pool = |scrape_pool: &str| pool.is_empty() || pool == scrape_pool;
-    let mut targets = served.targets.targets(&clusters(&params)).await?;
+    let mut targets = own_targets(&*served.targets, &params.caller, &clusters(&params)).await?;
     for target in &mut targets.active {
         target.global_url = served.status.external.global_url(&target.global_url);
     }
@@ -43,7 +45,7 @@ pub(crate) async fn targets(served: Arc<QueryApi>, params: Params) -> Result<Api
 
 /// The jobs that have targets.
 pub(crate) async fn scrape_pools(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
-    let found = served.targets.targets(&clusters(&params)).await?;
+    let found = own_targets(&*served.targets, &params.caller, &clusters(&params)).await?;
     let Targets { active, dropped, unlisted_dropped, warnings } = found;
     let pools = active.into_iter().map(|target| target.scrape_pool).chain(unlisted_dropped.into_keys());
     let pools: BTreeSet<String> = pools.chain(dropped.into_iter().map(|target| target.scrape_pool)).collect();
@@ -75,7 +77,7 @@ pub(crate) async fn metadata(served: Arc<QueryApi>, params: Params) -> Result<Ap
     let family = params.get("metric").to_owned();
     let mut found = match limit {
         Some(0) => TargetsMetadata::default(),
-        limit => served.targets.metadata(&family, &matchers, limit).await?,
+        limit => own_metadata(&*served.targets, &params.caller, &family, matchers, limit).await?,
     };
     if let Some(limit) = limit {
         let entries = &found.entries;

@@ -1,8 +1,13 @@
-//! The headers by which clients of Mimir, Cortex and Thanos name a tenant. Norn has no tenants and ignores them.
+//! `/api/v1/status/caller` (specific to Norn), and the warning for a tenant header that no access file gives a meaning.
 
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
-const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
+use access::TENANT_HEADERS;
+
+use crate::ApiError;
+use crate::endpoint::ApiAnswer;
+use crate::params::Params;
+use crate::query_api::QueryApi;
 
 /// Clients send the header with every request, and one line in the log is enough.
 static WARNING: Once = Once::new();
@@ -18,8 +23,26 @@ pub fn warn_of_tenant(has_header: impl Fn(&str) -> bool) {
         WARNING.call_once(|| {
             tracing::warn!(
                 header,
-                "tenant header ignored: all clients write and read the same series; tell teams apart by a label"
+                "tenant header ignored: all clients write and read the same series; give teams their own with norn.access_file"
             );
         });
     }
+}
+
+/// Returns `admin`; with an access file `name`; and for a caller of some tenants `tenants`, `label` and the `values` that it reads.
+pub(crate) async fn caller(_: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let caller = params.caller;
+    Ok(ApiAnswer::new(1, move |json| {
+        json.object(|json| {
+            json.member("admin").boolean(caller.is_admin());
+            if let Some(name) = caller.name() {
+                json.text("name", name);
+            }
+            if let Some(scope) = caller.readable().limited() {
+                json.member("tenants").array(caller.tenants(), |json, tenant| json.text(tenant));
+                json.text("label", scope.label());
+                json.member("values").array(scope.values(), |json, value| json.text(value));
+            }
+        });
+    }))
 }

@@ -80,6 +80,7 @@ fn set_written_headers(pushed: &Pushed, headers: &mut HeaderMap) {
 
 async fn receive(intake: &Intake, message: Message, request: Request) -> Result<Pushed, StorageError> {
     let memory = request_memory(request.extensions());
+    let caller = access::Caller::of_request(request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await?;
     let _slot = intake.slot().await;
     let DecodedWrite { request, invalid } = if body.len() <= INLINE_BYTES_MAX {
@@ -88,7 +89,7 @@ async fn receive(intake: &Intake, message: Message, request: Request) -> Result<
         let memory = memory.clone();
         decode_off_thread(move || Ok(decode(message, &body, &memory)?)).await?
     };
-    Ok(intake.push(message.protocol(), request, Vec::from_iter(invalid)).await)
+    Ok(intake.push(message.protocol(), &caller, request, Vec::from_iter(invalid)).await)
 }
 
 /// Decodes an uncompressed message of either version.

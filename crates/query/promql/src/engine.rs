@@ -14,9 +14,9 @@ mod workers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TimestampMs;
+use model::{TenantScope, TimestampMs};
 use parking_lot::RwLock;
-use storage::{MemoryPool, QueryMemory, Queryable};
+use storage::{MemoryPool, QueryMemory, Queryable, TenantMemory};
 
 use crate::control::QueryControl;
 use crate::error::QueryError;
@@ -40,6 +40,7 @@ pub struct Engine {
     pub(crate) results: Arc<ResultCache>,
     /// Whether queries may use the memory that is reserved for rules.
     pub(crate) is_for_rules: bool,
+    pub(crate) tenant_memory: Option<TenantMemory>,
 }
 
 impl Engine {
@@ -47,12 +48,24 @@ impl Engine {
     pub fn new(config: EngineConfig) -> Self {
         let memory = MemoryPool::new(config.memory_bytes_total_max);
         let results = Arc::new(ResultCache::new(config.result_cache_bytes_max));
-        Self { memory, config: Arc::new(config), cost: Arc::default(), results, is_for_rules: false }
+        Self {
+            memory,
+            config: Arc::new(config),
+            cost: Arc::default(),
+            results,
+            is_for_rules: false,
+            tenant_memory: None,
+        }
     }
 
     /// Returns this engine for the queries of rules, or for all others.
     pub fn for_rules(&self, is_for_rules: bool) -> Self {
         Self { is_for_rules, ..self.clone() }
+    }
+
+    /// Returns this engine for queries whose memory counts for a tenant too.
+    pub fn for_tenant(self, tenant_memory: Option<TenantMemory>) -> Self {
+        Self { tenant_memory, ..self }
     }
 
     /// Returns the size of the result cache in bytes.
@@ -82,7 +95,11 @@ impl Engine {
 
     /// Returns a memory budget with a limit of the caller's.
     pub fn memory_up_to(&self, bytes_max: u64) -> QueryMemory {
-        if self.is_for_rules { self.memory.rule_query(bytes_max) } else { self.memory.query(bytes_max) }
+        if self.is_for_rules {
+            self.memory.rule_query(bytes_max)
+        } else {
+            self.memory.tenant_query(bytes_max, self.tenant_memory.clone())
+        }
     }
 
     /// Returns the memory of all queries of the engine.
@@ -121,8 +138,8 @@ impl Engine {
             let options = options.clone();
             move |engine: &Self, query: &str| engine.plan_instant(query, time_ms, &options)
         };
-        let (expr, plan) = self.planned(query, plan).await?;
-        let engine = &self.chosen(options);
+        let engine = &self.chosen(data.scope(), options);
+        let (expr, plan) = engine.planned(query, plan).await?;
         PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options }.run().await
     }
 
@@ -162,8 +179,8 @@ impl Engine {
             let options = options.clone();
             move |engine: &Self, query: &str| engine.plan_range(query, start_ms, end_ms, step_ms, &options)
         };
-        let (expr, plan) = self.planned(query, plan).await?;
-        let engine = &self.chosen(options);
+        let engine = &self.chosen(data.scope(), options);
+        let (expr, plan) = engine.planned(query, plan).await?;
         let query = PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options };
         reuse::run(query).await
     }
@@ -188,9 +205,12 @@ impl Engine {
         self.planned(query, explained).await
     }
 
-    /// Returns the engine with a query's own options applied.
-    fn chosen(&self, options: &QueryOptions) -> Self {
+    /// Returns the engine with the scope of a query's view and its own options applied.
+    fn chosen(&self, scope: TenantScope, options: &QueryOptions) -> Self {
         let mut engine = self.clone();
+        if scope != self.config.scope {
+            Arc::make_mut(&mut engine.config).scope = scope;
+        }
         if let Some(chosen) =
             options.use_start_timestamps.filter(|own| *own != self.config.use_start_timestamps)
         {

@@ -14,7 +14,7 @@ mod slots;
 
 use std::ops::{Index, IndexMut};
 
-use model::{TimeRange, TimestampMs};
+use model::{TenantScope, TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest};
 
 pub(crate) use self::node::NodePlan;
@@ -133,6 +133,9 @@ pub(crate) struct QueryPlan {
     pub(crate) lookback_ms: i64,
     /// How coarse samples may be, when the query says so itself.
     pub(crate) resolution_max_ms: Option<i64>,
+    /// Added to each select. The text stays as it is: `info` selects series that it does not name, and `absent` takes its labels
+    /// from it.
+    pub(crate) scope: TenantScope,
 }
 
 impl Index<NodeId> for QueryPlan {
@@ -158,8 +161,9 @@ impl QueryPlan {
         config: &EngineConfig,
     ) -> Result<Self, QueryError> {
         let nodes = node::plans(expr, query, query_end_ms);
+        let scope = config.scope.clone();
         let mut plan =
-            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution_max_ms };
+            Self { nodes, selects: Vec::new(), query, query_end_ms, lookback_ms, resolution_max_ms, scope };
         for (id, node) in expr.nodes().rev() {
             modifier::check(expr, node)?;
             plan.reference(expr, id, node)?;
@@ -184,7 +188,8 @@ impl QueryPlan {
         tasks: &[NodeTask],
         config: &EngineConfig,
     ) -> Result<Self, QueryError> {
-        let mut part = Self { nodes: self.nodes.clone(), selects: Vec::new(), ..*self };
+        let mut part =
+            Self { nodes: self.nodes.clone(), selects: Vec::new(), scope: self.scope.clone(), ..*self };
         part.nodes.iter_mut().for_each(|node| node.is_wanted = false);
         for task in tasks {
             let NodePlan { grid, is_wanted, .. } = &mut part[task.node];

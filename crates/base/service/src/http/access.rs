@@ -85,6 +85,23 @@ pub struct HttpAccess {
     rules: Option<Arc<FollowedValue<AccessRules>>>,
     token: Option<Arc<str>>,
     passwords: Arc<PasswordChecker>,
+    /// Whether each route asks for [`HttpAccess::credentials`] and decides, instead of the server.
+    is_left_to_routes: bool,
+}
+
+/// What the header `Authorization` of a request proves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HttpCredentials<'a> {
+    /// There is no such header.
+    None,
+    /// The token of Norn's own processes.
+    Process,
+    /// A user with the right password.
+    User(String),
+    /// Another bearer token, not checked.
+    Token(&'a str),
+    /// Anything else.
+    Wrong,
 }
 
 impl fmt::Debug for HttpAccess {
@@ -106,12 +123,52 @@ impl HttpAccess {
     /// Enforces the rules. Requests with the token as `Bearer` need nothing else: it is for the process itself and its
     /// child processes.
     pub fn new(rules: Arc<FollowedValue<AccessRules>>, token: Option<&str>) -> Self {
-        Self { rules: Some(rules), token: token.map(Arc::from), passwords: Arc::default() }
+        Self { rules: Some(rules), token: token.map(Arc::from), ..Self::default() }
+    }
+
+    /// Leaves users and tokens to the routes, which must all check them. Certificates and the rate limit still apply.
+    #[must_use]
+    pub fn left_to_routes(self) -> Self {
+        Self { is_left_to_routes: true, ..self }
+    }
+
+    /// Returns whether the server speaks TLS at this moment.
+    pub fn has_tls(&self) -> bool {
+        self.rules().is_some_and(|rules| rules.tls.is_some())
+    }
+
+    /// Checks the header `Authorization` of a request.
+    pub async fn credentials<'a>(&self, headers: &'a HeaderMap) -> HttpCredentials<'a> {
+        self.credentials_by(&self.rules().unwrap_or_default(), headers).await
+    }
+
+    async fn credentials_by<'a>(&self, rules: &AccessRules, headers: &'a HeaderMap) -> HttpCredentials<'a> {
+        let Some((scheme, text)) = authorization(headers) else { return HttpCredentials::None };
+        if self.has_own_token(headers) {
+            HttpCredentials::Process
+        } else if scheme.eq_ignore_ascii_case("bearer") {
+            HttpCredentials::Token(text.trim())
+        } else if scheme.eq_ignore_ascii_case("basic")
+            && !rules.users.is_empty()
+            && let Some((user, password)) = user_and_password(text)
+            && self.passwords.is_right(&rules.users, &user, &password).await
+        {
+            HttpCredentials::User(user)
+        } else {
+            HttpCredentials::Wrong
+        }
+    }
+
+    fn has_own_token(&self, headers: &HeaderMap) -> bool {
+        self.token.as_ref().zip(authorization(headers)).is_some_and(|(token, (scheme, text))| {
+            scheme.eq_ignore_ascii_case("bearer") && self.passwords.are_equal(text, token)
+        })
     }
 
     /// Returns whether clients need a password or a certificate at this moment.
     pub fn needs_credentials(&self) -> bool {
-        self.rules().is_some_and(|rules| rules.needs_certificate || !rules.users.is_empty())
+        self.is_left_to_routes
+            || self.rules().is_some_and(|rules| rules.needs_certificate || !rules.users.is_empty())
     }
 
     /// Returns the rules; `None` if access is open.
@@ -130,8 +187,10 @@ impl HttpAccess {
         has_certificate: bool,
         route: Option<&str>,
     ) -> Result<HttpCaller, Response> {
-        let result = self.identify(rules, headers, has_certificate).await;
-        if route.is_some_and(|route| PROBES.contains(&route)) {
+        let is_probe = route.is_some_and(|route| PROBES.contains(&route));
+        let needs_user = !rules.users.is_empty() && (is_probe || !self.is_left_to_routes);
+        let result = self.identify(rules, headers, has_certificate, needs_user).await;
+        if is_probe {
             return Ok(result.unwrap_or(HttpCaller::Stranger));
         }
         let caller = result?;
@@ -146,30 +205,26 @@ impl HttpAccess {
         rules: &AccessRules,
         headers: &HeaderMap,
         has_certificate: bool,
+        needs_user: bool,
     ) -> Result<HttpCaller, Response> {
-        let credentials = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let (scheme, credentials) = credentials.and_then(|text| text.split_once(' ')).unwrap_or_default();
-        if let Some(token) = &self.token
-            && scheme.eq_ignore_ascii_case("bearer")
-            && self.passwords.are_equal(credentials, token)
-        {
+        if self.has_own_token(headers) {
             return Ok(HttpCaller::Known);
         }
         if rules.needs_certificate && !has_certificate {
             return Err((StatusCode::FORBIDDEN, "a client certificate is required\n").into_response());
         }
-        if rules.users.is_empty() {
-            return Ok(HttpCaller::Known);
-        }
-        if scheme.eq_ignore_ascii_case("basic")
-            && let Some((user, password)) = user_and_password(credentials)
-            && self.passwords.is_right(&rules.users, &user, &password).await
-        {
+        if !needs_user || matches!(self.credentials_by(rules, headers).await, HttpCredentials::User(_)) {
             return Ok(HttpCaller::Known);
         }
         let challenge = [(header::WWW_AUTHENTICATE, "Basic")];
         Err((StatusCode::UNAUTHORIZED, challenge, "Unauthorized\n").into_response())
     }
+}
+
+/// Returns the scheme and the rest of the header; both empty if it has another form.
+fn authorization(headers: &HeaderMap) -> Option<(&str, &str)> {
+    let value = headers.get(header::AUTHORIZATION)?;
+    Some(value.to_str().ok().and_then(|text| text.split_once(' ')).unwrap_or_default())
 }
 
 fn user_and_password(credentials: &str) -> Option<(String, String)> {

@@ -27,17 +27,8 @@ impl NamespaceEnforcer {
 
     /// Labels targets and samples, after the user's own relabeling.
     pub(super) fn apply_to_jobs(&self, kind: EnforcedKind, resource: &ResourceFacts, jobs: &mut [Value]) {
-        if self.exempts(kind, resource) {
-            return;
-        }
-        let rule = json!({"target_label": self.label, "replacement": resource.namespace});
-        for job in jobs {
-            for key in ["relabel_configs", "metric_relabel_configs"] {
-                match job[key].as_array_mut() {
-                    Some(rules) => rules.push(rule.clone()),
-                    None => job[key] = json!([rule]),
-                }
-            }
+        if !self.exempts(kind, resource) {
+            label_samples(jobs, &self.label, &resource.namespace);
         }
     }
 
@@ -47,9 +38,7 @@ impl NamespaceEnforcer {
             return Ok(());
         }
         let matcher = Matcher::equal(self.label.as_str(), resource.namespace.as_str());
-        let groups = groups.as_array_mut().into_iter().flatten();
-        let rules = groups.filter_map(|group| group.get_mut("rules")?.as_array_mut()).flatten();
-        for rule in rules.filter(|rule| rule.is_object()) {
+        for rule in rules_of(groups) {
             // An expression may also be an integer, which selects nothing.
             if let Some(text) = rule["expr"].as_str() {
                 let name = rule.get("alert").unwrap_or(&rule["record"]);
@@ -57,11 +46,8 @@ impl NamespaceEnforcer {
                     .map_err(|error| format!("rule {name}: invalid expression: {error}"))?;
                 rule["expr"] = json!(expr.with_enforced_matcher(&matcher).to_string());
             }
-            if !rule["labels"].is_object() {
-                rule["labels"] = json!({});
-            }
-            rule["labels"][&self.label] = json!(resource.namespace);
         }
+        label_results(groups, &self.label, &resource.namespace);
         Ok(())
     }
 
@@ -74,4 +60,35 @@ impl NamespaceEnforcer {
         };
         is_excluded || self.label.is_empty()
     }
+}
+
+/// Sets a label on targets and samples, after the user's own relabeling.
+pub(super) fn label_samples(jobs: &mut [Value], label: &str, value: &str) {
+    let rule = json!({"target_label": label, "replacement": value.replace('$', "$$")});
+    for job in jobs {
+        for key in ["relabel_configs", "metric_relabel_configs"] {
+            match job[key].as_array_mut() {
+                Some(rules) => rules.push(rule.clone()),
+                None => job[key] = json!([rule]),
+            }
+        }
+    }
+}
+
+/// Sets a label on the results of all rules.
+pub(super) fn label_results(groups: &mut Value, label: &str, value: &str) {
+    for rule in rules_of(groups) {
+        if !rule["labels"].is_object() {
+            rule["labels"] = json!({});
+        }
+        rule["labels"][label] = json!(value);
+    }
+}
+
+fn rules_of(groups: &mut Value) -> impl Iterator<Item = &mut Value> {
+    let groups = groups.as_array_mut().into_iter().flatten();
+    groups
+        .filter_map(|group| group.get_mut("rules")?.as_array_mut())
+        .flatten()
+        .filter(|rule| rule.is_object())
 }

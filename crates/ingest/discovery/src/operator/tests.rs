@@ -276,7 +276,7 @@ async fn rules_are_read_as_files() {
     let config = OperatorConfig { rules: selection(Some(json!({})), None), ..operator_config(&api) };
     let rules = watch::Sender::new(Arc::from([]));
     let mut seen = rules.subscribe();
-    let read = |file: &str, text: &str| match config::rules::parse(text) {
+    let read = |file: &str, text: &str, _| match config::rules::parse(text) {
         Ok(rules) => Ok((file.to_owned(), rules.groups[0].rules.clone())),
         Err(error) => Err(error.to_string()),
     };

@@ -1,5 +1,5 @@
-//! A token by which the processes of a local cluster authenticate to one another over HTTP when `--web.config.file` restricts
-//! access.
+//! A token by which the processes of a local cluster authenticate to one another over HTTP when `--web.config.file` or
+//! `norn.access_file` restricts access.
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -13,7 +13,7 @@ use http_client::HttpClientSettings;
 use service::files::FollowedFiles;
 
 use super::plan::{DIRECTORY, absolute, quoted};
-use crate::cli::AccessFlags;
+use crate::cli::ClusterFlags;
 use crate::client::read_http_config;
 use crate::fault::FatalError;
 use crate::web_access;
@@ -21,24 +21,30 @@ use crate::web_access;
 /// The file of `--web.config.file`, and where the token is.
 #[derive(Clone, Debug)]
 pub(crate) struct WebAccess {
-    /// Absolute path of the file.
-    pub(super) web_config: PathBuf,
+    /// Absolute path of the file, if there is one.
+    pub(super) web_config: Option<PathBuf>,
     /// The directory of the cluster.
     pub(super) directory: PathBuf,
     pub(super) has_tls: bool,
 }
 
 impl WebAccess {
-    /// Reads the file, if the flags name one.
+    /// Reads the file; `None` if access is open.
     ///
     /// # Errors
     /// One line with what is wrong in it.
-    pub(super) fn new(flags: &AccessFlags, data_dir: &Path) -> Result<Option<Self>, FatalError> {
-        let Some(file) = flags.web_config_file() else { return Ok(None) };
+    pub(super) fn new(flags: &ClusterFlags, data_dir: &Path) -> Result<Option<Self>, FatalError> {
+        let directory = data_dir.join(DIRECTORY);
+        let Some(file) = flags.process.web.access.web_config_file() else {
+            // The processes report a configuration that cannot be read.
+            let config = flags.config_file.as_deref().and_then(|file| crate::settings::read(file).ok());
+            let has_tenants = config.is_some_and(|config| config.norn.access_file.is_some());
+            return Ok(has_tenants.then_some(Self { web_config: None, directory, has_tls: false }));
+        };
         let web_config = absolute(file)?;
         let read = web_access::read(&web_config, &mut FollowedFiles::default());
         let (rules, _) = read.map_err(|reason| FatalError::usage(format!("--web.config.file: {reason}")))?;
-        Ok(Some(Self { web_config, directory: data_dir.join(DIRECTORY), has_tls: rules.tls.is_some() }))
+        Ok(Some(Self { web_config: Some(web_config), directory, has_tls: rules.tls.is_some() }))
     }
 
     fn token_file(&self) -> PathBuf {
@@ -54,10 +60,10 @@ impl WebAccess {
 
     /// Returns the flags of a process.
     pub(super) fn arguments(&self, role: Option<MemberRole>) -> Vec<String> {
-        let mut arguments = vec![
-            format!("--web.config.file={}", self.web_config.display()),
-            format!("--web.token-file={}", self.token_file().display()),
-        ];
+        let mut arguments = Vec::from_iter(
+            self.web_config.iter().map(|file| format!("--web.config.file={}", file.display())),
+        );
+        arguments.push(format!("--web.token-file={}", self.token_file().display()));
         // A querier forwards pushes to ingesters.
         if role == Some(MemberRole::Querier) {
             arguments.push(format!("--http.config.file={}", self.client_file().display()));

@@ -356,7 +356,7 @@ mod tests {
         let flags: ClusterFlags = cli::parse(arguments);
         let directory = Path::new("/x/my data");
         let doors = flags.process.web.access.web_config_file().map(|file| WebAccess {
-            web_config: file.to_owned(),
+            web_config: Some(file.to_owned()),
             directory: directory.join(DIRECTORY),
             has_tls: true,
         });

@@ -11,7 +11,6 @@ use config::discovery::KubernetesServer;
 use discovery::Config;
 use discovery::kubernetes::OwnSet;
 use proto::guard::KeylessCalls;
-use service::ServiceContext;
 use session::SessionConfig;
 use tonic::service::Routes;
 use tracing::{info, warn};
@@ -77,7 +76,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
     let ingester = Arc::new(ingester.map_err(|error| FatalError::of("ingester", &error))?);
     ingester.want_settings(wanted_settings(&settings.config));
-    serve_otlp(settings, ingester.otlp_routes(), builder.context).await?;
+    serve_otlp(builder, ingester.otlp_routes()).await?;
     Ok(BuiltRole {
         http: ingester.http_routes(),
         grpc: Some(ingester.grpc_routes()),
@@ -136,17 +135,21 @@ fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalE
     Ok(())
 }
 
-/// Accepts OpenTelemetry metrics over gRPC from any client, unless HTTP access is restricted.
-async fn serve_otlp(
-    settings: &ProcessSettings,
-    routes: Routes,
-    context: &ServiceContext,
-) -> Result<(), FatalError> {
+/// Accepts OpenTelemetry metrics over gRPC, unless that would be a way around the rules of HTTP.
+async fn serve_otlp(builder: &RoleBuilder<'_>, routes: Routes) -> Result<(), FatalError> {
+    let RoleBuilder { settings, context, place, .. } = builder;
     let Some(otlp) = &settings.node.otlp else { return Ok(()) };
-    if settings.access.web_config_file().is_some() {
+    if settings.access.web_config_file().is_some() && !place.admission.has_file() {
         info!("OTLP over gRPC has no authentication, so --web.config.file disables it: use OTLP over HTTP");
         return Ok(());
     }
+    if place.admission.http.has_tls() {
+        info!(
+            "OTLP over gRPC has no TLS, so tls_server_config of --web.config.file disables it: use OTLP over HTTP"
+        );
+        return Ok(());
+    }
+    let routes = place.admission.for_exporters(routes);
     let listener = match listen::bind(&otlp.listen.address, otlp.listen.setting).await {
         Err(fault) if otlp.is_usual => {
             info!(%fault, "the default port for OTLP over gRPC is unavailable");

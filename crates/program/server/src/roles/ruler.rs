@@ -19,7 +19,10 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let session = builder.session(builder.session_config(MemberRole::Ruler));
     let writer = builder.writer(&session);
     let operator = settings.config.norn.operator.as_ref().filter(|config| config.rules.objects.is_some());
-    let operator = operator.map(|config| OperatorFollower::new(config.clone(), builder.clusters()));
+    let operator = operator.map(|config| {
+        OperatorFollower::new(config.clone(), builder.clusters())
+            .with_tenants(builder.place.admission.tenants())
+    });
     let config = with_file(&by_flags(settings), &settings.config);
     let appender = Arc::new(ForwardingAppender::new(writer, builder.remotes()?));
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };

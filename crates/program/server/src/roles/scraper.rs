@@ -20,6 +20,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = ScraperConfig {
         global: settings.global.clone(),
         norn: Arc::new(settings.norn.clone()),
+        tenants: builder.place.admission.tenants(),
         clusters: builder.clusters(),
         remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),

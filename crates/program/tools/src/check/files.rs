@@ -164,6 +164,8 @@ fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<Pat
         found.map_err(|error| format!("norn.global: error checking file {file:?}: {error}"))?;
     }
     target_files(&mut config)?;
+    let warnings = super::tenants::check(&config)?;
+    config.warnings.extend(warnings);
     Ok((config, rule_files))
 }
 

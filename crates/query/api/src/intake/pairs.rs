@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use access::Caller;
 use async_trait::async_trait;
 use bytes::BytesMut;
 use config::norn::HaPairLabels;
@@ -31,6 +32,7 @@ pub trait HaPairs: Send + Sync {
     /// Kind `Invalid` when there are too many pairs; `Unavailable` when the verdict cannot be known now.
     async fn hear(
         &self,
+        caller: &Caller,
         sender: HaSender<'_>,
         times: TimeRange,
         example: &SeriesLabels,
@@ -149,14 +151,16 @@ impl SenderDecision {
 /// When the verdict on a pair cannot be known now.
 pub(super) async fn keep_elected(
     pairs: &dyn HaPairs,
+    caller: &Caller,
     series: &mut Vec<SeriesWrite>,
 ) -> Result<DroppedSeries, StorageError> {
     let names = pairs.labels();
-    let (senders, paired) = find_senders(&names, series);
+    let (senders, paired) =
+        find_senders(SenderFinder::new(&names, caller.tenant().map_or("", |tenant| tenant)), series);
     let mut decisions = Vec::with_capacity(senders.len());
     for found in senders {
         decisions.push(if decisions.len() < SENDERS_MAX {
-            decide(pairs, found).await?
+            decide(pairs, caller, found).await?
         } else {
             SenderDecision::over_limit(format!(
                 "the request names more than {SENDERS_MAX} replicas of HA pairs: send smaller batches"
@@ -192,8 +196,12 @@ pub(super) async fn keep_elected(
     Ok(dropped)
 }
 
-async fn decide(pairs: &dyn HaPairs, found: SenderInRequest<'_>) -> Result<SenderDecision, StorageError> {
-    match pairs.hear(found.sender, found.times, found.example).await {
+async fn decide(
+    pairs: &dyn HaPairs,
+    caller: &Caller,
+    found: SenderInRequest<'_>,
+) -> Result<SenderDecision, StorageError> {
+    match pairs.hear(caller, found.sender, found.times, found.example).await {
         Ok(verdict) => Ok(SenderDecision::of(found.sender, verdict)),
         Err(error) if error.kind == ErrorKind::Invalid => {
             Ok(SenderDecision::over_limit(format!("HA pair \"{}\" is refused: {error}", found.sender.pair)))
@@ -204,10 +212,9 @@ async fn decide(pairs: &dyn HaPairs, found: SenderInRequest<'_>) -> Result<Sende
 
 /// Lists the replicas in a request in the order of their first series, and the series that come from them.
 fn find_senders<'a>(
-    names: &'a HaPairLabels,
+    finder: SenderFinder<'a>,
     series: &'a [SeriesWrite],
 ) -> (Vec<SenderInRequest<'a>>, Vec<PairedSeries>) {
-    let finder = SenderFinder::new(names);
     let mut senders: Vec<SenderInRequest<'a>> = Vec::new();
     let mut indexes = HashMap::new();
     let mut paired: Vec<PairedSeries> = Vec::new();

@@ -24,6 +24,8 @@ pub enum RefusalReason {
     DeltaTemporality,
     /// A whole request was refused. It counts as one sample, since its samples are not known.
     BadRequest,
+    /// The series does not belong to a tenant of its sender.
+    OtherTenant,
     /// The sender is a new HA pair, and there are too many.
     HaPairLimit,
     /// The sender is the standby of an HA pair, and a check has shown that the elected replica does not send its series.
@@ -36,7 +38,7 @@ pub enum RefusalReason {
 
 impl RefusalReason {
     /// All reasons.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::OutOfOrder,
         Self::TooOld,
         Self::TooNew,
@@ -45,6 +47,7 @@ impl RefusalReason {
         Self::Invalid,
         Self::DeltaTemporality,
         Self::BadRequest,
+        Self::OtherTenant,
         Self::HaPairLimit,
         Self::HaUnmatched,
         Self::Unavailable,
@@ -62,6 +65,7 @@ impl RefusalReason {
             Self::Invalid => "invalid",
             Self::DeltaTemporality => "delta_temporality",
             Self::BadRequest => "bad_request",
+            Self::OtherTenant => "other_tenant",
             Self::HaPairLimit => "ha_pair_limit",
             Self::HaUnmatched => "ha_unmatched",
             Self::Unavailable => "unavailable",

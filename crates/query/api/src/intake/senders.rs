@@ -13,6 +13,8 @@ use crate::write::labels::visit_labels;
 /// What the replicas of one HA pair have in common. It displays as the pair's name in the control state.
 #[derive(Clone, Copy, Debug)]
 pub struct HaPair<'a> {
+    /// Empty for a sender of all tenants. Two tenants may use the same names.
+    tenant: &'a str,
     names: &'a [String],
     /// One for each name; empty for an absent label.
     values: [&'a str; PAIR_LABELS_MAX],
@@ -25,9 +27,14 @@ impl<'a> HaPair<'a> {
     pub fn cluster(&self) -> &'a str {
         self.values[0]
     }
+
+    /// Returns how the names of all pairs of its tenant begin; empty without a tenant.
+    pub fn prefix(&self) -> String {
+        if self.tenant.is_empty() { String::new() } else { format!("tenant={}, ", self.tenant) }
+    }
 }
 
-// All pairs of a request have the same names.
+// All pairs of a request have the same tenant and names.
 impl PartialEq for HaPair<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.values == other.values && self.shard == other.shard
@@ -44,7 +51,7 @@ impl Hash for HaPair<'_> {
 
 impl fmt::Display for HaPair<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.cluster())?;
+        write!(f, "{}{}", self.prefix(), self.cluster())?;
         let others = self.names.iter().map(String::as_str).zip(self.values).skip(1);
         for (name, value) in others.chain([("shard", self.shard)]) {
             if !value.is_empty() {
@@ -66,13 +73,14 @@ pub struct HaSender<'a> {
 
 pub(super) struct SenderFinder<'a> {
     names: &'a HaPairLabels,
+    tenant: &'a str,
     /// Most series come from no pair, and a search is much faster than reading their labels.
     replica: Finder<'a>,
 }
 
 impl<'a> SenderFinder<'a> {
-    pub(super) fn new(names: &'a HaPairLabels) -> Self {
-        Self { names, replica: Finder::new(names.replica.as_bytes()) }
+    pub(super) fn new(names: &'a HaPairLabels, tenant: &'a str) -> Self {
+        Self { names, tenant, replica: Finder::new(names.replica.as_bytes()) }
     }
 
     /// Returns the replica that sent a series, and the place of its label if the labels are not decoded; `None` when it names none.
@@ -104,7 +112,12 @@ impl<'a> SenderFinder<'a> {
             }
         }
         let (replica, field) = found.filter(|(replica, _)| !replica.is_empty() && !values[0].is_empty())?;
-        let pair = HaPair { names: &names.pair, values, shard: shard_of(replica).unwrap_or_default() };
+        let pair = HaPair {
+            tenant: self.tenant,
+            names: &names.pair,
+            values,
+            shard: shard_of(replica).unwrap_or_default(),
+        };
         Some((HaSender { pair, replica }, field))
     }
 }
@@ -125,7 +138,7 @@ mod tests {
 
     fn check(names: &HaPairLabels, pairs: &[(&str, &str)], expected: Option<(&str, &str)>) {
         for labels in [series(pairs), LabelSet::from_pairs(pairs.iter().copied()).into()] {
-            let found = SenderFinder::new(names)
+            let found = SenderFinder::new(names, "")
                 .find(&labels)
                 .map(|(sender, _)| (sender.pair.to_string(), sender.replica));
             assert_eq!(found, expected.map(|(pair, replica)| (pair.to_owned(), replica)), "{pairs:?}");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Caller;
 use model::TimestampMs;
 use storage::{Queryable, ShardRead};
 
@@ -19,9 +20,11 @@ pub enum Completeness {
     Partial,
 }
 
-/// The scope of a query: which clusters it reads, and how complete the result must be.
+/// The scope of a query: whose it is, which clusters it reads, and how complete the result must be.
 #[derive(Clone, Debug)]
 pub struct Reach {
+    /// Who asks. [`crate::Queries`] restricts the view to what that may read.
+    pub caller: Caller,
     /// Whether the result may lack something.
     pub completeness: Completeness,
     /// The names of the clusters to query; empty for all.
@@ -32,15 +35,14 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// Returns the scope for requests from another system.
-    pub fn own(completeness: Completeness) -> Self {
-        Self { completeness, clusters: Vec::new(), is_own: true }
+    /// Returns the scope of a request for all clusters.
+    pub fn new(caller: &Caller, completeness: Completeness) -> Self {
+        Self { caller: caller.clone(), completeness, clusters: Vec::new(), is_own: false }
     }
-}
 
-impl From<Completeness> for Reach {
-    fn from(completeness: Completeness) -> Self {
-        Self { completeness, clusters: Vec::new(), is_own: false }
+    /// Returns the scope for requests from another system.
+    pub fn own(caller: &Caller, completeness: Completeness) -> Self {
+        Self { is_own: true, ..Self::new(caller, completeness) }
     }
 }
 
@@ -120,6 +122,10 @@ pub struct QueryReport {
     pub reads: Vec<ShardRead>,
     /// The request's origin, when it came over HTTP.
     pub origin: Option<Arc<RequestOrigin>>,
+    /// The caller's name, where there is an access file.
+    pub caller: Option<String>,
+    /// The tenant that it counts for.
+    pub tenant: Option<Arc<str>>,
     /// Why it has no result; `None` also when its caller went away.
     pub error: Option<String>,
     /// Whether it has a result; neither a failed query nor one whose caller went away does.

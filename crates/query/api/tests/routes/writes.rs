@@ -44,6 +44,7 @@ impl HaPairs for OnlyA {
 
     async fn hear(
         &self,
+        _: &access::Caller,
         sender: HaSender<'_>,
         _: TimeRange,
         _: &SeriesLabels,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::LabelSet;
+use model::{LabelSet, TenantScope};
 
 use crate::control::QueryControl;
 use crate::parser::ParserOptions;
@@ -40,6 +40,8 @@ pub struct EngineConfig {
     pub result_cache_bytes_max: u64,
     /// See [`QueryOptions::implied_labels`].
     pub implied_labels: LabelSet,
+    /// What every select is restricted to. A query takes it from its view, and a fragment carries it.
+    pub scope: TenantScope,
 }
 
 impl Default for EngineConfig {
@@ -61,6 +63,7 @@ impl Default for EngineConfig {
             pushdown: true,
             result_cache_bytes_max: 0,
             implied_labels: LabelSet::default(),
+            scope: TenantScope::All,
         }
     }
 }

@@ -167,6 +167,7 @@ impl QueryRun<'_> {
             end_ms: plan.query_end_ms,
             tasks: Vec::new(),
             cluster: ClusterLabels::new(),
+            scope: plan.scope.clone(),
             tree_hash: hash_of(expr),
             samples_max: config.samples_max,
             memory_bytes_max: config.memory_bytes_max,

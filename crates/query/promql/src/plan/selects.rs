@@ -73,10 +73,11 @@ impl QueryPlan {
         &self,
         expr: &Expr,
         id: NodeId,
-        matchers: Vec<Matcher>,
+        mut matchers: Vec<Matcher>,
         wanted: WantedSamples,
     ) -> SelectRequest {
         let NodePlan { reference, grid, slots, .. } = &self[id];
+        self.scope.restrict(&mut matchers);
         SelectRequest {
             matchers,
             range: reference.covered(grid),

@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use model::TimestampMs;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
+use model::{TenantScope, TimestampMs};
 use storage::ClusterLabels;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -26,6 +26,9 @@ use crate::plan::{NodeTask, ResultForm, StepGrid};
 const VERSION: u64 = 4;
 /// The version of fragments with whole queries, or with tasks whose rows are kept apart.
 const CLUSTERS_VERSION: u64 = 5;
+/// The version of fragments with a tenant's scope: that of clusters, and then the scope. It is no flag, since earlier releases
+/// ignore unknown flags and would answer with all series.
+const SCOPED_VERSION: u64 = 6;
 /// The flag of [`RowForms::All`], after those of the settings. Earlier releases ignore it, and answer with raw floats.
 const ALL_ROW_FORMS: u64 = 1 << 5;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
@@ -43,6 +46,7 @@ pub(crate) struct PushdownFragment {
     pub(crate) tasks: Vec<NodeTask>,
     /// The values of external labels that the caller relies on to keep rows apart.
     pub(crate) cluster: ClusterLabels,
+    pub(crate) scope: TenantScope,
     /// The hash of the syntax tree, made by [`hash_of`].
     pub(crate) tree_hash: u64,
     /// How many samples may be held at a time.
@@ -87,6 +91,8 @@ impl FragmentSettings {
             result_cache_bytes_max: _,
             // With these, no operator between vectors is pushed down.
             implied_labels: _,
+            // A field of the fragment itself.
+            scope: _,
         } = *config;
         Self {
             lookback_ms,
@@ -160,7 +166,7 @@ impl FragmentSettings {
 /// Why bytes are not a fragment that can be evaluated here.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FragmentError {
-    #[error("the fragment has version {found}, this process evaluates {VERSION} and {CLUSTERS_VERSION}")]
+    #[error("the fragment has version {found}, this process evaluates {VERSION} to {SCOPED_VERSION}")]
     Version { found: u64 },
     #[error("the fragment is damaged: {0}")]
     Read(#[from] ReadError),
@@ -180,7 +186,12 @@ impl PushdownFragment {
             || !self.cluster.is_empty()
             || self.tasks.iter().any(|task| task.form != ResultForm::Merged);
         let mut out = Vec::with_capacity(self.query.len() + 64);
-        push_unsigned(&mut out, if is_for_clusters { CLUSTERS_VERSION } else { VERSION });
+        let version = match self.scope {
+            TenantScope::Values(_) => SCOPED_VERSION,
+            TenantScope::All if is_for_clusters => CLUSTERS_VERSION,
+            TenantScope::All => VERSION,
+        };
+        push_unsigned(&mut out, version);
         push_bytes(&mut out, self.query.as_bytes());
         push_unsigned(&mut out, self.tree_hash);
         push_signed(&mut out, self.settings.lookback_ms);
@@ -202,8 +213,11 @@ impl PushdownFragment {
             push_unsigned(&mut out, task.first as u64);
             push_unsigned(&mut out, task.steps as u64);
         }
-        if is_for_clusters {
+        if version >= CLUSTERS_VERSION {
             self.push_cluster(&mut out);
+        }
+        if let Some(scope) = self.scope.limited() {
+            push_values(&mut out, scope.label(), scope.values());
         }
         out.into()
     }
@@ -211,17 +225,13 @@ impl PushdownFragment {
     fn push_cluster(&self, out: &mut Vec<u8>) {
         out.extend(self.tasks.iter().map(|task| task.form as u8));
         push_unsigned(out, self.cluster.len() as u64);
-        for (name, values) in &self.cluster {
-            push_bytes(out, name.as_bytes());
-            push_unsigned(out, values.len() as u64);
-            values.iter().for_each(|value| push_bytes(out, value.as_bytes()));
-        }
+        self.cluster.iter().for_each(|(name, values)| push_values(out, name, values));
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FragmentError> {
         let mut cursor = ByteCursor::new(bytes);
         let version = cursor.unsigned()?;
-        if ![VERSION, CLUSTERS_VERSION].contains(&version) {
+        if !(VERSION..=SCOPED_VERSION).contains(&version) {
             return Err(FragmentError::Version { found: version });
         }
         let query = cursor.text()?.to_owned();
@@ -254,9 +264,10 @@ impl PushdownFragment {
             let steps = cursor.unsigned()? as usize;
             tasks.push(NodeTask { node, first, steps, form: ResultForm::Merged });
         }
-        let is_for_clusters = version == CLUSTERS_VERSION;
+        let is_for_clusters = version >= CLUSTERS_VERSION;
         let cluster =
             if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
+        let scope = if version == SCOPED_VERSION { read_scope(&mut cursor)? } else { TenantScope::All };
         Ok(Self {
             query,
             settings,
@@ -264,6 +275,7 @@ impl PushdownFragment {
             end_ms,
             tasks,
             cluster,
+            scope,
             tree_hash,
             samples_max,
             memory_bytes_max,
@@ -282,16 +294,25 @@ fn read_cluster(cursor: &mut ByteCursor<'_>, tasks: &mut [NodeTask]) -> Result<C
             .find(|known| *known as u8 == form);
         task.form = known.ok_or_else(|| cursor.malformed("an unknown form of task"))?;
     }
-    let mut cluster = ClusterLabels::new();
-    for _ in 0..cursor.count(2)? {
-        let name = cursor.text()?.to_owned();
-        let mut values = BTreeSet::new();
-        for _ in 0..cursor.count(1)? {
-            values.insert(cursor.text()?.to_owned());
-        }
-        cluster.insert(name, values);
-    }
-    Ok(cluster)
+    (0..cursor.count(2)?).map(|_| read_values(cursor)).collect()
+}
+
+fn read_scope(cursor: &mut ByteCursor<'_>) -> Result<TenantScope, ReadError> {
+    let (label, values) = read_values(cursor)?;
+    TenantScope::of(&label, values)
+        .ok_or_else(|| cursor.malformed("a scope without values, or with too many"))
+}
+
+fn push_values(out: &mut Vec<u8>, label: &str, values: &BTreeSet<String>) {
+    push_bytes(out, label.as_bytes());
+    push_unsigned(out, values.len() as u64);
+    values.iter().for_each(|value| push_bytes(out, value.as_bytes()));
+}
+
+fn read_values(cursor: &mut ByteCursor<'_>) -> Result<(String, BTreeSet<String>), ReadError> {
+    let label = cursor.text()?.to_owned();
+    let values = (0..cursor.count(1)?).map(|_| cursor.text().map(str::to_owned));
+    Ok((label, values.collect::<Result<_, _>>()?))
 }
 
 /// Returns a hash of a tree that is the same in all processes: over its printed form and the position of each node.
@@ -329,6 +350,7 @@ mod tests {
                 NodeTask { node: NodeId(5), first: 7, steps: 1, form: ResultForm::Merged },
             ],
             cluster: ClusterLabels::new(),
+            scope: TenantScope::All,
             tree_hash: u64::MAX,
             samples_max: 50_000_000,
             memory_bytes_max: 1 << 30,
@@ -364,7 +386,10 @@ mod tests {
         for_clusters.tasks[1].form = ResultForm::Apart;
         for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
         let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
-        for sent in [fragment(), for_clusters, whole] {
+        let scope = TenantScope::of("team", ["", "a"].map(str::to_owned).into()).expect("values");
+        let scoped = PushdownFragment { scope, ..fragment() };
+        assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
+        for sent in [fragment(), for_clusters, whole, scoped] {
             let bytes = sent.encode();
             assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
             for end in 0..bytes.len() {
@@ -376,9 +401,9 @@ mod tests {
         hostile.settings.subquery_step_ms = 0;
         assert!(matches!(PushdownFragment::decode(&hostile.encode()), Err(FragmentError::Read(_))));
         let mut later = bytes.to_vec();
-        later[0] = CLUSTERS_VERSION as u8 + 1;
+        later[0] = SCOPED_VERSION as u8 + 1;
         let refused = PushdownFragment::decode(&later);
-        assert!(matches!(refused, Err(FragmentError::Version { found }) if found == CLUSTERS_VERSION + 1));
+        assert!(matches!(refused, Err(FragmentError::Version { found }) if found == SCOPED_VERSION + 1));
     }
 
     /// Clusters of two releases read one another's fragments: add cases, but never change these bytes.

@@ -86,6 +86,7 @@ impl Engine {
     /// Plans a fragment. `None` when this version does not evaluate it.
     fn plan_fragment(&self, fragment: PushdownFragment) -> Result<Option<PlannedFragment>, QueryError> {
         let mut config = fragment.settings.applied_to(self.config());
+        config.scope = fragment.scope.clone();
         config.samples_max = config.samples_max.min(fragment.samples_max);
         config.memory_bytes_max = config.memory_bytes_max.min(fragment.memory_bytes_max);
         let Ok(expr) = parse_with(&fragment.query, config.parser) else { return Ok(None) };

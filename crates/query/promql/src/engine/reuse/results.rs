@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::lru::LruMap;
-use model::{TimeRange, TimestampMs};
+use model::{TenantScope, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::DataMark;
 
@@ -17,6 +17,7 @@ const RESULT_SHARE: u64 = 8;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ResultKey {
     query: Arc<str>,
+    scope: TenantScope,
     step_ms: i64,
     /// How long after a multiple of `step_ms` each step is.
     phase_ms: i64,
@@ -31,6 +32,7 @@ impl ResultKey {
     pub(super) fn new(query: &str, plan: &QueryPlan, use_start_timestamps: bool) -> Self {
         Self {
             query: query.into(),
+            scope: plan.scope.clone(),
             step_ms: plan.query.step_ms,
             phase_ms: plan.query.start_ms.phase_ms(plan.query.step_ms),
             lookback_ms: plan.lookback_ms,
@@ -171,6 +173,7 @@ mod tests {
         let cache = ResultCache::new(one * RESULT_SHARE);
         let key = |name: &str| ResultKey {
             query: name.into(),
+            scope: model::TenantScope::All,
             step_ms: 1,
             phase_ms: 0,
             lookback_ms: 0,

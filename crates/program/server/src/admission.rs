@@ -1,0 +1,152 @@
+//! Admits requests by `norn.access_file`, at every entrance: HTTP, OpenTelemetry's gRPC, and the port for other clusters.
+//!
+//! An admitted request has its [`Caller`] among its extensions. Without the file, all are admitted and have none.
+
+use std::sync::Arc;
+
+use ::access::{AccessControl, AccessRefusal, Caller, Credentials, NEEDS_ACCESS_FILE, Need, Right};
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse as _, Response};
+use discovery::{Config, FollowedTenants};
+use route_table::Access;
+use service::ServiceContext;
+use service::http::{HttpAccess, HttpCredentials};
+use tonic::Status;
+use tonic::service::Routes;
+
+use crate::fault::FatalError;
+
+/// Decides who may do what in this process.
+#[derive(Clone)]
+pub(crate) struct Admission {
+    control: Option<Arc<AccessControl>>,
+    /// Checks TLS, passwords and the token of Norn's own processes.
+    pub(crate) http: HttpAccess,
+}
+
+impl Admission {
+    /// Reads the access file, if the configuration names one, and follows it from now on.
+    ///
+    /// # Errors
+    /// One line with what is wrong in it.
+    pub(crate) fn open(
+        config: &Config,
+        http: HttpAccess,
+        context: &ServiceContext,
+    ) -> Result<Self, FatalError> {
+        let Some(file) = config.norn.access_file.clone() else { return Ok(Self { control: None, http }) };
+        let control = AccessControl::open(file, config.global.external_labels.clone(), context);
+        let control = control.map_err(|error| FatalError::usage(format!("norn.access_file: {error}")))?;
+        Ok(Self { control: Some(Arc::new(control)), http: http.left_to_routes() })
+    }
+
+    pub(crate) fn has_file(&self) -> bool {
+        self.control.is_some()
+    }
+
+    pub(crate) fn tenants(&self) -> FollowedTenants {
+        self.control.as_ref().map(|control| control.tenants())
+    }
+
+    /// Admits an HTTP request for a route. Returns its caller where there is an access file.
+    ///
+    /// # Errors
+    /// The response for a request that is refused.
+    pub(crate) async fn admit(
+        &self,
+        access: Access,
+        is_change: bool,
+        headers: &HeaderMap,
+    ) -> Result<Option<Caller>, Response> {
+        let need = match access {
+            Access::Probe => return Ok(None),
+            Access::Write if is_change => Need::Some(Right::Write),
+            Access::Silence if is_change => Need::Some(Right::Silence),
+            Access::Read | Access::Cancel | Access::Write | Access::Silence => Need::Some(Right::Read),
+            Access::ReadAll => Need::All(Right::Read),
+            Access::Inspect | Access::Admin => Need::All(Right::Admin),
+        };
+        self.by_headers(need, headers).await.map_err(|refusal| respond(&refusal))
+    }
+
+    async fn by_headers(&self, need: Need, headers: &HeaderMap) -> Result<Option<Caller>, AccessRefusal> {
+        let Some(control) = &self.control else {
+            if headers.contains_key(NEEDS_ACCESS_FILE) {
+                let message = "a querier forwarded a tenant's request to a member without norn.access_file: give all roles that file";
+                return Err(AccessRefusal::Unavailable(message.to_owned()));
+            }
+            api::warn_of_tenant(|name| headers.contains_key(name));
+            return Ok(None);
+        };
+        let sent = self.http.credentials(headers).await;
+        let credentials = match &sent {
+            HttpCredentials::None => Credentials::None,
+            HttpCredentials::Process => Credentials::Process,
+            HttpCredentials::User(user) => Credentials::User(user),
+            HttpCredentials::Token(token) => Credentials::Token(token),
+            HttpCredentials::Wrong => Credentials::Wrong,
+        };
+        control.admit(credentials, need, headers).await.map(Some)
+    }
+
+    /// Makes OpenTelemetry's exporters send the credentials and headers of HTTP as metadata.
+    pub(crate) fn for_exporters(&self, routes: Routes) -> Routes {
+        let guard = async |State(admission): State<Self>, request: Request, next: Next| {
+            let (head, body) = request.into_parts();
+            let admitted = admission.by_headers(Need::Some(Right::Write), &head.headers).await;
+            call(admitted, Request::from_parts(head, body), next).await
+        };
+        Routes::from(routes.into_axum_router().layer(middleware::from_fn_with_state(self.clone(), guard)))
+            .prepare()
+    }
+
+    /// Gives the callers of the port for other clusters the grants of their certificates. One without a certificate gets here only
+    /// if the port is open on purpose.
+    pub(crate) fn for_other_clusters(&self, routes: Routes) -> Routes {
+        let Some(control) = self.control.clone() else { return routes };
+        let guard = async |State(control): State<Arc<AccessControl>>, request: Request, next: Next| {
+            let Some(names) = proto::certificate_names(request.extensions()) else {
+                return next.run(request).await;
+            };
+            // Norn's own service brings views that are not scoped: its caller enforces for its users.
+            let is_scoped = request.uri().path().starts_with("/thanos.");
+            let need = if is_scoped { Need::Some(Right::Read) } else { Need::All(Right::Read) };
+            // Thanos names a tenant of its own in every call, so headers do not count.
+            let admitted = control.admit(Credentials::Certificate(&names), need, &HeaderMap::new()).await;
+            call(admitted.map(Some), request, next).await
+        };
+        Routes::from(routes.into_axum_router().layer(middleware::from_fn_with_state(control, guard)))
+            .prepare()
+    }
+}
+
+fn respond(refusal: &AccessRefusal) -> Response {
+    let mut response = (refusal.status(), format!("{refusal}\n")).into_response();
+    let hint = match refusal.status() {
+        StatusCode::UNAUTHORIZED => Some((header::WWW_AUTHENTICATE, "Basic")),
+        StatusCode::SERVICE_UNAVAILABLE => Some((header::RETRY_AFTER, "1")),
+        _ => None,
+    };
+    response.headers_mut().extend(hint.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response
+}
+
+/// Runs a gRPC call if it is admitted.
+async fn call(admitted: Result<Option<Caller>, AccessRefusal>, mut request: Request, next: Next) -> Response {
+    let status = match admitted {
+        Ok(caller) => {
+            if let Some(caller) = caller {
+                request.extensions_mut().insert(caller);
+            }
+            return next.run(request).await;
+        }
+        Err(AccessRefusal::Unauthenticated(message)) => Status::unauthenticated(message),
+        Err(AccessRefusal::Forbidden(message)) => Status::permission_denied(message),
+        Err(AccessRefusal::BadHeader(message)) => Status::invalid_argument(message),
+        Err(AccessRefusal::Unavailable(message)) => Status::unavailable(message),
+    };
+    status.into_http::<Body>()
+}

@@ -1,0 +1,85 @@
+//! Checks `norn.access_file`, and whether the built-in Alertmanager keeps tenants apart.
+
+use ::access::AccessPolicy;
+use alertmanager::file::{AlertMatcher, AlertRoute, AlertmanagerConfig, GroupBy};
+use config::ValueSources;
+use discovery::Config;
+use model::MatchOp;
+use service::files::FollowedFiles;
+
+/// Reads the access file of a configuration, if it has one. Returns warnings.
+pub(crate) fn check(config: &Config) -> Result<Vec<String>, String> {
+    let Some(file) = &config.norn.access_file else { return Ok(Vec::new()) };
+    let policy = AccessPolicy::read(file, &config.global.external_labels, &mut FollowedFiles::default());
+    let mut policy = policy.map_err(|error| format!("norn.access_file: {error}"))?;
+    // `norn check alertmanager-config` reports the faults of that file.
+    let routing = config.norn.alertmanager_file.as_deref().and_then(|file| {
+        let sources = ValueSources { base_dir: file.parent()?, variable: &|name| std::env::var(name).ok() };
+        alertmanager::file::parse(&config::read_text(file).ok()?, sources).ok()
+    });
+    policy.warnings.extend(routing.iter().flat_map(|routing| mixes(routing, policy.tenants.label())));
+    Ok(policy.warnings)
+}
+
+/// Lists where alerts of one tenant can hide those of another, or be sent together with them.
+fn mixes(routing: &AlertmanagerConfig, label: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for (index, rule) in routing.inhibit_rules.iter().enumerate() {
+        let is_apart = rule.equal.iter().any(|name| name == label) || fixes(&rule.source, label);
+        if !is_apart {
+            found.push(format!("inhibit_rules[{index}]: an alert of one tenant can hide those of others: add {label} to equal"));
+        }
+    }
+    mixed_routes(&routing.route, "route", label, &mut found);
+    found
+}
+
+fn mixed_routes(route: &AlertRoute, place: &str, label: &str, found: &mut Vec<String>) {
+    if fixes(&route.matchers, label) {
+        return;
+    }
+    let is_mixed = match &route.group_by {
+        Some(GroupBy::Labels(names)) => !names.iter().any(|name| name == label),
+        Some(GroupBy::All) => false,
+        None => place == "route",
+    };
+    if is_mixed {
+        found.push(format!(
+            "{place}.group_by: a notification can have alerts of several tenants: add {label}"
+        ));
+    }
+    for (index, child) in route.routes.iter().enumerate() {
+        mixed_routes(child, &format!("{place}.routes[{index}]"), label, found);
+    }
+}
+
+/// Returns whether matchers allow only one value of the label.
+fn fixes(matchers: &[AlertMatcher], label: &str) -> bool {
+    matchers.iter().any(|matcher| matcher.name == label && matcher.op == MatchOp::Equal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routes_and_inhibitions_without_the_label_are_named() {
+        let text = "
+receivers: [{name: r}]
+route:
+  receiver: r
+  group_by: [team]
+  routes:
+    - {group_by: [alertname]}
+    - {matchers: [team=a], routes: [{group_by: [alertname]}]}
+    - {matchers: [severity=page]}
+inhibit_rules:
+  - {source_matchers: [severity=page], equal: [team]}
+  - {source_matchers: [severity=page], equal: [alertname]}
+";
+        let sources = ValueSources { base_dir: std::path::Path::new(""), variable: &|_| None };
+        let found = mixes(&alertmanager::file::parse(text, sources).expect("a valid file"), "team");
+        let places: Vec<_> = found.iter().filter_map(|line| line.split(':').next()).collect();
+        assert_eq!(places, ["inhibit_rules[1]", "route.routes[0].group_by"]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Makes the label of tenants true on pushed series: an own value passes, a missing one is filled in, any other is refused.
+
+use std::ops::Range;
+
+use access::Caller;
+use bytes::BytesMut;
+use model::varint::push_bytes;
+use storage::{SeriesLabels, SeriesWrite};
+
+use super::{PointCounts, PushRefusal, RefusalReason};
+use crate::write::labels::visit_labels;
+
+/// In protobuf, the keys of the fields 1 and 2 with a length: a series' label and a label's name, and a label's value.
+const FIRST_FIELD: u8 = 0x0a;
+const SECOND_FIELD: u8 = 0x12;
+
+/// Gives the caller's value to the series without one, and takes out those that it may not write.
+pub(super) fn keep_own(caller: &Caller, series: &mut Vec<SeriesWrite>) -> Option<PushRefusal> {
+    let label = caller.own().limited()?.label();
+    let mut labeller = SeriesLabeller { caller, label, field: Vec::new(), buffer: BytesMut::new() };
+    let mut refusal = None;
+    series.retain_mut(|one| {
+        let Err(reason) = labeller.apply(&mut one.labels) else { return true };
+        let points = PointCounts::of(one);
+        let example = || format!("{}: {reason}", one.labels.decode().unwrap_or_default());
+        let new = || PushRefusal { reason: RefusalReason::OtherTenant, samples: 0, example: example() };
+        refusal.get_or_insert_with(new).samples += points.samples + points.histograms;
+        false
+    });
+    refusal
+}
+
+struct SeriesLabeller<'a> {
+    caller: &'a Caller,
+    label: &'a str,
+    /// The label with the caller's value as a field of a series, once it is needed.
+    field: Vec<u8>,
+    buffer: BytesMut,
+}
+
+impl SeriesLabeller<'_> {
+    fn apply(&mut self, labels: &mut SeriesLabels) -> Result<(), String> {
+        let caller = self.caller;
+        let to_add = |given: &str| caller.value_to_add(given).map_err(|error| error.to_string());
+        match labels {
+            SeriesLabels::Set(set) => {
+                if let Some(value) = to_add(set.get(self.label))? {
+                    let mut builder = set.to_builder();
+                    builder.set(self.label, value);
+                    *set = builder.build();
+                }
+            }
+            // The bytes themselves change, since the writer takes equal bytes for the same series.
+            SeriesLabels::Sent(sent) => {
+                let (given, place) = find(&sent.bytes, self.label).ok_or("its labels cannot be read")?;
+                if let Some(value) = to_add(given)? {
+                    self.encode_field(value);
+                    for part in [&sent.bytes[..place.start], &sent.bytes[place.end..], &self.field] {
+                        self.buffer.extend_from_slice(part);
+                    }
+                    sent.bytes = self.buffer.split().freeze();
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn encode_field(&mut self, value: &str) {
+        if self.field.is_empty() {
+            let mut label = vec![FIRST_FIELD];
+            push_bytes(&mut label, self.label.as_bytes());
+            label.push(SECOND_FIELD);
+            push_bytes(&mut label, value.as_bytes());
+            self.field.push(FIRST_FIELD);
+            push_bytes(&mut self.field, &label);
+        }
+    }
+}
+
+/// Returns the first value of a label and the place of its field; both empty if it is absent. A series with the label twice is
+/// refused when it is decoded.
+fn find<'a>(run: &'a [u8], label: &str) -> Option<(&'a str, Range<usize>)> {
+    let mut found = None;
+    let read_whole = visit_labels(run, |(name, value), place| {
+        found = (name == label.as_bytes()).then_some((value, place));
+        found.is_none().then_some(())
+    });
+    match found {
+        // Without the empty field, a second one would stand beside ours, and be refused too.
+        Some((value, place)) => Some((std::str::from_utf8(value).ok()?, place)),
+        None => read_whole.map(|()| ("", 0..0)),
+    }
+}
