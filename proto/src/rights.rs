@@ -23,6 +23,8 @@ const RIGHTS: [(&[&str], &[&str]); 7] = [
     (
         &["querier"],
         &[
+            "/norn.control.v1.Usage/Note",
+            "/norn.control.v1.Usage/Read",
             "/norn.ingest.v1.Ingest/Delete",
             "/norn.query.v1.Query/Reach",
             "/norn.rules.v1.Rules/Alertmanagers",

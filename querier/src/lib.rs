@@ -59,6 +59,7 @@ mod sources;
 mod targets;
 mod thanos;
 mod thanos_stores;
+mod usage_sender;
 mod view;
 
 pub use clusters::{ClusterList, ClusterStanding, GlobalQueries, probe_clusters};

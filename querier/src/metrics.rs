@@ -47,6 +47,8 @@ pub(crate) struct QuerierMetrics {
     pub(crate) select_bytes: Counter,
     /// Series received, merged.
     pub(crate) select_series: Counter,
+    pub(crate) usage_send_failures: Counter,
+    pub(crate) usage_overflows: Counter,
 }
 
 impl QuerierMetrics {
@@ -70,6 +72,8 @@ impl QuerierMetrics {
             conflicts: Counter::default(),
             select_bytes: Counter::default(),
             select_series: Counter::default(),
+            usage_send_failures: Counter::default(),
+            usage_overflows: Counter::default(),
         };
         registry.register_collector(Box::new(MemoryMetrics(Arc::clone(engine))));
         let limit: Gauge = Gauge::default();
@@ -120,6 +124,16 @@ impl QuerierMetrics {
             ("norn_querier_stale_views", "Reads whose catalogue version had become too old", &self.conflicts),
             ("norn_querier_select_bytes", "Bytes of labels and encoded samples received", &self.select_bytes),
             ("norn_querier_select_series", "Series received, after merging", &self.select_series),
+            (
+                "norn_usage_send_failures",
+                "Failed attempts to save which metrics were read",
+                &self.usage_send_failures,
+            ),
+            (
+                "norn_usage_overflows",
+                "Times that reads of metrics found no room in the usage book",
+                &self.usage_overflows,
+            ),
         ] {
             registry.register(name, help, counter.clone());
         }

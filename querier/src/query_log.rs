@@ -135,7 +135,7 @@ fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -
         line["caller"] = json!({ "name": caller, "tenant": report.tenant.as_deref() });
     }
     if let Some(origin) = &report.origin {
-        let RequestOrigin { client_ip, method, path } = &**origin;
+        let RequestOrigin { client_ip, method, path, .. } = &**origin;
         let client_ip = client_ip.map(|ip| ip.to_string()).unwrap_or_default();
         line["httpRequest"] = json!({ "clientIP": client_ip, "method": method.as_str(), "path": path });
     }
@@ -197,6 +197,7 @@ mod tests {
             client_ip: Some([10, 0, 0, 7].into()),
             method: http::Method::POST,
             path: "/api/v1/query".to_owned(),
+            dashboard: None,
         };
         log.note(&QueryReport {
             text: "1 +".into(),

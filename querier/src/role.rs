@@ -34,6 +34,7 @@ use crate::rules::RulersPort;
 use crate::targets::ScrapersPort;
 use crate::thanos::ThanosServices;
 use crate::thanos_stores::ThanosStores;
+use crate::usage_sender::UsageSender;
 use crate::view::ClusterViews;
 use crate::{QuerierConfig, QuerierError, forward};
 
@@ -51,6 +52,7 @@ pub struct QuerierRole {
     deletes: Arc<SeriesDeletes>,
     views: ClusterViews,
     log: Arc<QueryLog>,
+    usage: Option<Arc<UsageSender>>,
     clusters: Arc<ClusterSet>,
     cluster_list: Arc<ClusterList>,
 }
@@ -105,7 +107,11 @@ impl QuerierRole {
         let clusters = Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, engine_of_own));
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
         cluster_list.set(&config.norn.global)?;
+        // A querier without a cluster has no book; the clusters that it asks note its reads.
+        let usage = (config.norn.counts_usage && is_member)
+            .then(|| Arc::new(UsageSender::new(Arc::clone(&session), metrics.clone())));
         let queries = Queries::new(QueryPorts {
+            usage: usage.as_ref().map(|sender| Arc::clone(&sender.log)),
             engine,
             views: Arc::clone(&clusters) as _,
             observer: Arc::new(NotedQueries { metrics, log: Arc::clone(&log) }),
@@ -116,7 +122,7 @@ impl QuerierRole {
             Arc::new(SeriesDeletes { fleet, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
         let context = context.clone();
-        Ok(Self { queries, context, config, session, deletes, views, log, clusters, cluster_list })
+        Ok(Self { queries, context, config, session, deletes, views, log, usage, clusters, cluster_list })
     }
 
     /// Returns the list of remote clusters, for reloads.
@@ -141,6 +147,7 @@ impl QuerierRole {
                 clusters: Arc::clone(&self.clusters),
                 views: self.views.clone(),
             }),
+            usage: self.usage.clone().map(|sender| sender as _),
             status: self.config.status.clone(),
             metrics: Arc::new(move || metrics.encode()),
             admin: (self.config.admin_api == AdminApi::On && self.is_member())
@@ -236,6 +243,9 @@ impl QuerierRole {
         self.context.spawn("query log", Arc::clone(&self.log).run(self.context.shutdown()));
         self.context.spawn("files with clusters", self.cluster_list().follow_files());
         self.context.spawn("own values of external labels", self.cluster_list().scan_own());
+        if let Some(sender) = self.usage.clone() {
+            self.context.spawn("usage", sender.run(self.context.shutdown()));
+        }
         self.check_clusters();
     }
 

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Caller;
 use api::{AlertList, ApiError, Completeness, Queries, Targets};
 use bytes::Bytes;
 use futures::Stream;
@@ -55,6 +56,9 @@ const FRAME_BYTES: usize = 1 << 20;
 const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of frames of one result that are compressed at a time.
 const PACKS_IN_FLIGHT_MAX: usize = 4;
+
+/// The reader that usage names for all calls here.
+const READER: &str = "querier of another cluster";
 
 /// gRPC service for the queriers of other clusters.
 pub(crate) struct ClustersService {
@@ -259,6 +263,7 @@ impl ClustersApi for ClustersService {
     ) -> Result<Response<Self::SelectStream>, Status> {
         let WireSelectRequest { scope, select } = request.into_inner();
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
+        self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
         let memory = self.queries.engine().query_memory();
         let run = |view: Arc<FanOut>| {
             let request = &request;
@@ -274,8 +279,9 @@ impl ClustersApi for ClustersService {
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let EvaluateRequest { scope, fragment } = request.into_inner();
+        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
+        let engine = &self.queries.engine().clone().observed(observer);
         let run = |view: Arc<FanOut>| {
-            let engine = self.queries.engine();
             let fragment = &fragment;
             async move {
                 let frames = engine.evaluate_fragment(view, fragment).await;
@@ -299,6 +305,8 @@ impl ClustersApi for ClustersService {
         for select in &wire {
             selects.push(select_request(select).await?);
         }
+        // The caller may answer from its cache, and then asks nothing else.
+        self.queries.note_usage(&Caller::UNRESTRICTED, READER, selects.iter().map(|select| &select.matchers));
         let marks = since.into_iter().map(mark_from_wire).map(|one| (one.uuid, one.mark));
         let since = DataMark { clusters: marks.collect(), ..DataMark::default() };
         let run = |view: Arc<FanOut>| {

@@ -75,6 +75,9 @@ async fn select(
         series_limit: None,
     };
     let listed = LabelRequest { selectors: vec![matchers], range, limit: None };
+    if !request.skip_chunks {
+        store.queries.note_usage(caller, "Thanos query", [&wanted.matchers]);
+    }
     let memory = store.queries.memory_of(caller);
     let run = |data: Arc<dyn Queryable>| {
         let wanted = &wanted;

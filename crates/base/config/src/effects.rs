@@ -103,11 +103,18 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.ha_pairs", Reload),
     ("norn.rules", Reload),
     ("norn.access_file", Restart),
+    ("norn.usage", Restart),
 ];
 
 /// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
-const IN_EITHER_FILE: [&str; 5] =
-    ["norn.limits", "norn.ha_pairs", "norn.rules", "norn.access_file", "norn.alertmanager.config_file"];
+const IN_EITHER_FILE: [&str; 6] = [
+    "norn.limits",
+    "norn.ha_pairs",
+    "norn.rules",
+    "norn.access_file",
+    "norn.usage",
+    "norn.alertmanager.config_file",
+];
 
 impl<D> Config<D> {
     /// Returns the value of a key in the file that it is read from, and in the other file.
@@ -121,13 +128,14 @@ impl<D> Config<D> {
         }
     }
 
-    /// Takes the section `norn` from another file. Its limits, HA labels, rules and access file count only if this one has none.
+    /// Takes the section `norn` from another file. The keys of `IN_EITHER_FILE` count there only if this one lacks them.
     pub fn take_norn_from(&mut self, node: Self) {
         let own = std::mem::replace(&mut self.norn, node.norn);
         self.norn.limits = own.limits.or(self.norn.limits.take());
         self.norn.ha_pairs = own.ha_pairs.or(self.norn.ha_pairs.take());
         self.norn.rules = own.rules.or(self.norn.rules);
         self.norn.access_file = own.access_file.or(self.norn.access_file.take());
+        self.norn.counts_usage |= own.counts_usage;
         self.shown_node = Some(node.shown);
     }
 

@@ -49,6 +49,7 @@ section! {
         ha_pairs: ha_pairs::HaPairsKeys,
         rules: RulesKeys,
         access_file: SpannedText,
+        usage: bool,
     }
 }
 
@@ -143,6 +144,8 @@ pub struct NornConfig {
     pub rules: RuleReads,
     /// The file with tenants and grants; without it everybody may do everything.
     pub access_file: Option<PathBuf>,
+    /// Whether queriers note which metrics are read.
+    pub counts_usage: bool,
 }
 
 /// Limits on the number of series; 0 means unlimited.
@@ -251,6 +254,7 @@ pub(crate) fn build(
         rules: RuleReads::read(rules.scope, rules.partial_response_strategy, &place.key("rules"), faults),
         ha_pairs: raw.ha_pairs.map(|raw| ha_pairs::build(raw, &place.key("ha_pairs"), faults)),
         operator,
+        counts_usage: raw.usage.unwrap_or_default(),
         access_file: text(raw.access_file).map(|path| base_dir.join(path)),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster::build(raw.cluster.unwrap_or_default(), &place.key("cluster"), base_dir, faults),

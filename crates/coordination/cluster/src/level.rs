@@ -73,6 +73,8 @@ impl ClusterLevel {
     pub const RESTORE_IN_PARTS: Self = Self(4);
     /// Since this level all members restrict a tenant's rule or forwarded request, or refuse it.
     pub const TENANTS: Self = Self(4);
+    /// Since this level the control group keeps which metrics were read.
+    pub const USAGE: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -5,8 +5,10 @@ use alerts::BookCommand;
 use bytes::{Buf, BufMut};
 use cluster::{ClusterLevel, ControlCommand};
 use consensus::NewerFormat;
+use usage::UsageNotes;
 use xxhash_rust::xxh3::xxh3_64;
 
+const USAGE: u8 = 0x1d;
 const RESTORE_PART: u8 = 0x1e;
 const RESTORED_ALERTS: u8 = 0x1f;
 /// The size of the parts in which a control state is logged or sent: heartbeats wait behind each.
@@ -21,6 +23,7 @@ pub(crate) enum ControlEntry<'a> {
     /// Before the founding: a shipped command of the book or the Alertmanager, or nothing to clear both.
     RestoredAlerts(&'a [u8]),
     RestorePart(RestorePart<'a>),
+    Usage(UsageNotes),
 }
 
 /// A piece of an encoded [`ControlCommand::Restore`], which is applied with its last piece.
@@ -41,6 +44,7 @@ impl<'a> ControlEntry<'a> {
             Self::Book(command) => command.encode(),
             Self::Alertmanager(command) => command.encode(),
             Self::RestoredAlerts(command) => [&[RESTORED_ALERTS], *command].concat(),
+            Self::Usage(notes) => [vec![USAGE], notes.encode()].concat(),
             Self::RestorePart(part) => {
                 let mut out = vec![RESTORE_PART];
                 out.put_u64_le(part.offset);
@@ -62,6 +66,7 @@ impl<'a> ControlEntry<'a> {
             }
             [RESTORED_ALERTS, command @ ..] => Self::RestoredAlerts(command),
             [RESTORE_PART, part @ ..] => Self::RestorePart(RestorePart::decode(part).map_err(unreadable)?),
+            [USAGE, notes @ ..] => Self::Usage(UsageNotes::decode(notes).map_err(unreadable)?),
             _ => {
                 let start = &bytes[..bytes.len().min(2)];
                 return Err(NewerFormat(format!(
@@ -91,6 +96,7 @@ impl<'a> ControlEntry<'a> {
             ) => ClusterLevel::ALERT_BOOK,
             Self::RestoredAlerts(_) => ClusterLevel::OWNED_BUCKET,
             Self::RestorePart(_) => ClusterLevel::RESTORE_IN_PARTS,
+            Self::Usage(_) => ClusterLevel::USAGE,
         };
         (level, "")
     }
@@ -128,10 +134,12 @@ mod tests {
         let clean = ControlCommand::CleanDeletes { at_ms: TimestampMs(1) };
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(2) };
         let part = RestorePart { offset: 1, length: 3, hash: 7, bytes: b"ab" };
+        let notes = UsageNotes { at_ms: TimestampMs(1), reads: Vec::new(), has_lost: false };
         for (entry, level, golden) in [
             (ControlEntry::State(Box::new(clean)), 0, &br#"{"clean_deletes":{"at_ms":1}}"#[..]),
             (ControlEntry::Book(BookCommand::Drop { right }), 1, b"\x01\x03\x01g\x02"),
             (ControlEntry::RestoredAlerts(b""), 4, b"\x1f"),
+            (ControlEntry::Usage(notes), 4, b"\x1d{\"at_ms\":1,\"reads\":[],\"has_lost\":false}"),
             (
                 ControlEntry::RestorePart(part),
                 4,

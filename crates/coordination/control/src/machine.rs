@@ -1,7 +1,7 @@
 //! The control group's state machine: entries in, state and answers out.
 //!
-//! It holds three states: the control state, the alert book, and the notifiers' state. A command of the book is checked against
-//! the leases of the control state at its own log index.
+//! It holds four states: the control state, the alert book, the notifiers' state, and usage. A command of the alert book is checked
+//! against the leases of the control state at its own log index.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -11,12 +11,17 @@ use alerts::{BookCommand, BookError, GroupRight};
 use bytes::Bytes;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, StateError};
 use consensus::{FrozenState, NewerFormat, SnapshotFiles, StateMachine};
+use parking_lot::Mutex;
 use session::AlertStates;
+use usage::UsageBook;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::entry::{ControlEntry, RestorePart, unreadable};
 use crate::snapshot::ControlSnapshot;
 use crate::{AlertFeed, ControlFeed};
+
+/// The usage book as applied here. Readers clone the inner pointer, and so never hold up the log.
+pub(crate) type SharedUsage = Arc<Mutex<Arc<UsageBook>>>;
 
 /// Applies the control group's log.
 pub(crate) struct ControlMachine {
@@ -25,13 +30,21 @@ pub(crate) struct ControlMachine {
     restoring: Vec<u8>,
     feed: Arc<ControlFeed>,
     alerts: Arc<AlertFeed>,
+    pub(crate) usage: SharedUsage,
     /// The highest level that this member reads.
     level: ClusterLevel,
 }
 
 impl ControlMachine {
     pub(crate) fn new(feed: Arc<ControlFeed>, alerts: Arc<AlertFeed>, level: ClusterLevel) -> Self {
-        Self { state: Arc::default(), restoring: Vec::new(), feed, alerts, level }
+        Self {
+            state: Arc::default(),
+            restoring: Vec::new(),
+            feed,
+            alerts,
+            usage: SharedUsage::default(),
+            level,
+        }
     }
 
     fn apply_to_state(&mut self, index: u64, command: ControlCommand, bytes: &[u8]) -> ControlResponse {
@@ -106,6 +119,11 @@ impl StateMachine for ControlMachine {
                     .change(index, bytes, |states| Arc::make_mut(&mut states.alertmanager).apply(command));
                 return Ok(answer::encode(&applied).into());
             }
+            ControlEntry::Usage(notes) => {
+                let lost = Arc::make_mut(&mut self.usage.lock()).apply(notes);
+                self.alerts.pass(index);
+                return Ok(Bytes::copy_from_slice(&(lost as u64).to_le_bytes()));
+            }
             ControlEntry::RestoredAlerts(_) | ControlEntry::RestorePart(_)
                 if self.state.settings.is_some() =>
             {
@@ -119,7 +137,8 @@ impl StateMachine for ControlMachine {
 
     fn freeze(&mut self, out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
         let alerts = self.alerts.known().states;
-        Ok(ControlSnapshot { state: self.state.clone(), alerts, restoring: self.restoring.clone() }
+        let usage = self.usage.lock().clone();
+        Ok(ControlSnapshot { state: self.state.clone(), alerts, usage, restoring: self.restoring.clone() }
             .writer(out))
     }
 
@@ -128,6 +147,7 @@ impl StateMachine for ControlMachine {
         self.state = snapshot.state;
         self.restoring = snapshot.restoring;
         self.alerts.replace(snapshot.alerts);
+        *self.usage.lock() = snapshot.usage;
         self.feed.reset(self.state.clone());
         Ok(())
     }
@@ -290,6 +310,23 @@ mod tests {
         let prune = AlertmanagerCommand::Prune { at: TimestampMs(i64::MAX) }.encode();
         machine.apply(11, &prune).expect("this release knows it");
         assert_eq!(freeze(&mut machine), before, "with nothing to remember the snapshot is as it always was");
+    }
+
+    #[test]
+    fn usage_is_part_of_the_snapshot() {
+        let mut machine = machine(ClusterLevel::NEWEST);
+        with_holder(&mut machine);
+        let before = freeze(&mut machine);
+        let notes = usage::UsageNotes { at_ms: TimestampMs(7), reads: Vec::new(), has_lost: false };
+        machine.apply(9, &ControlEntry::Usage(notes).encode()).expect("this release knows it");
+        let frozen = freeze(&mut machine);
+        assert_eq!(
+            frozen,
+            [&b"\x04\x21\0\0\0\0\0\0\0{\"counted_ms\":[7,7],\"tenants\":{}}"[..], &before].concat()
+        );
+        let mut copy = self::machine(ClusterLevel::NEWEST);
+        copy.restore(&mut &frozen[..], &NoFiles).expect("it is whole");
+        assert_eq!((copy.usage.lock().since_ms(), &copy.state), (Some(TimestampMs(7)), &machine.state));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use peers::PeerAddresses;
 
 use crate::duties::LevelKeeper;
 use crate::leases::LeaseTable;
-use crate::machine::ControlMachine;
+use crate::machine::{ControlMachine, SharedUsage};
 use crate::{AlertFeed, ControlFeed};
 
 /// The configuration of a replica.
@@ -43,6 +43,7 @@ pub struct ControlPlane {
     pub feed: Arc<ControlFeed>,
     /// The alert states, as applied here.
     pub alerts: Arc<AlertFeed>,
+    pub(crate) usage: SharedUsage,
     pub(crate) config: ControlConfig,
     pub(crate) leases: Arc<LeaseTable>,
     pub(crate) level: Arc<LevelKeeper>,
@@ -62,8 +63,9 @@ impl ControlPlane {
         let feed = ControlFeed::new();
         let alerts = AlertFeed::new();
         let machine = Box::new(ControlMachine::new(feed.clone(), alerts.clone(), config.level));
+        let usage = Arc::clone(&machine.usage);
         let group = host.start_group(GroupId::CONTROL, machine, &config.founders).await?;
         let level = Arc::new(LevelKeeper::new(config.objects.clone(), config.raise_level_after));
-        Ok(Self { group, feed, alerts, config, leases: Arc::default(), level, addresses })
+        Ok(Self { group, feed, alerts, usage, config, leases: Arc::default(), level, addresses })
     }
 }

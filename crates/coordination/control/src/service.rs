@@ -3,6 +3,7 @@
 mod alerts;
 mod notifications;
 mod rights;
+mod usage;
 mod watch;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use model::{Epoch, ErrorKind, NodeId};
 use proto::alerts::alert_book_server::AlertBookServer;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::control_server::{Control, ControlServer};
+use proto::control::usage_server::UsageServer;
 use proto::control::{
     GroupStatus, HeartbeatRequest, HeartbeatResponse, HoldLevelRequest, HoldLevelResponse, JoinRequest,
     JoinResponse, MemberSoftware, ProposeRequest, ProposeResponse, StatusRequest, StatusResponse,
@@ -31,6 +33,7 @@ use tonic::{Request, Response, Status};
 use self::alerts::{AlertBookService, AlertProposer};
 use self::notifications::NotificationsService;
 use self::rights::{check_command, check_role};
+use self::usage::UsageService;
 use self::watch::{WatchStream, Watchers};
 use crate::ControlPlane;
 use crate::leases::OldestRead;
@@ -58,15 +61,17 @@ struct ControlService {
 }
 
 impl ControlPlane {
-    /// Returns the gRPC services for members, rulers and notifiers. Their streams end at `shutdown`.
+    /// Returns the gRPC services for members, rulers, notifiers and queriers. Their streams end at `shutdown`.
     pub fn routes(&self, local: LocalNode, shutdown: CancellationToken) -> Routes {
         let watchers = Watchers::new(self.feed.clone(), shutdown.clone());
         let control = ControlService { plane: self.clone(), local, watchers };
         let proposer = AlertProposer::new(self.group.clone(), self.feed.clone(), self.addresses.clone());
         let book = AlertBookService { proposer: proposer.clone(), alerts: self.alerts.clone() };
+        let usage = UsageService { proposer: proposer.clone(), plane: self.clone() };
         let notifications = NotificationsService { proposer, alerts: self.alerts.clone(), shutdown };
         Routes::new(ControlServer::new(control).max_encoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(AlertBookServer::new(book))
+            .add_service(UsageServer::new(usage))
             .add_service(NotificationsServer::new(notifications).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 }

@@ -7,6 +7,7 @@ use alerts::COMMAND_BYTES_MAX;
 use cluster::{ClusterLevel, ControlState};
 use consensus::{FrozenState, SharedFile};
 use session::AlertStates;
+use usage::UsageBook;
 
 use crate::entry::unreadable;
 
@@ -14,11 +15,14 @@ use crate::entry::unreadable;
 const WITH_ALERTS: u8 = 2;
 /// The first byte of a snapshot that was taken between the parts of a restore.
 const WITH_PARTS: u8 = 3;
+/// The first byte of the usage book, which follows the parts of a restore.
+const WITH_USAGE: u8 = 4;
 
 /// All that the state machine holds.
 pub(crate) struct ControlSnapshot {
     pub(crate) state: Arc<ControlState>,
     pub(crate) alerts: AlertStates,
+    pub(crate) usage: Arc<UsageBook>,
     /// The parts of an unfinished restore.
     pub(crate) restoring: Vec<u8>,
 }
@@ -46,6 +50,11 @@ impl ControlSnapshot {
             restoring = read_section(input)?;
             input.read_exact(&mut json)?;
         }
+        let mut usage = Arc::default();
+        if json == [WITH_USAGE] {
+            usage = Arc::new(UsageBook::decode(&read_section(input)?)?);
+            input.read_exact(&mut json)?;
+        }
         if json == [WITH_ALERTS] {
             json = read_section(input)?;
         } else {
@@ -54,12 +63,15 @@ impl ControlSnapshot {
         let state = ControlState::decode(&json)
             .and_then(|state| level.check_reads(state.level, "", "the control state").map(|()| state))
             .map_err(|error| io::Error::other(unreadable(error)))?;
-        Ok(Self { state: Arc::new(state), alerts: read_alerts(input)?, restoring })
+        Ok(Self { state: Arc::new(state), alerts: read_alerts(input)?, usage, restoring })
     }
 
     fn write_state(&self, out: &mut dyn Write) -> io::Result<()> {
         if !self.restoring.is_empty() {
             write_section(out, WITH_PARTS, &self.restoring)?;
+        }
+        if self.usage.since_ms().is_some() {
+            write_section(out, WITH_USAGE, &self.usage.encode())?;
         }
         let json = self.state.encode();
         if self.alerts.is_empty() { out.write_all(&json) } else { write_section(out, WITH_ALERTS, &json) }

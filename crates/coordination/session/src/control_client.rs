@@ -25,7 +25,7 @@ use crate::SessionError;
 use crate::leaders::{GroupLeaders, LeaderAnswer, LeaderError};
 
 /// Timeout of one attempt, after which the next ingester is asked.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of all attempts of one call: one and a half elections.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -188,7 +188,11 @@ impl ControlClient {
         self.on_leaders_channel(state, |channel| call(Generated::new(channel))).await
     }
 
-    async fn on_leaders_channel<T, F, Fut>(&self, state: &ControlState, call: F) -> Result<T, SessionError>
+    pub(crate) async fn on_leaders_channel<T, F, Fut>(
+        &self,
+        state: &ControlState,
+        call: F,
+    ) -> Result<T, SessionError>
     where
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
@@ -213,7 +217,7 @@ impl ControlClient {
     }
 }
 
-fn malformed(error: impl std::error::Error) -> SessionError {
+pub(crate) fn malformed(error: impl std::error::Error) -> SessionError {
     SessionError::Malformed(error.to_string())
 }
 

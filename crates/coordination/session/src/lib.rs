@@ -36,6 +36,7 @@ mod push;
 mod refusals;
 mod state_stream;
 mod successor;
+mod usage_client;
 mod writer;
 
 pub use alarms::ClusterAlarms;

@@ -87,7 +87,7 @@ pub struct LiveMembership {
 pub struct ClusterSession {
     config: SessionConfig,
     connector: Connector,
-    client: ControlClient,
+    pub(crate) client: ControlClient,
     state: watch::Sender<Arc<ControlState>>,
     held: Mutex<Option<(LiveMembership, Instant)>>,
     joined: watch::Sender<bool>,

@@ -66,6 +66,7 @@ async fn answer(
 ) -> Result<Vec<u8>, ApiError> {
     let params = Params::read(request).await?;
     let selectors = served.selectors(&params, ApiError::BadData).await?;
+    served.queries.note_usage(&params.caller, "federation", &selectors);
     let engine = served.queries.engine();
     let now_ms = served.queries.now_ms();
     let range = TimeRange::new(now_ms - engine.config().lookback_ms, now_ms);

@@ -54,6 +54,7 @@ mod syntax;
 mod targets;
 mod tenant;
 mod tsdb;
+mod usage_report;
 mod write;
 
 use std::sync::Arc;
@@ -83,8 +84,8 @@ pub use sources::{
     LimitedValue, MemberStatus, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport,
     RaftStatus, Reach, ReadCluster, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule,
     RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, ShownConfig, Steps,
-    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, ViewSource, own_rules,
-    own_targets,
+    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource,
+    own_rules, own_targets,
 };
 pub use streamed::streamed;
 pub use tenant::warn_of_tenant;

@@ -1,4 +1,4 @@
-//! The origin of the current request, for the query log.
+//! The origin of the current request, for the query log and for usage.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +16,8 @@ pub struct RequestOrigin {
     pub method: Method,
     /// The path, without any route prefix.
     pub path: String,
+    /// The id of the Grafana dashboard that asks.
+    pub dashboard: Option<String>,
 }
 
 tokio::task_local! {
@@ -29,6 +31,11 @@ impl RequestOrigin {
             client_ip: peer.map(|peer| peer.0.ip().to_canonical()),
             method: request.method().clone(),
             path: request.uri().path().to_owned(),
+            dashboard: request
+                .headers()
+                .get("x-dashboard-uid")
+                .and_then(|id| id.to_str().ok())
+                .map(str::to_owned),
         }
     }
 

@@ -10,6 +10,7 @@
 //! `scoped` to its caller here, so no handler can forget that.
 
 mod gate;
+mod noting;
 mod scoped;
 mod turns;
 
@@ -25,6 +26,7 @@ use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable, ShardRead};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
+use usage::UsageLog;
 
 use self::gate::{GateLane, QueryGate};
 use self::scoped::ScopedView;
@@ -83,6 +85,8 @@ pub struct QueryPorts {
     pub views: Arc<dyn ViewSource>,
     /// Receives a report of every query, for metrics.
     pub observer: Arc<dyn QueryObserver>,
+    /// Receives what is read; `None` when usage is not counted.
+    pub usage: Option<Arc<UsageLog>>,
     /// Limits on the queries.
     pub limits: QueryLimits,
     /// The wall clock, ms since the epoch.
@@ -232,6 +236,8 @@ impl Queries {
         let control =
             self.engine().for_rules(gate.is_for_rules).for_tenant(caller.memory()).control(Some(timeout));
         let view = || ScopedView::around(view(), caller, self.ports.now_ms);
+        let observer = self.usage_observer(caller, if gate.is_for_rules { "rule" } else { "query" });
+        let options = QueryOptions { observer, ..options };
         let span = span_of(asked);
         let answer = async {
             let mut tracked = self.track(caller, asked.text, &control);

@@ -8,7 +8,7 @@ use promql::{Expr, ParseError};
 use crate::ApiError;
 use crate::params::{Params, parsing, selector};
 use crate::queries::Queries;
-use crate::sources::{Admin, ClusterSource, ProcessStatus, RulesSource, TargetsSource};
+use crate::sources::{Admin, ClusterSource, ProcessStatus, RulesSource, TargetsSource, UsageSource};
 
 /// The dependencies of the query routes.
 pub struct QueryApi {
@@ -20,6 +20,8 @@ pub struct QueryApi {
     pub rules: Arc<dyn RulesSource>,
     /// The source of the cluster's status.
     pub cluster: Arc<dyn ClusterSource>,
+    /// Which metrics were read; `None` when that is not counted.
+    pub usage: Option<Arc<dyn UsageSource>>,
     /// Status information about the process.
     pub status: ProcessStatus,
     /// The process's metrics, as OpenMetrics text.

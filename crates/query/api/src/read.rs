@@ -61,6 +61,7 @@ async fn answer(served: &Arc<QueryApi>, request: Request) -> Result<Response, Ap
     let body = body.map_err(storage::StorageError::from)?;
     let (queries, form) = off_thread(move || decode(&body)).await?.map_err(ApiError::BadData)?;
     reserve_matchers(queries.iter().flat_map(|query| &query.matchers), &request_memory)?;
+    served.queries.note_usage(&caller, "remote read", queries.iter().map(|query| &query.matchers));
     let memory = served.queries.memory_of(&caller);
     let requests = &queries;
     let held = &memory;

@@ -15,7 +15,7 @@ use crate::search::SearchSubject;
 use crate::{
     active, admin, changes, cluster, deletes, exemplars, explain, features, federate, ha_pairs, hints, joins,
     labels, notifications, own_metrics, query, read, rules, search, status, stores, syntax, targets, tenant,
-    tsdb,
+    tsdb, usage_report,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -256,6 +256,9 @@ fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Read, "/api/v1/status/limits", "Show series limits and their usage")
             .accepts(&[Count("limit")])
             .serve(route(api, cluster::limits, Object)),
+        Endpoint::new(Read, "/api/v1/status/usage", "List metrics with their series and last read")
+            .accepts(&[Text("within"), Count("limit")])
+            .serve(route(api, usage_report::report, Object)),
         Endpoint::new(Read, "/api/v1/status/caller", "Show the caller and its tenants").serve(route(
             api,
             tenant::caller,

@@ -7,7 +7,9 @@ mod rules;
 mod scoped;
 mod status;
 mod targets;
+mod usage;
 
+pub use self::usage::UsageSource;
 pub use admin::{Admin, DeleteStatus};
 pub use cluster::{
     BlockStatus, BlocksPage, ClusterSource, ClusterStatus, HaPairStatus, JobStatus, LimitedValue,

@@ -30,13 +30,23 @@ pub fn warn_of_tenant(has_header: impl Fn(&str) -> bool) {
 }
 
 /// Returns `admin`; with an access file `name`; and for a caller of some tenants `tenants`, `label` and the `values` that it reads.
-pub(crate) async fn caller(_: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+/// A caller that is no admin cannot ask for the cluster's status, so it gets the names of the `clusters` here.
+pub(crate) async fn caller(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
     let caller = params.caller;
+    let clusters = if caller.is_admin() { None } else { Some(cluster_names(&served).await?) };
     Ok(ApiAnswer::new(1, move |json| {
         json.object(|json| {
             json.member("admin").boolean(caller.is_admin());
             if let Some(name) = caller.name() {
                 json.text("name", name);
+            }
+            if let Some(clusters) = clusters {
+                json.member("clusters").array(clusters, |json, (name, is_own)| {
+                    json.object(|json| {
+                        json.text("name", &name);
+                        json.member("own").boolean(is_own);
+                    });
+                });
             }
             if let Some(scope) = caller.readable().limited() {
                 json.member("tenants").array(caller.tenants(), |json, tenant| json.text(tenant));
@@ -45,4 +55,18 @@ pub(crate) async fn caller(_: Arc<QueryApi>, params: Params) -> Result<ApiAnswer
             }
         });
     }))
+}
+
+/// Returns the names that the parameter `clusters` takes, and whether each is that of the own cluster.
+async fn cluster_names(served: &QueryApi) -> Result<Vec<(String, bool)>, ApiError> {
+    let own = Some(served.cluster.cluster().await?.name).filter(|name| !name.is_empty());
+    let mut names: Vec<_> = own.into_iter().map(|name| (name, true)).collect();
+    for entry in served.cluster.others() {
+        if entry.clusters.len() > 1 {
+            names.extend(entry.clusters.into_iter().map(|cluster| (cluster.name, false)));
+        } else {
+            names.push((entry.name, false));
+        }
+    }
+    Ok(names)
 }

@@ -5,6 +5,7 @@
 
 mod elsewhere;
 mod estimate;
+mod observer;
 mod options;
 mod planning;
 mod reuse;
@@ -24,6 +25,7 @@ use crate::exec::QueryBudget;
 use crate::explain::QueryExplanation;
 use crate::value::QueryResult;
 pub use estimate::CostEstimate;
+pub use observer::SelectObserver;
 pub use options::{CostLimits, EngineConfig, QueryOptions};
 pub(crate) use planning::STEPS_MAX;
 use reuse::ResultCache;
@@ -41,6 +43,7 @@ pub struct Engine {
     /// Whether queries may use the memory that is reserved for rules.
     pub(crate) is_for_rules: bool,
     pub(crate) tenant_memory: Option<TenantMemory>,
+    pub(crate) observer: Option<SelectObserver>,
 }
 
 impl Engine {
@@ -55,6 +58,7 @@ impl Engine {
             results,
             is_for_rules: false,
             tenant_memory: None,
+            observer: None,
         }
     }
 
@@ -140,6 +144,7 @@ impl Engine {
         };
         let engine = &self.chosen(data.scope(), options);
         let (expr, plan) = engine.planned(query, plan).await?;
+        engine.observe(&plan);
         PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options }.run().await
     }
 
@@ -181,6 +186,7 @@ impl Engine {
         };
         let engine = &self.chosen(data.scope(), options);
         let (expr, plan) = engine.planned(query, plan).await?;
+        engine.observe(&plan);
         let query = PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options };
         reuse::run(query).await
     }
@@ -207,7 +213,7 @@ impl Engine {
 
     /// Returns the engine with the scope of a query's view and its own options applied.
     fn chosen(&self, scope: TenantScope, options: &QueryOptions) -> Self {
-        let mut engine = self.clone();
+        let mut engine = self.clone().observed(options.observer.clone());
         if scope != self.config.scope {
             Arc::make_mut(&mut engine.config).scope = scope;
         }

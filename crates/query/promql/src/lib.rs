@@ -40,7 +40,7 @@ mod value;
 
 pub use ast::Expr;
 pub use control::QueryControl;
-pub use engine::{CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions};
+pub use engine::{CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver};
 pub use error::{ParseError, QueryError};
 pub use exec::NodeStats;
 pub use explain::{EvaluatedBy, ExplainedNode, ExplainedSelect, QueryExplanation};

@@ -26,7 +26,7 @@ const IN_FLIGHT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const _: () =
     assert!(alertmanager::COMMAND_BYTES_MAX <= IN_FLIGHT_BYTES_MAX, "a longer one would wait for ever");
 
-/// Proposes commands about alerts, for all services that do.
+/// Proposes commands about alerts and usage, which may come in bursts.
 pub(crate) struct AlertProposer {
     group: RaftGroup,
     feed: Arc<ControlFeed>,
@@ -49,7 +49,7 @@ impl AlertProposer {
         let level = self.feed.state().level;
         if level < needed {
             let message = format!(
-                "saving alert state needs cluster level {needed}, and the cluster has {level}: see norn admin level"
+                "saving this state needs cluster level {needed}, and the cluster has {level}: see norn admin level"
             );
             return Err(status(ErrorKind::Conflict, message));
         }

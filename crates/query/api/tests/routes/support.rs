@@ -403,6 +403,7 @@ pub(crate) fn limited_routes(
     limits: QueryLimits,
 ) -> (Router, Arc<Queries>) {
     let queries = Arc::new(Queries::new(QueryPorts {
+        usage: None,
         engine: Arc::new(promql::Engine::new(engine)),
         views: Arc::new(OneView(Arc::new(memory))),
         observer: counts,
@@ -470,6 +471,7 @@ impl RulesSource for ThreeRules {
 
 fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) -> Router {
     api::query_routes(QueryApi {
+        usage: None,
         admin,
         queries,
         targets: Arc::new(TwoTargets),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{LabelSet, TenantScope};
 
+use super::SelectObserver;
 use crate::control::QueryControl;
 use crate::parser::ParserOptions;
 
@@ -119,4 +120,6 @@ pub struct QueryOptions {
     /// Lets the caller watch the query and stop it, made by [`Engine::control`](crate::Engine::control) for this one
     /// query.
     pub control: Option<QueryControl>,
+    /// Is told what the query selects.
+    pub observer: Option<SelectObserver>,
 }

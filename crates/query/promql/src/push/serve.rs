@@ -58,6 +58,7 @@ impl Engine {
             let timeout = Duration::from_millis(fragment.timeout_ms);
             let planned = self.planned(&query, move |engine, _| engine.plan_fragment(fragment)).await?;
             let Some(planned) = planned else { return Ok(None) };
+            self.observe(&planned.whole);
             if planned.fragment.tasks.is_empty() {
                 return planned.run(data, timeout).await.map(Some);
             }

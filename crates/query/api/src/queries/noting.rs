@@ -1,0 +1,55 @@
+//! Notes what callers read, for `/api/v1/status/usage`.
+
+use std::sync::Arc;
+
+use access::Caller;
+use model::Matcher;
+use promql::SelectObserver;
+use usage::ALL_TENANTS;
+
+use super::Queries;
+use crate::origin::RequestOrigin;
+
+/// The read of a caller with more tenants is noted once, for all tenants.
+const NOTED_TENANTS_MAX: usize = 8;
+
+impl Queries {
+    /// Returns what notes the selects of a caller; `None` when usage is not counted. `way` says how it reads, such as `rule`.
+    pub fn usage_observer(&self, caller: &Caller, way: &'static str) -> Option<SelectObserver> {
+        let log = Arc::clone(self.ports.usage.as_ref()?);
+        let now_ms = self.ports.now_ms;
+        let caller = caller.clone();
+        let origin = RequestOrigin::current();
+        Some(SelectObserver(Arc::new(move |selector: &[Matcher]| {
+            let reader = || reader(&caller, way, origin.as_deref());
+            if (1..=NOTED_TENANTS_MAX).contains(&caller.tenants().len()) {
+                caller.tenants().iter().for_each(|tenant| log.note(now_ms(), tenant, selector, reader));
+            } else {
+                log.note(now_ms(), ALL_TENANTS, selector, reader);
+            }
+        })))
+    }
+
+    /// Notes selects that no query makes.
+    pub fn note_usage<'a>(
+        &self,
+        caller: &Caller,
+        way: &'static str,
+        selectors: impl IntoIterator<Item = &'a Vec<Matcher>>,
+    ) {
+        if let Some(SelectObserver(observe)) = self.usage_observer(caller, way) {
+            selectors.into_iter().for_each(|selector| observe(selector));
+        }
+    }
+}
+
+fn reader(caller: &Caller, way: &str, origin: Option<&RequestOrigin>) -> String {
+    if let Some(dashboard) = origin.and_then(|origin| origin.dashboard.as_ref()) {
+        return format!("dashboard {dashboard}");
+    }
+    let address = origin.and_then(|origin| origin.client_ip).map(|address| address.to_string());
+    match caller.name().filter(|name| *name != way).or(address.as_deref()) {
+        Some(name) => format!("{way} of {name}"),
+        None => way.to_owned(),
+    }
+}

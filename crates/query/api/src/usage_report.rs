@@ -1,0 +1,154 @@
+//! `/api/v1/status/usage` (specific to Norn): the metrics of the own cluster, their series, and who read them last.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use access::Caller;
+use model::cardinality::NameCount;
+use model::labels::{METRIC_NAME, quote};
+use model::regexp::escape;
+use model::{TenantScope, TimestampMs};
+use promql::{QueryOptions, QueryValue, VectorSample};
+use storage::Queryable;
+use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageBook};
+
+use crate::ApiError;
+use crate::endpoint::ApiAnswer;
+use crate::json_writer::{JsonWriter, Members};
+use crate::params::Params;
+use crate::query_api::QueryApi;
+use crate::sources::Completeness;
+use crate::targets::rfc3339;
+
+/// The maximum number of metrics and of selectors in an answer.
+const LIMIT_MAX: usize = 10_000;
+
+struct UsageReport {
+    caller: Caller,
+    book: UsageBook,
+    /// Reads before this time do not count.
+    from_ms: TimestampMs,
+    /// With the most series first.
+    metrics: Vec<NameCount>,
+    series: u64,
+}
+
+/// Answers with the `limit` largest metrics. Reads count if they were `within` a duration, or at any time.
+pub(crate) async fn report(served: Arc<QueryApi>, params: Params) -> Result<ApiAnswer, ApiError> {
+    let Some(source) = &served.usage else {
+        return Ok(ApiAnswer::new(1, |json| json.object(|json| json.member("enabled").boolean(false))));
+    };
+    let limit = params.limit()?.unwrap_or(LIMIT_MAX).min(LIMIT_MAX);
+    let now_ms = served.queries.now_ms();
+    let from_ms = params.duration_ns("within")?.map_or(TimestampMs::ZERO, |within_ns| {
+        // Only the first read of a day is noted.
+        TimestampMs(now_ms.saturating_sub(within_ns / 1_000_000).0.div_euclid(DAY_MS) * DAY_MS)
+    });
+    let caller = params.caller;
+    let book = source.book(caller.tenants()).await?;
+    let count = |data| count_series(&served, &caller, data);
+    let (mut metrics, series) = served.queries.read_own(&caller, Completeness::Exact, count).await?;
+    metrics.sort_by(|a, b| (Reverse(a.series), &a.name).cmp(&(Reverse(b.series), &b.name)));
+    metrics.truncate(limit);
+    let report = UsageReport { caller, book, from_ms, metrics, series };
+    // Compiling and matching patterns may take long, whatever the size of the answer.
+    Ok(ApiAnswer::new(LIMIT_MAX, move |json| report.write(json)))
+}
+
+/// Returns the caller's own series by metric, and in all. The heads' statistics know no tenants, so a tenant's are counted.
+async fn count_series(
+    served: &QueryApi,
+    caller: &Caller,
+    data: Arc<dyn Queryable>,
+) -> Result<(Vec<NameCount>, u64), ApiError> {
+    let Some(own) = caller.own().limited() else {
+        let found = data.cardinality(LIMIT_MAX).await?;
+        return Ok((found.metrics, found.series));
+    };
+    let (label, matcher) = (quote(own.label()), own.matcher());
+    let query = format!(
+        "count by ({METRIC_NAME}) ({{{METRIC_NAME}!=\"\", {label}{}{}}})",
+        matcher.op.as_str(),
+        quote(&matcher.value)
+    );
+    let engine = served.queries.engine().clone().for_tenant(caller.memory());
+    let result = engine.instant(data, &query, served.queries.now_ms(), &QueryOptions::default()).await?;
+    let QueryValue::Vector(samples) = result.value else { unreachable!("an aggregation yields a vector") };
+    let counted = |sample: VectorSample| NameCount {
+        name: sample.labels.get(METRIC_NAME).to_owned(),
+        series: sample.value as u64,
+    };
+    let metrics: Vec<NameCount> = samples.into_iter().map(counted).collect();
+    let series = metrics.iter().map(|metric| metric.series).sum();
+    Ok((metrics, series))
+}
+
+impl UsageReport {
+    fn write(&self, json: &mut JsonWriter) {
+        let reads = LastReads::new(&self.book, self.from_ms);
+        let uses: Vec<_> = self.metrics.iter().map(|metric| (metric, reads.of(&metric.name))).collect();
+        let unread: Vec<_> =
+            uses.iter().filter(|(_, used)| *used == MetricUse::Unread).map(|(metric, _)| *metric).collect();
+        let own_selectors = reads.selectors.iter().filter(|(_, (tenant, _))| self.is_own(tenant));
+        json.object(|json| {
+            json.member("enabled").boolean(true);
+            json.text("since", &rfc3339(self.book.since_ms().unwrap_or_default().max(self.from_ms)));
+            json.member("complete").boolean(reads.is_complete);
+            json.count("series", self.series);
+            json.count("unreadSeries", unread.iter().map(|metric| metric.series).sum::<u64>());
+            json.member("metrics").array(&uses, |json, (metric, used)| {
+                json.object(|json| self.write_metric(json, metric, *used));
+            });
+            json.count("selectorsWithoutName", reads.selectors.len());
+            json.member("selectors").array(own_selectors.take(LIMIT_MAX), |json, (text, (tenant, read))| {
+                json.object(|json| {
+                    json.text("selector", text);
+                    self.write_read(json, tenant, read);
+                });
+            });
+            if !unread.is_empty() {
+                json.text("relabelConfig", &drop_rule(self.caller.own(), &unread));
+            }
+        });
+    }
+
+    fn write_metric(&self, json: &mut Members<'_>, metric: &NameCount, used: MetricUse<'_>) {
+        json.text("name", &metric.name);
+        json.count("series", metric.series);
+        match used {
+            MetricUse::Unread => json.text("state", "unread"),
+            MetricUse::Unknown => json.text("state", "unknown"),
+            MetricUse::Read(tenant, read) => {
+                json.text("state", "read");
+                self.write_read(json, tenant, read);
+            }
+        }
+    }
+
+    fn write_read(&self, json: &mut Members<'_>, tenant: &str, read: &LastRead) {
+        json.text("lastRead", &rfc3339(read.at_ms));
+        json.text("reader", if self.is_own(tenant) { &read.reader } else { "a reader of all tenants" });
+        if !tenant.is_empty() {
+            json.text("tenant", tenant);
+        }
+    }
+
+    /// Returns whether the caller may see who read, and with which selector.
+    fn is_own(&self, tenant: &str) -> bool {
+        self.caller.own().limited().is_none() || self.caller.tenants().iter().any(|own| **own == *tenant)
+    }
+}
+
+/// Returns the entry of `metric_relabel_configs` that drops metrics. A tenant's must leave the series of others alone.
+fn drop_rule(own: &TenantScope, metrics: &[&NameCount]) -> String {
+    let any_of = |texts: Vec<&str>| texts.into_iter().map(escape).collect::<Vec<_>>().join("|");
+    let names = any_of(metrics.iter().map(|metric| metric.name.as_str()).collect());
+    let (labels, regex) = match own.limited() {
+        None => (METRIC_NAME.to_owned(), names),
+        Some(own) => {
+            let values = any_of(own.values().iter().map(String::as_str).collect());
+            (format!("{}, {METRIC_NAME}", quote(own.label())), format!("({values});({names})"))
+        }
+    };
+    format!("- action: drop\n  source_labels: [{labels}]\n  regex: {}\n", quote(&regex))
+}

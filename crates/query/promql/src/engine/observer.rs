@@ -1,0 +1,34 @@
+//! Tells a caller what queries select, also where the result comes from a cache or from other processes.
+
+use std::fmt;
+use std::sync::Arc;
+
+use model::Matcher;
+
+use super::Engine;
+use crate::plan::QueryPlan;
+
+type Observe = dyn Fn(&[Matcher]) + Send + Sync;
+
+/// Is called with the matchers of each select when a query has been planned.
+#[derive(Clone)]
+pub struct SelectObserver(pub Arc<Observe>);
+
+impl fmt::Debug for SelectObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SelectObserver")
+    }
+}
+
+impl Engine {
+    /// Returns this engine with an observer of all that it evaluates.
+    pub fn observed(self, observer: Option<SelectObserver>) -> Self {
+        Self { observer, ..self }
+    }
+
+    pub(crate) fn observe(&self, plan: &QueryPlan) {
+        if let Some(SelectObserver(observe)) = &self.observer {
+            plan.selects.iter().for_each(|select| observe(&select.matchers));
+        }
+    }
+}
