@@ -7,6 +7,7 @@ import { Link, Navigate, Route, Routes, useLocation, useNavigate } from 'react-r
 
 import { placeOfHash } from './alertmanager/api';
 import { useKeptInAddress } from './address';
+import { mayRead, type Need, useCaller } from './caller';
 import { Chooser } from './clusters/chooser';
 import { useChosenClusters } from './clusters/choice';
 import { useClusters } from './clusters/known';
@@ -21,6 +22,7 @@ interface Place {
   isOfOwn?: boolean;
   /** It is about several clusters. */
   isOfMany?: boolean;
+  need?: Need;
 }
 
 const SECTIONS: { title: string; places: Place[] }[] = [
@@ -29,9 +31,10 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/query', title: 'Query', page: lazy(() => import('./pages/query')) },
       { path: '/queries', title: 'Query activity', page: lazy(() => import('./pages/queries')) },
-      { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')) },
+      { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')), need: 'all tenants' },
       { path: '/limits', title: 'Series limits', page: lazy(() => import('./pages/limits')), isOfOwn: true },
-      { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true },
+      { path: '/usage', title: 'Usage', page: lazy(() => import('./pages/usage')), isOfOwn: true },
+      { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true, need: 'admin' },
     ],
   },
   {
@@ -47,22 +50,22 @@ const SECTIONS: { title: string; places: Place[] }[] = [
     places: [
       { path: '/targets', title: 'Targets', page: lazy(() => import('./pages/targets')) },
       { path: '/service-discovery', title: 'Service discovery', page: lazy(() => import('./pages/discovery')) },
-      { path: '/ha-pairs', title: 'HA pairs', page: lazy(() => import('./pages/pairs')), isOfOwn: true },
+      { path: '/ha-pairs', title: 'HA pairs', page: lazy(() => import('./pages/pairs')), isOfOwn: true, need: 'admin' },
     ],
   },
   {
     title: 'Cluster',
     places: [
-      { path: '/cluster', title: 'Members and shards', page: lazy(() => import('./pages/cluster')), isOfOwn: true },
-      { path: '/blocks', title: 'Blocks', page: lazy(() => import('./pages/blocks')), isOfOwn: true },
+      { path: '/cluster', title: 'Members and shards', page: lazy(() => import('./pages/cluster')), isOfOwn: true, need: 'admin' },
+      { path: '/blocks', title: 'Blocks', page: lazy(() => import('./pages/blocks')), isOfOwn: true, need: 'admin' },
     ],
   },
   {
     title: 'This process',
     places: [
-      { path: '/status', title: 'Runtime and build', page: lazy(() => import('./pages/status')) },
-      { path: '/flags', title: 'Flags', page: lazy(() => import('./pages/flags')) },
-      { path: '/config', title: 'Configuration', page: lazy(() => import('./pages/config')) },
+      { path: '/status', title: 'Runtime and build', page: lazy(() => import('./pages/status')), need: 'admin' },
+      { path: '/flags', title: 'Flags', page: lazy(() => import('./pages/flags')), need: 'admin' },
+      { path: '/config', title: 'Configuration', page: lazy(() => import('./pages/config')), need: 'admin' },
     ],
   },
 ];
@@ -84,7 +87,9 @@ export function App() {
   const { all, own, areMany } = known;
   // A querier that only reads others has no members, shards or blocks.
   const isOnlyReading = all.length > 0 && own === '';
-  const isShown = (place: Place) => !(place.isOfOwn && isOnlyReading) && !(place.isOfMany && !areMany && !isOnlyReading);
+  const caller = useCaller();
+  const isShown = (place: Place) =>
+    mayRead(caller, place.need) && !(place.isOfOwn && isOnlyReading) && !(place.isOfMany && !areMany && !isOnlyReading);
   const title = PLACES.find((place) => place.path === pathname)?.title ?? 'Not found';
   const main = useRef<HTMLElement>(null);
   const isFirst = useRef(true);
@@ -117,6 +122,11 @@ export function App() {
             <strong>Norn</strong>
           </Link>
           {own && <span className="label cluster">{own}</span>}
+          {caller?.tenants && (
+            <span className="label cluster" title={caller.name}>
+              tenant {caller.tenants.join(', ')}
+            </span>
+          )}
           <span style={{ flex: 1 }} />
           {(all.length > 1 || chosen.length > 0) && <Chooser all={all} />}
           <ZoneSwitch zone={zone} />

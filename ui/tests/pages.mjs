@@ -21,6 +21,7 @@ const PAGES = {
   queries: 'queries',
   cardinality: 'cardinality?metric=prometheus_http_requests_total',
   limits: 'limits',
+  usage: 'usage',
   targets: 'targets',
   discovery: 'service-discovery',
   pairs: 'ha-pairs',

@@ -4,6 +4,7 @@ import { keepPreviousData, useQuery } from '@tanstack/react-query';
 import { useEffect } from 'react';
 
 import { ask, type Cluster, type Labels, useApi } from '../api';
+import { useCaller } from '../caller';
 import { keep, recall } from '../kept';
 import { useChosenClusters } from './choice';
 
@@ -87,13 +88,14 @@ export function useClusters() {
   });
   const others = (stores.data?.data.query ?? []).flatMap(clustersOf);
   const own = status.data?.data;
-  const all = own?.name ? [{ name: own.name, labels: own.externalLabels ?? {}, isOwn: true }, ...others] : others;
-  const isTold = own !== undefined && stores.data !== undefined;
+  const named = useCaller()?.clusters?.map(({ name, own: isOwn }): KnownCluster => ({ name, labels: {}, isOwn }));
+  const all = named ?? (own?.name ? [{ name: own.name, labels: own.externalLabels ?? {}, isOwn: true }, ...others] : others);
+  const isTold = named !== undefined || (own !== undefined && stores.data !== undefined);
   const areMany = isTold ? all.length > 1 : recall(KEY) === 'many';
   useEffect(() => {
     if (isTold) keep(KEY, areMany ? 'many' : 'one');
   }, [isTold, areMany]);
-  const known: KnownClusters = { all, own: own?.name ?? '', areMany };
+  const known: KnownClusters = { all, own: all.find(({ isOwn }) => isOwn)?.name ?? '', areMany };
   return { known, stores };
 }
 

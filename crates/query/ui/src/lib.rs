@@ -22,7 +22,7 @@ use route_table::{Access, Endpoint, Handlers, RouteTable, get};
 include!(concat!(env!("OUT_DIR"), "/assets.rs"));
 
 /// The paths that the page itself understands.
-pub const PAGES: [&str; 17] = [
+pub const PAGES: [&str; 18] = [
     "/query",
     "/alerts",
     "/silences",
@@ -32,6 +32,7 @@ pub const PAGES: [&str; 17] = [
     "/ha-pairs",
     "/tsdb-status",
     "/limits",
+    "/usage",
     "/config",
     "/flags",
     "/status",
