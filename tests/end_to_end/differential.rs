@@ -18,6 +18,7 @@ mod clusters;
 pub(crate) mod data;
 mod grammar;
 pub(crate) mod random;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -78,6 +78,7 @@ mod splits;
 mod standalone;
 mod stored;
 mod surface;
+mod tenants;
 mod terminal;
 mod thanos;
 mod thanos_bucket;

@@ -1,0 +1,71 @@
+//! Alerts and silences belong to the tenant whose value they have.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{TenantClient, configure, start_standalone};
+use crate::harness::until;
+use crate::real_programs::{ALERTMANAGER, required_path};
+
+/// Silences an alert until the year 2100, and returns the id.
+pub(super) async fn silence(client: &TenantClient, name: &str) -> String {
+    let silence = json!({
+        "matchers": [{"name": "alertname", "value": name, "isRegex": false}],
+        "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2100-01-01T00:00:00Z", "createdBy": name, "comment": name,
+    });
+    let (_, text) = client.api.post_json("/api/v2/silences", &silence).await.expect("an answer");
+    let answer: Value = serde_json::from_str(&text).expect(&text);
+    answer["silenceID"].as_str().expect(&text).to_owned()
+}
+
+/// Runs amtool with a token, and returns what it prints.
+fn amtool(dir: &Path, address: &str, token: &str, arguments: &[&str]) -> Result<String, String> {
+    let file = dir.join("amtool-http.yml");
+    fs::write(&file, format!("authorization: {{credentials: token-{token}}}\n")).expect("a file");
+    let mut command = Command::new(Path::new(&required_path(ALERTMANAGER)).join("usr/bin/amtool"));
+    command
+        .arg(format!("--alertmanager.url=http://{address}"))
+        .arg(format!("--http.config.file={}", file.display()));
+    let output = command.args(arguments).output().expect("amtool starts");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[tokio::test]
+#[ignore = "needs amtool"]
+async fn amtool_of_one_tenant_cannot_touch_the_silence_of_another() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "", "");
+    let norn = start_standalone(dir.path()).await;
+    let run = |token, arguments: &[&str]| amtool(dir.path(), &norn.address, token, arguments);
+    for token in ["a", "b"] {
+        until("a notifier", async || run(token, &["alert", "add", "alertname=Down"])).await;
+    }
+    assert!(run("a", &["alert", "add", "alertname=Forged", "namespace=zebra"]).is_err());
+    let other = run("b", &["silence", "add", "--comment=x", "--author=x", "alertname=Other"]).expect("an id");
+    assert_eq!(run("a", &["silence", "query", "--quiet"]), Ok(String::new()));
+    assert!(run("a", &["silence", "expire", &other]).is_err());
+    assert!(run("a", &["silence", "update", "--duration=1m", &other]).is_err());
+    assert!(run("a", &["silence", "add", "--comment=x", "--author=x", "namespace=zebra"]).is_err());
+    let [own, ..] = TenantClient::all(&norn.address);
+    let takeover = json!({
+        "id": other, "matchers": [{"name": "namespace", "value": "a", "isRegex": false}],
+        "startsAt": "2020-01-01T00:00:00Z", "endsAt": "2100-01-01T00:00:00Z", "createdBy": "x", "comment": "x",
+    });
+    assert_eq!(own.api.post_json("/api/v2/silences", &takeover).await.expect("an answer").0, 404);
+    assert_eq!(run("b", &["silence", "query", "--quiet"]), Ok(other));
+
+    run("a", &["silence", "add", "--comment=x", "--author=x", "alertname=~\".+\""]).expect("an id");
+    until("only the own alert to be muted", async || {
+        let alerts: Value =
+            serde_json::from_str(&run("root", &["alert", "query", "--output=json", "alertname=Down"])?)
+                .expect("JSON");
+        let active: Vec<_> =
+            alerts.as_array().into_iter().flatten().map(|alert| &alert["labels"]["namespace"]).collect();
+        if active == ["zebra"] { Ok(()) } else { Err(alerts.to_string()) }
+    })
+    .await;
+}

@@ -1,0 +1,82 @@
+//! Which metrics nobody reads.
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::{TenantClient, configure, start_standalone};
+use crate::clusters::start_global;
+use crate::harness::{free_ports, now_ms, series, until};
+
+const NAMES: [&str; 8] =
+    ["alerted", "federated", "global", "listed", "shown", "target_info", "unread", "wild_card"];
+
+/// Waits until the metrics that the test wrote have these readers, and returns the report.
+async fn until_readers(client: &TenantClient, expected: [&str; 8]) -> Value {
+    until(&format!("the readers {expected:?}"), async || {
+        let report = client.api.data("/api/v1/status/usage", &[]).await?;
+        let metrics = report["metrics"].as_array().ok_or("no metrics")?;
+        let reader = |name: &str| {
+            let metric = metrics.iter().find(|metric| metric["name"] == name)?;
+            metric["reader"].as_str().or(metric["state"].as_str())
+        };
+        if NAMES.map(reader) == expected.map(Some) { Ok(report) } else { Err(report.to_string()) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn usage_counts_every_way_to_read_and_survives_a_kill() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let norn = format!("usage: true, global: {{listen_address: '{address}', allow_unauthenticated: true}}");
+    configure(dir.path(), "rule_files: [rules.yml]", &norn, "");
+    let rules = "groups: [{name: g, rules: [{alert: Never, expr: 'alerted > 1e9'}]}]";
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    let mut norn = start_standalone(dir.path()).await;
+    let [own, other, _] = TenantClient::all(&norn.address);
+    for client in [&own, &other] {
+        client
+            .writer
+            .write(&NAMES.map(|name| series(name, &[], vec![(now_ms(), 1.0)])))
+            .await
+            .expect("acknowledged");
+    }
+    let grafana =
+        TenantClient::new(&norn.address, &[("authorization", "Bearer token-a"), ("x-dashboard-uid", "d1")]);
+    grafana.until_values(r#"info(shown{never="matches"})"#, &[]).await;
+    own.until_values(r#"{__name__=~"wild.*"}"#, &[1.0]).await;
+    own.until_values(r#"count({namespace="a"})"#, &[8.0]).await;
+    assert_eq!(own.api.ask("/federate", &[("match[]", "federated")]).await.expect("an answer").0, 200);
+    own.api.data("/api/v1/series", &[("match[]", "listed")]).await.expect("a list");
+    let global = start_global(dir.path(), "global", &[("eu", &address)], "").await;
+    until("the other cluster", async || global.api().instant("sum(global)", None).await).await;
+
+    let (all, unread) = ("a reader of all tenants", "unread");
+    let expected = [
+        all,
+        "federation of token a",
+        all,
+        unread,
+        "dashboard d1",
+        "dashboard d1",
+        unread,
+        "query of token a",
+    ];
+    let report = until_readers(&own, expected).await;
+    assert_eq!((&report["series"], &report["unreadSeries"]), (&8.into(), &2.into()));
+    assert_eq!(report["selectors"][0]["selector"], r#"{namespace="a"}"#);
+    let rule =
+        "- action: drop\n  source_labels: [\"namespace\", __name__]\n  regex: \"(a);(listed|unread)\"\n";
+    assert_eq!(report["relabelConfig"], rule);
+    until_readers(&other, [all, unread, all, unread, unread, unread, unread, unread]).await;
+
+    norn.kill();
+    fs::write(dir.path().join("rules.yml"), "groups: []").expect("a file");
+    let norn = start_standalone(dir.path()).await;
+    let [own, _, root] = TenantClient::all(&norn.address);
+    assert_eq!(until_readers(&own, expected).await["since"], report["since"]);
+    let mut expected = expected;
+    (expected[0], expected[2]) = ("rule", "querier of another cluster");
+    until_readers(&root, expected).await;
+}
