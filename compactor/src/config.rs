@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::SplitLimits;
+use cluster::SelectorRule;
+use model::time::format_duration_ms;
 use object_store::ObjectStore;
 
 use crate::CompactorError;
@@ -17,6 +19,8 @@ pub struct CompactorConfig {
     pub objects: Arc<dyn ObjectStore>,
     /// How long samples are kept; put in force by the compactor with the retention lease.
     pub retention: ConfiguredRetention,
+    /// Rules that keep some series for less time; put in force by the same compactor.
+    pub selector_rules: Vec<SelectorRule>,
     /// Minimum time between the tombstone of a block and the deletion of its objects; blocks that running queries may
     /// read are kept longer. Protects queries of a querier that lost its membership.
     pub deletion_delay: Duration,
@@ -48,6 +52,7 @@ impl CompactorConfig {
         Self {
             objects,
             retention,
+            selector_rules: Vec::new(),
             deletion_delay,
             interval,
             spool_dir,
@@ -64,7 +69,23 @@ impl CompactorConfig {
         if self.interval.is_zero() {
             return Err(CompactorError::Interval);
         }
+        self.check_selector_rules()?;
         std::fs::create_dir_all(&self.spool_dir)
             .map_err(|source| CompactorError::SpoolDir { dir: self.spool_dir.clone(), source })
+    }
+
+    /// Refuses a rule that the retention of blocks would cut short.
+    fn check_selector_rules(&self) -> Result<(), CompactorError> {
+        let (rules, _) = self.retention.over(None);
+        let longest_ms =
+            [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms].map(|ms| ms.unwrap_or(i64::MAX));
+        let longest_ms = longest_ms.into_iter().fold(0, i64::max);
+        let keeps =
+            self.selector_rules.iter().enumerate().filter_map(|(index, rule)| Some((rule.keep_ms?, index)));
+        let Some((keep_ms, index)) = keeps.max().filter(|(keep_ms, _)| *keep_ms > longest_ms) else {
+            return Ok(());
+        };
+        let [keep, retention] = [keep_ms, longest_ms].map(|ms| format_duration_ms(ms as u64));
+        Err(CompactorError::RuleTooLong { index, keep, retention })
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use block::BlockError;
-use cluster::{DeleteId, JobId};
+use cluster::{DeleteId, InvalidDelete, JobId};
 use model::{BlockId, ErrorKind};
 use session::SessionError;
 
@@ -15,6 +15,19 @@ pub enum CompactorError {
         "the undo window is shorter than 1d: correct --retention.undo-window or norn.storage.undo_window"
     )]
     UndoWindow,
+    /// Blocks would be deleted with series that a rule keeps.
+    #[error(
+        "norn.storage.retention_rules[{index}].keep: {keep} is longer than the retention of {retention}, which limits all rules: \
+         set norn.storage.retention_time to {keep} or more"
+    )]
+    RuleTooLong {
+        /// Position of the rule.
+        index: usize,
+        /// How long the rule keeps series.
+        keep: String,
+        /// The longest retention of any resolution.
+        retention: String,
+    },
     /// Rounds would follow one another without a pause.
     #[error("the interval between rounds is zero")]
     Interval,
@@ -53,6 +66,18 @@ pub enum CompactorError {
         /// Cause, for logs.
         reason: String,
     },
+    /// The catalogue has a retention rule that this version cannot read.
+    #[error("cannot read retention rule {index}")]
+    Rule {
+        /// Position of the rule.
+        index: usize,
+        /// Cause of the failure.
+        #[source]
+        source: InvalidDelete,
+    },
+    /// The retention rules changed after a job for them was claimed.
+    #[error("the retention rules have changed")]
+    RulesChanged,
     /// A block could not be read to count its deleted samples, or to verify it.
     #[error("cannot read block {block}")]
     Assess {

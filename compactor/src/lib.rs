@@ -5,7 +5,9 @@
 //! has either. **Downsampling** uses the same kind of job, but keeps the inputs ([`plan::downsamplings`]).
 //!
 //! **Deletes of series** are applied by every merge; [`plan::rewrites`] selects blocks to rewrite for them. All
-//! compactors share the work of counting the deleted samples (`deletes`).
+//! compactors share the work of counting the deleted samples (`assess`).
+//!
+//! **Retention rules** are applied by rewrites of their own ([`plan::expiries`]), planned from counts that `assess` makes too.
 //!
 //! **Retention and garbage collection** are done by one compactor at a time: the holder of the lease
 //! `compactor/retention`. The others stand by. A round is:
@@ -27,8 +29,9 @@
 //! its successor uploads the same block under the same name and publishes it; a compactor uploads only under names
 //! reserved by its claim, which become orphans if the job ends without them.
 
+mod assess;
 mod config;
-mod deletes;
+mod erase;
 mod error;
 mod merge;
 mod metrics;

@@ -29,9 +29,9 @@ use session::{ClusterSession, LiveMembership, SessionError};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, debug, field, info, info_span, warn};
 
-use crate::deletes::JobErase;
+use crate::erase::JobErase;
 use crate::metrics::MergeMetrics;
-use crate::plan::{MergeRules, downsamplings, merges, rewrites};
+use crate::plan::{MergeRules, downsamplings, expiries, merges, rewrites};
 use crate::{CompactorConfig, CompactorError};
 
 /// Maximum number of failed jobs that are skipped until the next interval; beyond that, the worker pauses.
@@ -138,6 +138,7 @@ impl MergeWorker {
         let mut planned = merges(&state.catalogue, rules);
         let taken = planned.iter().flat_map(|order| order.inputs.iter().copied()).collect();
         planned.extend(downsamplings(&state.catalogue, self.config.downsampling, retention, &taken));
+        planned.extend(expiries(&state.catalogue, TimestampMs::now(), &planned));
         self.metrics.jobs_planned.set(planned.len() as i64);
         let rewrites = rewrites(&state.catalogue, &planned);
         for order in own.into_iter().chain(planned).chain(rewrites).filter(|order| !failed.contains(order)) {
@@ -187,6 +188,7 @@ impl MergeWorker {
         match done {
             Ok(metas) => {
                 self.metrics.merged(claim.order.inputs.len(), &metas, began.elapsed());
+                self.report_expiry(claim, &metas);
                 for meta in metas {
                     info!(
                         job = %claim.job, block = %meta.id, shard = %meta.shard, level = meta.level, resolution_ms = meta.resolution_ms,
@@ -202,6 +204,20 @@ impl MergeWorker {
                 self.give_up(claim, error).await
             }
         }
+    }
+
+    /// Logs and counts what a committed job removed for retention rules.
+    fn report_expiry(&self, claim: &JobClaim, outputs: &[BlockMeta]) {
+        let Some(expiry) = claim.order.expiry else { return };
+        let state = self.session.state();
+        let Some(input) = state.catalogue.get(claim.order.inputs[0]).map(|entry| &entry.meta) else { return };
+        let series = input.series.saturating_sub(outputs.iter().map(|meta| meta.series).sum());
+        let samples = input.samples.saturating_sub(outputs.iter().map(|meta| meta.samples).sum());
+        self.metrics.samples_expired.inc_by(samples);
+        info!(
+            job = %claim.job, block = %input.id, keep_ms = expiry.keep_ms, series, samples,
+            "removed series that are past their retention rule"
+        );
     }
 
     async fn do_job(&self, claim: &JobClaim) -> Result<Vec<BlockMeta>, CompactorError> {
@@ -265,7 +281,10 @@ impl MergeWorker {
         let resolution_ms = inputs.first().map_or(0, |input| input.resolution_ms);
         let stored = |meta| StoredBlock { reader: Arc::clone(&reader), meta };
         let inputs: Vec<StoredBlock> = inputs.into_iter().map(stored).collect();
-        let erase = Arc::new(JobErase::new(&self.session.state(), &claim.deletes, resolution_ms)?);
+        let state = self.session.state();
+        let erase = JobErase::new(&state, &claim.deletes, resolution_ms)?;
+        let erase = Arc::new(erase.with_expiry(&state, claim.order.expiry)?);
+        drop(state);
         let dir = &self.config.spool_dir;
         let made = match claim.order.downsample {
             None => block::merge(output, inputs, erase, dir).await,

@@ -25,6 +25,14 @@ service::metrics! {
         pub(crate) blocks_retired: Gauge = "catalogue_blocks_retired",
         /// Share of a resolution's bytes that a recent change of the retention removed and that can still be brought back
         pub(crate) dropped_share: Gauge<f64, std::sync::atomic::AtomicU64> = "retention_change_dropped_ratio",
+        /// Blocks in which the series of the retention rules are not counted yet
+        pub(crate) rules_uncounted: Gauge = "retention_rules_blocks_uncounted",
+        /// Blocks with series that are past their retention rule
+        pub(crate) rules_due: Gauge = "retention_rules_blocks_due",
+        /// Damaged blocks to which the retention rules cannot be applied
+        pub(crate) rules_damaged: Gauge = "retention_rules_blocks_damaged",
+        /// Blocks that were rewritten for the retention rules, and that a change of the rules would bring back
+        pub(crate) rules_undoable: Gauge = "retention_rules_blocks_undoable",
         /// Blocks whose objects were deleted
         pub(crate) deleted: Counter = "blocks_deleted",
         /// Bytes of deleted objects
@@ -61,6 +69,8 @@ service::metrics! {
         pub(crate) taken_back: Counter = "blocks_taken_back",
         /// Deletes of series that are not folded into a block yet, over all active blocks
         pub(crate) delete_notes: Gauge = "delete_notes",
+        /// Samples that this compactor removed from blocks for retention rules
+        pub(crate) samples_expired: Counter = "samples_expired",
         /// Merges committed by this compactor
         jobs: Counter = "jobs_done",
         /// Blocks that merges replaced

@@ -2,6 +2,7 @@
 
 mod configured;
 mod downsample;
+mod expiry;
 #[cfg(test)]
 mod history_tests;
 mod merge;
@@ -12,6 +13,7 @@ mod round;
 pub use cluster::RetentionRules;
 pub use configured::ConfiguredRetention;
 pub use downsample::{DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, downsamplings};
+pub use expiry::{expired_share, expiries, selector_rules_change};
 pub use merge::{MergeRules, merges};
 pub use retention::{ExpiredBlocks, discarded, dropped_share, expired};
 pub use rewrite::rewrites;
@@ -252,7 +254,8 @@ mod tests {
     fn orphans_are_noted_and_deleted_later() {
         let mut state = catalogue(&[(1, 0, 100, None)]);
         let (node, member_epoch) = join(&mut state, "worker");
-        let order = cluster::JobOrder { inputs: ids(&[1]), level: 1, outputs: 2, downsample: None };
+        let order =
+            cluster::JobOrder { inputs: ids(&[1]), level: 1, outputs: 2, downsample: None, expiry: None };
         let claimed = state.apply(ControlCommand::ClaimJob { order, node, member_epoch });
         let ControlResponse::Claimed { mut outputs, .. } = claimed else { panic!("{claimed:?}") };
         outputs.sort_unstable();
@@ -297,7 +300,7 @@ mod tests {
             let resolution_ms = meta.resolution_ms;
             let window = meta.range;
             let downsample = Some(cluster::DownsamplingOrder { resolution_ms, window });
-            let order = cluster::JobOrder { inputs, level: 0, outputs: 1, downsample };
+            let order = cluster::JobOrder { inputs, level: 0, outputs: 1, downsample, expiry: None };
             let claimed = state.apply(ControlCommand::ClaimJob { order, node, member_epoch });
             let ControlResponse::Claimed { job, epoch, outputs, .. } = claimed else { panic!("{claimed:?}") };
             names.insert(outputs[0], meta.id.0);

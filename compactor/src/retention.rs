@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, Catalogue, ControlCommand, ControlState, HistoryChange, LeaseFence};
+use cluster::{BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence};
 use futures::{FutureExt, StreamExt, stream};
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::{ClusterSession, SessionError};
@@ -64,6 +64,10 @@ impl RetentionWorker {
 
     /// Runs one round after the other.
     async fn work(&self, fence: &LeaseFence) {
+        let needed = ClusterLevel::SELECTOR_RETENTION;
+        if !self.config.selector_rules.is_empty() && self.session.state().level < needed {
+            warn!(%needed, "retention rules wait for a higher cluster level; see norn admin level");
+        }
         let mut states = self.session.watch();
         loop {
             let seen = self.session.state();
@@ -77,8 +81,11 @@ impl RetentionWorker {
                 }
             }
             // A higher level lets the retention be set, and the effect of a new retention must show in the metrics at once.
-            let changed =
-                states.wait_for(|state| state.level != seen.level || state.retention != seen.retention);
+            let changed = states.wait_for(|state| {
+                state.level != seen.level
+                    || state.retention != seen.retention
+                    || state.catalogue.selector_retention() != seen.catalogue.selector_retention()
+            });
             drop(tokio::time::timeout(self.config.interval, changed).await);
         }
     }
@@ -87,14 +94,34 @@ impl RetentionWorker {
         let state = self.session.state();
         self.metrics.rounds.inc();
         self.note(&state);
+        if let Some(command) = plan::selector_rules_change(&state, &self.config.selector_rules, now_ms, fence)
+        {
+            self.commit("setting retention rules", &command).await?;
+            self.report(&command, &state);
+            // Blocks may have come back, so the rest is planned in the next round, which starts at once.
+            return Ok(());
+        }
         self.retain(&state, now_ms, fence).await?;
         self.collect(&state.catalogue, now_ms, fence).await
     }
 
     fn note(&self, state: &ControlState) {
         let catalogue = &state.catalogue;
-        let dropped = state.retention.map(|set| plan::dropped_share(catalogue, TimestampMs::now(), set));
+        let now_ms = TimestampMs::now();
+        let dropped = state.retention.map(|set| {
+            plan::dropped_share(catalogue, now_ms, set).max(plan::expired_share(
+                catalogue,
+                now_ms,
+                set.undo_ms,
+            ))
+        });
         self.metrics.dropped_share.set(dropped.unwrap_or_default());
+        let progress = catalogue.selector_retention().map(|set| set.progress(catalogue, now_ms));
+        let progress = progress.unwrap_or_default();
+        self.metrics.rules_uncounted.set(progress.blocks_uncounted as i64);
+        self.metrics.rules_due.set(progress.blocks_due as i64);
+        self.metrics.rules_damaged.set(progress.blocks_damaged as i64);
+        self.metrics.rules_undoable.set(progress.blocks_undoable as i64);
         let active = catalogue.iter().filter(|entry| entry.state == BlockState::Active).count();
         self.metrics.blocks_active.set(active as i64);
         self.metrics.blocks_tombstoned.set((catalogue.iter().count() - active) as i64);
@@ -135,6 +162,18 @@ impl RetentionWorker {
             }
             ControlCommand::ChangeHistory { change: HistoryChange::SetRetention { rules, undo_ms, .. } } => {
                 info!(?rules, undo_ms, before = ?state.retention.map(|set| set.rules), "retention set");
+            }
+            ControlCommand::ChangeHistory {
+                change: HistoryChange::SetSelectorRules { rules, from_ms, .. },
+            } => {
+                let restored =
+                    state.catalogue.iter().filter(|entry| entry.expired_keep_ms().is_some()).count();
+                self.metrics.revived.inc_by(restored as u64);
+                let rules: Vec<String> = rules
+                    .iter()
+                    .map(|rule| format!("{} {}", rule.selector_text(), rule.keep_text()))
+                    .collect();
+                info!(rules = rules.join(", "), %from_ms, restored, "retention rules set; see norn admin retention");
             }
             ControlCommand::ChangeHistory { change: HistoryChange::FinalizeDeletes { deletes, .. } } => {
                 info!(deletes = deletes.len(), first = %deletes[0], "undo window of deletes has passed");

@@ -6,7 +6,7 @@ use service::ServiceContext;
 use session::ClusterSession;
 use tonic::service::Routes;
 
-use crate::deletes::DeleteAssessor;
+use crate::assess::BlockAssessor;
 use crate::merge::MergeWorker;
 use crate::metrics::{CompactorMetrics, MergeMetrics, ScrubMetrics};
 use crate::repair::RepairWorker;
@@ -59,8 +59,8 @@ impl Compactor {
             metrics: self.metrics.clone(),
         };
         self.context.spawn("compactor retention", retention.run(self.context.shutdown()));
-        let assessor = DeleteAssessor { config: self.config.clone(), session: Arc::clone(&self.session) };
-        self.context.spawn("compactor deletes", assessor.run(self.context.shutdown()));
+        let assessor = BlockAssessor { config: self.config.clone(), session: Arc::clone(&self.session) };
+        self.context.spawn("compactor assess", assessor.run(self.context.shutdown()));
         let repair = RepairWorker {
             config: self.config.clone(),
             session: Arc::clone(&self.session),

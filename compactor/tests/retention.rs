@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole};
+use cluster::{
+    BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole, SelectorRule,
+};
 use compactor::plan::ConfiguredRetention;
 use compactor::{Compactor, CompactorConfig, CompactorError};
 use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, TimestampMs};
@@ -267,6 +269,12 @@ async fn durations_that_cannot_be_meant_are_refused() {
     let retention = ConfiguredRetention { undo_ms: Some(48 * 60_000), ..ConfiguredRetention::default() };
     let hasty = CompactorConfig { retention, ..bench.config(None) };
     assert!(matches!(Compactor::build(hasty, &context, session()).await, Err(CompactorError::UndoWindow)));
+    let selector_rules = vec![SelectorRule { matchers: Vec::new(), keep_ms: Some(7_200_000) }];
+    let cut_short = CompactorConfig { selector_rules, ..bench.config(Some(HOUR)) };
+    let refusal = Compactor::build(cut_short, &context, session()).await.err().map(|error| error.to_string());
+    let expected = "norn.storage.retention_rules[0].keep: 2h is longer than the retention of 1h, which limits all rules: \
+                    set norn.storage.retention_time to 2h or more";
+    assert_eq!(refusal.as_deref(), Some(expected));
     let busy = CompactorConfig { interval: Duration::ZERO, ..bench.config(None) };
     assert!(matches!(Compactor::build(busy, &context, session()).await, Err(CompactorError::Interval)));
 }

@@ -1,5 +1,7 @@
 //! Merging with the real control state and an S3 server: a crash after any step must not lose or duplicate samples.
 
+mod expiry;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use service::ServiceContext;
 use session::SessionConfig;
 
 use super::*;
-use crate::deletes::DeleteAssessor;
+use crate::assess::BlockAssessor;
 use crate::metrics::CompactorMetrics;
 use crate::plan::{ConfiguredRetention, DownsampleRules};
 use crate::repair::RepairWorker;
@@ -552,7 +554,7 @@ async fn what_is_deleted_leaves_the_blocks() {
     delete(&bench, 1, "1", WINDOW_MS, 3 * WINDOW_MS + 60_000);
     let worker = bench.worker("c-0").await;
     let assessor =
-        DeleteAssessor { config: worker.merger.config.clone(), session: Arc::clone(&worker.merger.session) };
+        BlockAssessor { config: worker.merger.config.clone(), session: Arc::clone(&worker.merger.session) };
     worker.context.spawn("deletes", assessor.run(worker.context.shutdown()));
     let context = worker.start();
     bench.wait_active(&[(1, 0, 4, 5), (1, 1, 0, 4)]).await;

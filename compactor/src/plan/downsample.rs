@@ -87,7 +87,10 @@ pub fn downsamplings(
         if inputs.len() <= JOB_INPUTS_MAX && inputs.iter().all(is_free) {
             busy.extend(&inputs);
             let downsample = Some(DownsamplingOrder { resolution_ms, window });
-            found.push((window, JobOrder { inputs, level: meta.level.max(1), outputs: 1, downsample }));
+            found.push((
+                window,
+                JobOrder { inputs, level: meta.level.max(1), outputs: 1, downsample, expiry: None },
+            ));
         }
     }
     found.sort_by_key(|(window, order)| (*window, order.inputs[0]));
@@ -269,7 +272,7 @@ mod tests {
         let second = all(&state, RULES).remove(1);
         run(&mut state, &second);
         let inputs = (1000..1004).map(BlockId).collect();
-        run(&mut state, &JobOrder { inputs, level: 1, outputs: 1, downsample: None });
+        run(&mut state, &JobOrder { inputs, level: 1, outputs: 1, downsample: None, expiry: None });
         assert_eq!(planned(&state, RULES), [(0, 0, 2), (1, 2, 4)]);
         let first = all(&state, RULES).remove(0);
         run(&mut state, &first);
@@ -332,6 +335,7 @@ mod tests {
             level: 1,
             outputs: 1,
             downsample: None,
+            expiry: None,
         };
         let claimed =
             state.apply(ControlCommand::ClaimJob { order: merge(&[1000, 1001]), node, member_epoch });

@@ -4,29 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use block::SplitLimits;
 use cluster::{
-    ClusterLevel, ControlCommand, ControlResponse, ControlState, ImportUnit, JobOrder, LeaseFence, ShardMap,
+    ClusterLevel, ControlCommand, ControlResponse, ControlState, HistoryChange, ImportUnit, JobOrder,
+    LeaseFence, ShardMap,
 };
 use model::{BlockRange, Epoch, NodeId};
 
 use super::tests::{block, empty_state, join, lease};
 use super::*;
 
-const DAY_MS: i64 = 24 * HOUR_MS;
-const NOW_MS: TimestampMs = TimestampMs(100 * DAY_MS);
-const RAW_FOR_A_WEEK: RetentionRules =
+pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
+pub(super) const NOW_MS: TimestampMs = TimestampMs(100 * DAY_MS);
+pub(super) const RAW_FOR_A_WEEK: RetentionRules =
     RetentionRules { raw_ms: Some(7 * DAY_MS), five_minutes_ms: None, hour_ms: None, size_bytes: None };
 
 /// A catalogue, and the samples of its blocks: each is the name of an import and a time.
-struct HistoryBench {
-    state: ControlState,
-    worker: (NodeId, Epoch),
-    fence: LeaseFence,
-    samples: BTreeMap<BlockId, BTreeSet<(&'static str, i64)>>,
+pub(super) struct HistoryBench {
+    pub(super) state: ControlState,
+    pub(super) worker: (NodeId, Epoch),
+    pub(super) fence: LeaseFence,
+    pub(super) samples: BTreeMap<BlockId, BTreeSet<(&'static str, i64)>>,
     imported: BTreeSet<(&'static str, i64)>,
 }
 
 impl HistoryBench {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut state = empty_state();
         state.level = ClusterLevel::NEWEST;
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]]) });
@@ -38,12 +39,12 @@ impl HistoryBench {
         Self { state, worker, fence, samples, imported: BTreeSet::new() }
     }
 
-    fn apply(&mut self, command: ControlCommand) {
+    pub(super) fn apply(&mut self, command: ControlCommand) {
         assert_eq!(self.state.apply(command), ControlResponse::Done);
     }
 
     /// Imports a sample of each minute.
-    fn import(&mut self, source: &'static str, start_ms: i64, end_ms: i64) {
+    pub(super) fn import(&mut self, source: &'static str, start_ms: i64, end_ms: i64) {
         let unit = ImportUnit { source: source.to_owned(), range: BlockRange::from_ms(start_ms, end_ms) };
         let (node, member_epoch) = self.worker;
         let claim = ControlCommand::ClaimImport { unit: unit.clone(), outputs: 1, node, member_epoch };
@@ -56,7 +57,7 @@ impl HistoryBench {
         self.samples.insert(outputs[0], samples);
     }
 
-    fn run(&mut self, order: &JobOrder) {
+    pub(super) fn run(&mut self, order: &JobOrder) {
         let (node, member_epoch) = self.worker;
         let claimed = self.state.apply(ControlCommand::ClaimJob { order: order.clone(), node, member_epoch });
         let ControlResponse::Claimed { job, epoch, outputs, .. } = claimed else { panic!("{claimed:?}") };
@@ -67,35 +68,65 @@ impl HistoryBench {
         let (range, resolution_ms) =
             order.downsample.map_or((merged, inputs[0].resolution_ms), |to| (to.window, to.resolution_ms));
         let read = order.inputs.iter().flat_map(|id| &self.samples[id]).copied();
-        let read = read.filter(|(_, ms)| range.contains(TimestampMs(*ms))).collect();
+        let is_expired = |source: &str| {
+            let rule = order.expiry.zip(self.state.catalogue.selector_retention()).zip(self.rule_of(source));
+            rule.is_some_and(|((expiry, set), rule)| set.rules[rule].ends_within(expiry.keep_ms))
+        };
+        let read: BTreeSet<_> =
+            read.filter(|(source, ms)| range.contains(TimestampMs(*ms)) && !is_expired(source)).collect();
+        let is_emptied = order.expiry.is_some() && read.is_empty();
         self.samples.insert(outputs[0], read);
         let meta = BlockMeta { id: outputs[0], range, resolution_ms, level: order.level, ..block(1, 0, 1) };
-        self.apply(ControlCommand::CommitJob { job, epoch, outputs: vec![meta], at_ms: NOW_MS });
+        let outputs = if is_emptied { Vec::new() } else { vec![meta] };
+        self.apply(ControlCommand::CommitJob { job, epoch, outputs, at_ms: NOW_MS });
+    }
+
+    /// Returns the position of the first retention rule that names a source, or has no matcher.
+    fn rule_of(&self, source: &str) -> Option<usize> {
+        let rules = &self.state.catalogue.selector_retention()?.rules;
+        rules.iter().position(|rule| rule.matchers.iter().all(|matcher| matcher.value == source))
+    }
+
+    /// Counts the series of the retention rules in all active blocks.
+    pub(super) fn count_series(&mut self) {
+        let catalogue = self.state.catalogue.clone();
+        let Some(set) = catalogue.selector_retention() else { return };
+        for block in catalogue.active().map(|meta| meta.id) {
+            let sources: BTreeSet<&str> = self.samples[&block].iter().map(|(source, _)| *source).collect();
+            let mut series = vec![0; set.rules.len()];
+            sources.into_iter().filter_map(|source| self.rule_of(source)).for_each(|rule| series[rule] += 1);
+            let change = HistoryChange::CountSeries { block, version: set.version, series };
+            self.apply(ControlCommand::ChangeHistory { change });
+        }
     }
 
     /// Applies retention, then runs one job. Returns whether anything changed.
-    fn step(&mut self, retention: RetentionRules) -> bool {
+    pub(super) fn step(&mut self, retention: RetentionRules) -> bool {
         let before = self.state.catalogue.clone();
         let expired = expired(&before, NOW_MS, retention);
         let ids = expired.by_time.iter().map(|(id, _)| *id).collect();
         self.apply(ControlCommand::ReviveBlocks { ids: expired.revived, fence: self.fence.clone() });
         let fence = self.fence.clone();
         self.apply(ControlCommand::RetireBlocks { ids, at_ms: NOW_MS, reason: String::new(), fence });
+        self.count_series();
         let catalogue = &self.state.catalogue;
         let rules = MergeRules { block_duration_ms: 2 * HOUR_MS, retention, split: SplitLimits::DEFAULT };
         let downsamplings = downsamplings(catalogue, DownsampleRules::DEFAULT, retention, &BTreeSet::new());
-        if let Some(order) = merges(catalogue, rules).into_iter().chain(downsamplings).next() {
+        // Compactors work side by side, so a rewrite may come before a downsampling.
+        let expiries = expiries(catalogue, NOW_MS, &[]);
+        if let Some(order) = merges(catalogue, rules).into_iter().chain(expiries).chain(downsamplings).next()
+        {
             self.run(&order);
         }
         self.state.catalogue != before
     }
 
-    fn settle(&mut self, retention: RetentionRules) {
+    pub(super) fn settle(&mut self, retention: RetentionRules) {
         assert!((0..200).any(|_| !self.step(retention)), "the planners never come to rest");
     }
 
     /// Returns how many imported samples the active blocks of a resolution lack.
-    fn missing(&self, resolution_ms: i64) -> usize {
+    pub(super) fn missing(&self, resolution_ms: i64) -> usize {
         let blocks = self.state.catalogue.active().filter(|meta| meta.resolution_ms == resolution_ms);
         let held: BTreeSet<_> = blocks.flat_map(|meta| &self.samples[&meta.id]).copied().collect();
         self.imported.difference(&held).count()

@@ -151,7 +151,7 @@ impl<'a> MergePlanner<'a> {
         // The maximum number of outputs; unused names are dropped.
         let limits = SplitLimits { parts: job::JOB_OUTPUTS_MAX, ..self.rules.split };
         let outputs = limits.parts_of(sum(|meta| meta.series), sum(|meta| meta.chunks_object.size_bytes));
-        let order = JobOrder { inputs, level, outputs: outputs as u32, downsample: None };
+        let order = JobOrder { inputs, level, outputs: outputs as u32, downsample: None, expiry: None };
         Some(PlannedMerge { order, overlap, start_ms })
     }
 }

@@ -34,13 +34,10 @@ fn of_coarser(rules: RetentionRules, resolution_ms: i64) -> Option<i64> {
 /// clock that runs ahead cannot delete too much, and a cluster without writes keeps its last samples. By size
 /// (`BeyondSizeRetention`): the oldest of the remaining blocks.
 pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules) -> ExpiredBlocks {
-    let Some(newest_ms) = catalogue.iter().map(|entry| entry.meta.range.end).max() else {
-        return ExpiredBlocks::default();
-    };
-    let until_ms = now_ms.min(newest_ms);
+    let until_ms = catalogue.age_reference_ms(now_ms);
     let mut expired = ExpiredBlocks::default();
     let mut kept = Vec::new();
-    for entry in stored(catalogue) {
+    for entry in stored(catalogue).into_iter().filter(|entry| entry.expired_keep_ms().is_none()) {
         let meta = &entry.meta;
         let retention_ms = rules.of_resolution(meta.resolution_ms);
         let is_old = |ms: i64| meta.range.end <= until_ms.saturating_sub(ms);
@@ -76,8 +73,8 @@ pub fn expired(catalogue: &Catalogue, now_ms: TimestampMs, rules: RetentionRules
     expired
 }
 
-/// Returns the blocks to give up: those retired or forgotten for `undo_ms`, and after `delay_ms` the retired ones for which
-/// the size limit has no room, since it may protect a disk.
+/// Returns the blocks to give up: those retired, rewritten for retention rules or forgotten for `undo_ms`, and after `delay_ms`
+/// those of the first two kinds for which the size limit has no room, since it may protect a disk.
 pub fn discarded(
     catalogue: &Catalogue,
     now_ms: TimestampMs,
@@ -117,14 +114,16 @@ pub fn dropped_share(catalogue: &Catalogue, now_ms: TimestampMs, retention: Clus
     [0, FIVE_MINUTES_MS, HOUR_MS].into_iter().map(share).fold(0.0, f64::max)
 }
 
-/// Returns the active and the retired blocks, oldest first.
+/// Returns the active blocks, and those that a longer retention brings back, oldest first.
 fn stored(catalogue: &Catalogue) -> Vec<&BlockEntry> {
-    let is_stored = |entry: &&BlockEntry| entry.state == BlockState::Active || entry.is_retired;
+    let is_stored = |entry: &&BlockEntry| {
+        entry.state == BlockState::Active || entry.is_retired || entry.expired_keep_ms().is_some()
+    };
     let mut blocks: Vec<&BlockEntry> = catalogue.iter().map(AsRef::as_ref).filter(is_stored).collect();
     blocks.sort_by_key(|entry| (entry.meta.range.end, entry.meta.id));
     blocks
 }
 
-fn size_bytes(meta: &BlockMeta) -> u64 {
+pub(super) fn size_bytes(meta: &BlockMeta) -> u64 {
     meta.series_object.size_bytes + meta.chunks_object.size_bytes
 }

@@ -40,6 +40,7 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
         level: entry.meta.level,
         outputs: 1,
         downsample: None,
+        expiry: None,
     };
     due.into_iter().map(order).collect()
 }
@@ -102,7 +103,8 @@ mod tests {
         assert_eq!(planned(&state, &[]), [3]);
         delete(&mut state, 2, &[(1, 900), (2, 0), (3, 0)]);
         assert_eq!(planned(&state, &[]), [1, 3], "the most first");
-        let merge = JobOrder { inputs: vec![BlockId(1)], level: 1, outputs: 1, downsample: None };
+        let merge =
+            JobOrder { inputs: vec![BlockId(1)], level: 1, outputs: 1, downsample: None, expiry: None };
         assert_eq!(planned(&state, &[merge]), [3], "a merge leaves out what is deleted anyway");
     }
 

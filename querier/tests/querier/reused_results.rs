@@ -261,7 +261,7 @@ impl World {
         let downsample =
             resolution_ms.map(|resolution_ms| DownsamplingOrder { resolution_ms, window: range });
         let level = 1 + inputs.iter().map(|meta| meta.level).max().unwrap_or(0);
-        let order = JobOrder { inputs: ids.clone(), level, outputs: 1, downsample };
+        let order = JobOrder { inputs: ids.clone(), level, outputs: 1, downsample, expiry: None };
         let (node, member_epoch) = self.compactor;
         let claim = ControlCommand::ClaimJob { order, node, member_epoch };
         let ControlResponse::Claimed { job, epoch, outputs, .. } = self.cluster.control.apply(claim) else {

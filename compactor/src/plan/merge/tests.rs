@@ -125,8 +125,13 @@ fn windows_longer_than_a_tenth_of_the_retention_stay_as_they_are() {
 fn a_window_with_a_block_in_a_job_waits() {
     let mut state = shard_1(0..8);
     let (node, member_epoch) = join(&mut state, "worker");
-    let order =
-        JobOrder { inputs: vec![BlockId(1001), BlockId(1002)], level: 1, outputs: 1, downsample: None };
+    let order = JobOrder {
+        inputs: vec![BlockId(1001), BlockId(1002)],
+        level: 1,
+        outputs: 1,
+        downsample: None,
+        expiry: None,
+    };
     state.apply(ControlCommand::ClaimJob { order, node, member_epoch });
     check(&state, RULES, &[(1, &[1004, 1005, 1006, 1007])]);
     state.apply(ControlCommand::Expire { node, epoch: member_epoch });
@@ -153,7 +158,11 @@ fn overlapping_blocks_are_merged_first_and_alone() {
     let mut state = shard_1(0..9);
     // Two overlapping outputs act as imported blocks.
     let inputs = (1004..1008).map(BlockId).collect();
-    run(&mut state, JobOrder { inputs, level: 2, outputs: 2, downsample: None }, &[(40, 70), (60, 80)]);
+    run(
+        &mut state,
+        JobOrder { inputs, level: 2, outputs: 2, downsample: None, expiry: None },
+        &[(40, 70), (60, 80)],
+    );
     let mut imported: Vec<u128> =
         state.catalogue.active().filter(|meta| meta.level == 2).map(|meta| meta.id.0).collect();
     imported.sort_unstable();
@@ -254,6 +263,7 @@ fn parts_of_a_split_are_merged_with_those_that_share_series() {
         level: 1,
         outputs: 1,
         downsample: None,
+        expiry: None,
     };
     let first = run_split(&mut state, group(1000), (0, 40), &["m"]);
     let sorted = |ids: &[u128]| {

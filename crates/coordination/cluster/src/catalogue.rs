@@ -10,8 +10,10 @@ use crate::delete::{DeleteId, DeleteRequest};
 use crate::import::ImportState;
 use crate::job::{BadBlock, CompactionJob, JobId, JobOrder};
 use crate::level::ClusterLevel;
+use crate::selector_retention::SelectorRetention;
 
 mod deletes;
+mod expiry;
 mod imports;
 mod jobs;
 mod late;
@@ -50,6 +52,11 @@ pub enum KeepReason {
     Delete(DeleteId),
     /// An operator gave it up, and may take that back.
     Forgotten,
+    /// It was rewritten for retention rules, and becomes active if they change.
+    Expired {
+        /// See [`crate::ExpiryOrder::keep_ms`].
+        keep_ms: i64,
+    },
 }
 
 /// One block of the catalogue.
@@ -80,12 +87,23 @@ pub struct BlockEntry {
     /// Set while an operator can make this tombstoned block active. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_for: Option<KeepReason>,
+    /// How many of its series belong to each retention rule; `None` until they are counted. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub series_by_rule: Option<Vec<u64>>,
 }
 
 impl BlockEntry {
     /// Returns whether queries read the block, or may do so again.
     pub fn is_needed(&self) -> bool {
         self.state == BlockState::Active || self.is_retired || self.kept_for.is_some()
+    }
+
+    /// Returns [`crate::ExpiryOrder::keep_ms`] of the job that replaced the block, while that can be undone.
+    pub fn expired_keep_ms(&self) -> Option<i64> {
+        match self.kept_for {
+            Some(KeepReason::Expired { keep_ms }) => Some(keep_ms),
+            _ => None,
+        }
     }
 
     fn active(meta: BlockMeta) -> Self {
@@ -100,6 +118,7 @@ impl BlockEntry {
             is_late: false,
             is_retired: false,
             kept_for: None,
+            series_by_rule: None,
         }
     }
 }
@@ -145,6 +164,9 @@ pub struct Catalogue {
     /// Log index of the latest acknowledged delete, per shard.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     deleted_until_index: BTreeMap<ShardId, u64>,
+    /// The retention rules in force. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    selector_retention: Option<Arc<SelectorRetention>>,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -188,6 +210,11 @@ impl Catalogue {
     /// Returns the end (exclusive, ms) of the newest raw block of a shard that retention deleted, `TimestampMs::MIN` at first.
     pub fn retired_until_ms(&self, shard: ShardId) -> TimestampMs {
         self.retired_until_ms.get(&shard).copied().unwrap_or(TimestampMs::MIN)
+    }
+
+    /// Returns the time against which retention measures age: `now_ms`, or the end of the newest block if that is earlier.
+    pub fn age_reference_ms(&self, now_ms: TimestampMs) -> TimestampMs {
+        self.iter().map(|entry| entry.meta.range.end).max().map_or(now_ms, |newest_ms| newest_ms.min(now_ms))
     }
 
     /// Adds a block cut by a shard's leader. Returns `Ok(false)` if the same block is already there.

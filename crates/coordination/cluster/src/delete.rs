@@ -87,6 +87,12 @@ impl MatcherText {
     }
 }
 
+/// Returns a selector in PromQL.
+pub(crate) fn selector_text(matchers: &[MatcherText]) -> String {
+    let matcher = |MatcherText { name, op, value }: &MatcherText| format!("{name}{op}{value:?}");
+    format!("{{{}}}", matchers.iter().map(matcher).collect::<Vec<_>>().join(","))
+}
+
 /// The cluster's labels when a delete was requested. A later change must not alter which series it means.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteLabels {
@@ -153,11 +159,7 @@ impl DeleteOrder {
 
     /// Returns the selectors in PromQL.
     pub fn selector_texts(&self) -> Vec<String> {
-        let matcher = |MatcherText { name, op, value }: &MatcherText| format!("{name}{op}{value:?}");
-        let selector = |matchers: &Vec<MatcherText>| {
-            format!("{{{}}}", matchers.iter().map(matcher).collect::<Vec<_>>().join(","))
-        };
-        self.selectors.iter().map(selector).collect()
+        self.selectors.iter().map(|matchers| selector_text(matchers)).collect()
     }
 
     /// Checks the order itself.

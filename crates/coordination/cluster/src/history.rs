@@ -7,9 +7,10 @@ use model::{BlockId, BlockMeta, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::command::LeaseFence;
-use crate::delete::{DeleteId, DeleteOrder};
+use crate::delete::{DeleteId, DeleteLabels, DeleteOrder};
 use crate::job::BadBlock;
 use crate::retention::RetentionRules;
+use crate::selector_retention::SelectorRule;
 
 /// The content of [`crate::ControlCommand::ChangeHistory`]. Times are the proposer's wall clock, ms. Each may be repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,6 +26,34 @@ pub enum HistoryChange {
         at_ms: TimestampMs,
         /// Lease of the proposer.
         fence: LeaseFence,
+    },
+    /// Sets the retention rules. If they differ from those in force, what those removed comes back.
+    SetSelectorRules {
+        /// The new rules; may be empty.
+        rules: Vec<SelectorRule>,
+        /// As [`DeleteOrder::labels`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        labels: Option<DeleteLabels>,
+        /// When they begin to remove series.
+        from_ms: TimestampMs,
+        /// Lease of the proposer.
+        fence: LeaseFence,
+    },
+    /// Lets the retention rules remove series without further wait.
+    StartSelectorRules {
+        /// Refused unless the rules in force have this version.
+        version: u64,
+        /// When it was proposed.
+        at_ms: TimestampMs,
+    },
+    /// Reports how many series of a block belong to each retention rule.
+    CountSeries {
+        /// The block that was read.
+        block: BlockId,
+        /// Ignored unless the rules in force have this version.
+        version: u64,
+        /// In the order of the rules.
+        series: Vec<u64>,
     },
     /// Records a delete that can be cancelled, before any shard applies it.
     OpenDelete {

@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::delete::DeleteId;
 use crate::lease::Lease;
+use crate::selector_retention::ExpiryOrder;
 
 /// Maximum number of inputs; jobs are part of every snapshot of the control state.
 pub const JOB_INPUTS_MAX: usize = 1000;
@@ -43,9 +44,10 @@ impl fmt::Display for JobId {
 impl JobId {
     pub(crate) fn of(order: &JobOrder) -> Self {
         let inputs: String = order.inputs.iter().map(|id| format!(" {id}")).collect();
-        let does = match order.downsample {
-            None => "merge".to_owned(),
-            Some(DownsamplingOrder { resolution_ms, window }) => {
+        let does = match (order.downsample, order.expiry) {
+            (None, None) => "merge".to_owned(),
+            (None, Some(ExpiryOrder { version, keep_ms })) => format!("expire {version} {keep_ms}"),
+            (Some(DownsamplingOrder { resolution_ms, window }), _) => {
                 format!("downsample {resolution_ms} {} {}", window.start, window.end)
             }
         };
@@ -76,6 +78,9 @@ pub struct JobOrder {
     /// Set for a downsampling, which adds samples of a coarser resolution and keeps the inputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub downsample: Option<DownsamplingOrder>,
+    /// Set for a rewrite that removes series for retention rules. Level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry: Option<ExpiryOrder>,
 }
 
 /// Parameters of a downsampling.

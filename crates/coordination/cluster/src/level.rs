@@ -67,6 +67,8 @@ impl ClusterLevel {
     pub const RETIRED_BLOCKS: Self = Self(4);
     /// Since this level the state has the retention, deletes can be cancelled, and lost blocks can be given up.
     pub const UNDO: Self = Self(4);
+    /// Since this level the catalogue has retention rules, and jobs remove their series.
+    pub const SELECTOR_RETENTION: Self = Self(4);
     /// Since this level the bucket names its owner, and leaders ship their logs to it.
     pub const OWNED_BUCKET: Self = Self(4);
     /// Since this level a recovery writes the control state to the log in parts.

@@ -15,7 +15,7 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
+//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`settings`], [`state`], then the pure planners [`planner`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
@@ -35,6 +35,7 @@ pub mod pushed;
 pub mod recovery;
 pub mod rendezvous;
 pub mod retention;
+pub mod selector_retention;
 pub mod settings;
 pub mod shard_map;
 pub mod split;
@@ -58,6 +59,7 @@ pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
 pub use recovery::{RecoveryOrigin, ShardSeed, ShippedLogEnd};
 pub use retention::{ClusterRetention, RetentionRules};
+pub use selector_retention::{ExpiryOrder, ExpiryProgress, RuleSamples, SelectorRetention, SelectorRule};
 pub use settings::{EarlierLabels, WantedSettings};
 pub use shard_map::ShardMap;
 pub use split::{ShardRouter, SplitOrigin};

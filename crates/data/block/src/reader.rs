@@ -285,6 +285,15 @@ impl BlockReader {
         Ok((samples.ceil() as u64).min(self.block.meta.samples))
     }
 
+    /// Calls `visit` with the labels of each series. CPU-bound: linear in the number of labels of all rows.
+    ///
+    /// # Errors
+    /// Kind `Corrupt` when the index is damaged.
+    pub fn for_each_series(&self, mut visit: impl FnMut(&LabelSet)) -> Result<(), BlockError> {
+        let mut labels_of = self.block.row_labels();
+        (0..self.block.series.index.rows()).try_for_each(|row| labels_of(row).map(|labels| visit(&labels)))
+    }
+
     /// Returns the metadata of metric families as of the block's cut.
     pub fn metadata(&self) -> &[MetricMetadata] {
         &self.block.series.metadata

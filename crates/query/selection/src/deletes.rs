@@ -31,7 +31,8 @@ impl SeriesDelete {
         Arc::new(Self { range, ..Self::clone(self) })
     }
 
-    fn selects(&self, stored: &LabelSet) -> bool {
+    /// Returns whether a selector matches a series; its labels are as stored, without external labels.
+    pub fn selects(&self, stored: &LabelSet) -> bool {
         let is_concerned = self.selectors.iter().any(|matchers| self.external.concerns(matchers));
         let attached = is_concerned.then(|| self.external.attach(stored));
         let attached = attached.as_ref().unwrap_or(stored);

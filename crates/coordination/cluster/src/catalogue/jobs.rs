@@ -43,6 +43,7 @@ impl Catalogue {
         let inputs = self.inputs(order)?;
         self.check_inputs(order, &inputs).map_err(StateError::Conflict)?;
         self.check_whole(order, &inputs).map_err(StateError::Conflict)?;
+        self.check_expiry(order).map_err(StateError::Conflict)?;
         let aside = |id: &&BlockId| self.get(**id).is_some_and(|entry| entry.set_aside.is_some());
         if let Some(id) = order.inputs.iter().find(aside) {
             return Err(StateError::Conflict(format!("block {id} is quarantined")));
@@ -95,7 +96,9 @@ impl Catalogue {
         let since = self.deletes_since(job).map_err(StateError::Conflict)?;
         let job = self.jobs.remove(&id).expect("it is held");
         let is_late = level >= ClusterLevel::LATE_BLOCKS && self.pass_late(&job.order, &outputs);
-        if job.order.downsample.is_none() {
+        if let Some(expiry) = job.order.expiry {
+            self.keep_expired(job.order.inputs[0], expiry.keep_ms, at_ms, version);
+        } else if job.order.downsample.is_none() {
             self.tombstone(&job.order.inputs, at_ms, &format!("merged by job {id}"), version);
         } else if outputs.is_empty() {
             self.note_without_samples(&job.order);
@@ -196,6 +199,7 @@ impl Catalogue {
         let inputs = self.inputs(&job.order).map_err(|error| error.to_string())?;
         // Blocks may have been imported since the claim.
         self.check_whole(&job.order, &inputs)?;
+        self.check_expiry(&job.order)?;
         if !job.minted(outputs.iter().map(|output| output.id)) {
             return Err("an output has a name that the claim did not reserve".to_owned());
         }

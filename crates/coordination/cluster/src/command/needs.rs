@@ -21,6 +21,7 @@ impl ControlCommand {
             Self::CommitImport { blocks, .. } if blocks.iter().any(|block| block.resolution_ms > 0) => {
                 ClusterLevel::IMPORTED_SLOTS
             }
+            Self::ClaimJob { order, .. } if order.expiry.is_some() => ClusterLevel::SELECTOR_RETENTION,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
             Self::WantSettings { .. } => ClusterLevel::CHANGEABLE_SETTINGS,
             Self::SetSeriesLimits { .. } | Self::ReportHeads { .. } => ClusterLevel::SERIES_LIMITS,
@@ -78,6 +79,9 @@ fn of_history(change: &HistoryChange) -> ClusterLevel {
         | HistoryChange::ForgetBlocks { .. }
         | HistoryChange::UnforgetBlocks { .. }
         | HistoryChange::SetAside { .. } => ClusterLevel::UNDO,
+        HistoryChange::SetSelectorRules { .. }
+        | HistoryChange::StartSelectorRules { .. }
+        | HistoryChange::CountSeries { .. } => ClusterLevel::SELECTOR_RETENTION,
     }
 }
 

@@ -12,6 +12,14 @@ impl ControlState {
                 self.retention = Some(old.changed(rules, undo_ms, at_ms));
                 Ok(ControlResponse::Done)
             }
+            HistoryChange::SetSelectorRules { rules, labels, from_ms, fence } => self
+                .edit_under(&fence, |all, version| all.set_selector_rules(rules, labels, from_ms, version)),
+            HistoryChange::StartSelectorRules { version, at_ms } => {
+                self.try_edit(|all, _| all.start_selector_rules(version, at_ms))
+            }
+            HistoryChange::CountSeries { block, version, series } => {
+                self.edit(|all, _| all.count_series(block, version, series))
+            }
             HistoryChange::OpenDelete { order, at_ms } => {
                 self.try_edit(|all, _| all.open_delete(order, at_ms))
             }

@@ -120,7 +120,7 @@ impl DeletesBench {
 
     fn claim(&mut self, inputs: &[u128]) -> (JobId, Epoch, BlockId, Vec<JobDelete>) {
         let inputs = inputs.iter().copied().map(BlockId).collect();
-        let order = JobOrder { inputs, level: 1, outputs: 1, downsample: None };
+        let order = JobOrder { inputs, level: 1, outputs: 1, downsample: None, expiry: None };
         let claim = ControlCommand::ClaimJob { order, node: self.worker.0, member_epoch: self.worker.1 };
         match self.state.apply(claim) {
             ControlResponse::Claimed { job, epoch, outputs, deletes } => (job, epoch, outputs[0], deletes),

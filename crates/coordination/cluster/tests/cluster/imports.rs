@@ -163,7 +163,7 @@ fn with_slots(state: &mut ControlState) -> JobOrder {
         assert_eq!(state.apply(ControlCommand::PublishBlock { meta: Box::new(meta) }), ControlResponse::Done);
     }
     let downsample = Some(DownsamplingOrder { resolution_ms: 500, window: BlockRange::from_ms(0, 2000) });
-    JobOrder { inputs: vec![BlockId(1), BlockId(2)], level: 1, outputs: 1, downsample }
+    JobOrder { inputs: vec![BlockId(1), BlockId(2)], level: 1, outputs: 1, downsample, expiry: None }
 }
 
 /// Runs a downsampling; returns the response of the catalogue, and the name of the output.

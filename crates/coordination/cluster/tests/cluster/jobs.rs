@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 const WINDOW_MS: i64 = 1000;
 
-fn founded() -> ControlState {
+pub(crate) fn founded() -> ControlState {
     let settings = ClusterSettings {
         name: "test".to_owned(),
         uuid: "00".to_owned(),
@@ -35,7 +35,7 @@ fn founded() -> ControlState {
     state
 }
 
-fn join(state: &mut ControlState, name: &str) -> (NodeId, Epoch) {
+pub(crate) fn join(state: &mut ControlState, name: &str) -> (NodeId, Epoch) {
     let command = ControlCommand::Join {
         name: name.to_owned(),
         role: MemberRole::Compactor,
@@ -51,7 +51,7 @@ fn join(state: &mut ControlState, name: &str) -> (NodeId, Epoch) {
     }
 }
 
-fn block(id: u128, shard: u32, windows: std::ops::Range<i64>, level: u8) -> BlockMeta {
+pub(crate) fn block(id: u128, shard: u32, windows: std::ops::Range<i64>, level: u8) -> BlockMeta {
     BlockMeta {
         id: BlockId(id),
         shard: ShardId(shard),
@@ -70,7 +70,13 @@ fn publish(state: &mut ControlState, id: u128, shard: u32, window: i64) {
 }
 
 fn order(inputs: &[u128], outputs: u32) -> JobOrder {
-    JobOrder { inputs: inputs.iter().copied().map(BlockId).collect(), level: 1, outputs, downsample: None }
+    JobOrder {
+        inputs: inputs.iter().copied().map(BlockId).collect(),
+        level: 1,
+        outputs,
+        downsample: None,
+        expiry: None,
+    }
 }
 
 fn claim(state: &mut ControlState, who: (NodeId, Epoch), order: &JobOrder) -> ControlResponse {
@@ -344,6 +350,7 @@ impl JobsModel {
             level: 1,
             outputs: 2,
             downsample: None,
+            expiry: None,
         };
         if let ControlResponse::Claimed { job, epoch, outputs, .. } = claim(&mut self.state, member, &order) {
             self.workers[who].held = Some((job, epoch, outputs, inputs));

@@ -5,5 +5,6 @@ mod imports;
 mod jobs;
 mod planner;
 mod rebuild;
+mod selector_retention;
 mod settings;
 mod state;

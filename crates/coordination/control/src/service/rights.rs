@@ -81,10 +81,13 @@ fn role_of_change(change: &HistoryChange) -> MemberRole {
     match change {
         HistoryChange::OpenDelete { .. } | HistoryChange::CancelDelete { .. } => MemberRole::Querier,
         HistoryChange::SetRetention { .. }
+        | HistoryChange::SetSelectorRules { .. }
+        | HistoryChange::CountSeries { .. }
         | HistoryChange::FinalizeDeletes { .. }
         | HistoryChange::SetAside { .. } => MemberRole::Compactor,
         HistoryChange::ReserveCopy { .. }
         | HistoryChange::KeepCopy { .. }
+        | HistoryChange::StartSelectorRules { .. }
         | HistoryChange::ForgetBlocks { .. }
         | HistoryChange::UnforgetBlocks { .. } => MemberRole::Ingester,
     }
