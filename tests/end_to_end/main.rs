@@ -66,6 +66,7 @@ mod refused_pushes;
 mod renames;
 mod request_memory;
 mod restores;
+mod retention_rules;
 mod reused_results;
 mod rule_scope;
 mod rules;

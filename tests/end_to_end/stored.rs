@@ -7,7 +7,7 @@
 //!
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
-//! sample and a delete that can be undone.
+//! sample, a delete that can be undone, and retention rules.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -152,6 +152,16 @@ async fn administer(api: &ApiClient, action: &str, parameters: &[(&str, &str)]) 
     assert!((200..300).contains(&status), "{text}");
 }
 
+/// Returns the section `norn`, with the keys that a release knows.
+fn section_of(release: &str) -> String {
+    let limits = "limits: {label: kind, series: 1000, series_total: 5000}";
+    match release {
+        "0.1.0" => String::new(),
+        "0.2.0" => format!("norn: {{{limits}}}\n"),
+        _ => format!("norn: {{{limits}, storage: {{retention_rules: [{{match: deleted, keep: 50y}}]}}}}\n"),
+    }
+}
+
 #[tokio::test]
 #[ignore = "writes a directory to be committed"]
 async fn stores_a_directory() {
@@ -161,12 +171,7 @@ async fn stores_a_directory() {
     let version = String::from_utf8(version).expect("text");
     let release = version.split_whitespace().last().expect("a version");
     let dir = tempfile::tempdir().expect("a directory");
-    let limits = if release == "0.1.0" {
-        ""
-    } else {
-        "norn: {limits: {label: kind, series: 1000, series_total: 5000}}\n"
-    };
-    let norn = start(BinaryRelease::Earlier(&binary), dir.path(), limits).await;
+    let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &section_of(release)).await;
     let api = norn.api();
     let mut level = 0;
     if release != "0.1.0" {

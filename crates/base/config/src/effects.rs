@@ -81,6 +81,7 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.storage.retention_5m", Restart),
     ("norn.storage.retention_1h", Restart),
     ("norn.storage.retention_size", Restart),
+    ("norn.storage.retention_rules", Restart),
     ("norn.storage.log_shipping_interval", Restart),
     ("norn.storage.read_only_bucket", Restart),
     ("norn.storage.undo_window", Restart),

@@ -3,6 +3,7 @@
 mod cluster;
 mod global;
 mod ha_pairs;
+mod retention_rules;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use crate::section;
 pub use cluster::{ClusterConfig, ClusterTlsConfig, IngesterConfig};
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
+pub use retention_rules::RetentionRuleConfig;
 pub use tls::{ListenerTls, ServerTls};
 
 /// The maximum number of shards; with more, the cost of small Raft groups outweighs the better spread.
@@ -78,6 +80,7 @@ section! {
         downsample_5m_after: SpannedText,
         downsample_1h_after: SpannedText,
         retention_size: SpannedText,
+        retention_rules: Vec<Option<retention_rules::RetentionRuleKeys>>,
         undo_window: SpannedText,
         scrub_interval: SpannedText,
         heads_memory: SpannedText,
@@ -199,6 +202,8 @@ pub struct StorageConfig {
     pub downsample_1h_after_ms: Option<u64>,
     /// The maximum size of all blocks together.
     pub retention_size_bytes: Option<u64>,
+    /// Rules that keep some series for less time; the first one that matches counts.
+    pub retention_rules: Vec<RetentionRuleConfig>,
     /// How long what retention or a delete removed can be restored.
     pub undo_window_ms: Option<u64>,
     /// The time in which each block is verified once; 0 for never.
@@ -318,6 +323,7 @@ fn storage(raw: StorageKeys, place: &KeyPath, base_dir: &Path, faults: &mut Conf
         downsample_1h_after_ms: faults
             .duration(&place.key("downsample_1h_after"), raw.downsample_1h_after.as_ref()),
         retention_size_bytes: faults.size(&place.key("retention_size"), raw.retention_size.as_ref()),
+        retention_rules: retention_rules::build(raw.retention_rules, &place.key("retention_rules"), faults),
         undo_window_ms: faults.duration(&place.key("undo_window"), raw.undo_window.as_ref()),
         scrub_interval_ms: faults.duration(&place.key("scrub_interval"), raw.scrub_interval.as_ref()),
         heads_memory_bytes: faults.size(&place.key("heads_memory"), raw.heads_memory.as_ref()),

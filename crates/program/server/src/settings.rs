@@ -35,6 +35,7 @@ use crate::client::read_http_config;
 use crate::fault::FatalError;
 use crate::features::FeatureFlags;
 pub(crate) use node::NodeSettings;
+pub use retention::selector_rules;
 pub(crate) use retention::{DownsamplingSettings, RetentionSettings};
 pub use unused::read_for;
 

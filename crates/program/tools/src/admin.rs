@@ -4,6 +4,7 @@
 //! command to the control group, whose planner and leaders carry it out. Long operations show their progress.
 
 mod deletes;
+mod retention;
 mod tables;
 mod top;
 mod verify;
@@ -48,6 +49,7 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Replace(flags) => admin.replace(flags, out).await,
             AdminCommand::Verify(flags) => verify::run(&admin, flags, out).await,
             AdminCommand::Deletes(deletes) => deletes::run(deletes, flags.place.output, out).await,
+            AdminCommand::Retention(flags) => retention::run(&admin, flags, out).await,
             AdminCommand::Level(flags) => admin.level(flags.action, out).await,
         }
     })

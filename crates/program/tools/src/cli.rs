@@ -16,7 +16,9 @@ pub(crate) use admin::{
     NodeFlags, VerifyReplicasFlags,
 };
 pub(crate) use doctor::{DoctorCheck, DoctorFlags, RoundTripFlags};
-pub(crate) use history::{BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags};
+pub(crate) use history::{
+    BackupFlags, DeletesCommand, DeletesFlags, ForgetFlags, PreviewFlags, RetentionRulesFlags,
+};
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};

@@ -10,7 +10,7 @@ use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder, StartRole};
 use crate::fault::FatalError;
-use crate::settings::{DownsamplingSettings, RetentionSettings};
+use crate::settings::{DownsamplingSettings, RetentionSettings, selector_rules};
 
 /// The compactor of a read-only cluster: its retention would hide blocks, and its merges could not be stored.
 struct IdleCompactor;
@@ -31,6 +31,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let spool_dir = builder.settings.data_dir.join("compactor");
     let objects = GuardedStore::of_member(builder.objects(), session.watch());
     let config = CompactorConfig {
+        selector_rules: selector_rules(&builder.settings.config.norn)?,
         downsampling,
         scrub_interval: scrub_interval_ms.map(Duration::from_millis),
         ..CompactorConfig::new(objects, configured, spool_dir)

@@ -1,12 +1,16 @@
 //! How long samples are kept, and when they are downsampled.
 
 use block::ObjectStoreConfig;
+use cluster::{MatcherText, SelectorRule};
 use compactor::plan::ConfiguredRetention;
+use config::NornConfig;
 use discovery::Config;
+use promql::ParserOptions;
 use tracing::warn;
 
 use super::ms;
 use crate::cli::{DownsamplingFlags, RetentionFlags};
+use crate::fault::FatalError;
 
 /// The time in which each block is verified once by default.
 const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
@@ -52,6 +56,29 @@ impl RetentionSettings {
         let (rules, undo_ms) = self.configured.over(None);
         querier::retention_status(rules, undo_ms)
     }
+}
+
+/// Parses the selectors of `norn.storage.retention_rules`.
+///
+/// # Errors
+/// One line with the key of the first invalid rule.
+pub fn selector_rules(norn: &NornConfig) -> Result<Vec<SelectorRule>, FatalError> {
+    let configured = &norn.storage.retention_rules;
+    let mut rules = Vec::new();
+    for (index, rule) in configured.iter().enumerate() {
+        let fault =
+            |text: &str| FatalError::usage(format!("norn.storage.retention_rules[{index}].match: {text}"));
+        let matchers = promql::parse_matchers(&rule.selector, ParserOptions::default())
+            .map_err(|error| fault(&format!("{error}: write a series selector, like '{{job=\"node\"}}'")))?;
+        if matchers.is_empty() && index + 1 < configured.len() {
+            return Err(fault(
+                "{} matches all series, so the rules after it would match none: move it to the end",
+            ));
+        }
+        let keep_ms = Some(i64::try_from(rule.keep_ms).unwrap_or(i64::MAX)).filter(|ms| *ms > 0);
+        rules.push(SelectorRule { matchers: matchers.iter().map(MatcherText::from).collect(), keep_ms });
+    }
+    Ok(rules)
 }
 
 /// Converts a percentage of the disk that holds the objects to bytes. A bucket has no fixed size.

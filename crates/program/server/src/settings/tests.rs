@@ -137,6 +137,39 @@ fn a_role_says_which_key_it_misses() {
 }
 
 #[test]
+fn retention_rules_are_parsed_or_refused_in_one_line() {
+    let rules = |rules: &str| {
+        let text = format!("norn: {{storage: {{retention_rules: [{rules}]}}}}");
+        let made = settings("norn standalone --config.file=FILE", &text)?;
+        let parsed = selector_rules(&made.config.norn).map_err(|fault| fault.to_string())?;
+        Ok::<Vec<_>, String>(parsed.iter().map(|rule| (rule.selector_text(), rule.keep_ms)).collect())
+    };
+    let expected = vec![(r#"{__name__=~"slo:.*"}"#.to_owned(), None), ("{}".to_owned(), Some(86_400_000))];
+    assert_eq!(rules(r#"{match: '{__name__=~"slo:.*"}', keep: 0d}, {match: '{}', keep: 1d}"#), Ok(expected));
+    let too_many = vec!["{match: up, keep: 1d}"; 101].join(", ");
+    let too_long = format!("{{match: {}, keep: 1d}}", "a".repeat(4097));
+    for (text, place, remedy) in [
+        ("{match: up}", "[0].keep: missing", "like 30d"),
+        ("{match: up, keep: 3 years}", "[0].keep: ", "like 30s"),
+        ("{keep: 1d}", "[0].match: missing", "'{}' for all series"),
+        ("{match: up, keep: 1d, keeps: 2d}", "[0].keeps: unknown key", "did you mean"),
+        (
+            "{match: up, keep: 1d}, {match: 'rate(up[1m])', keep: 1d}",
+            "[1].match: ",
+            "write a series selector",
+        ),
+        (r#"{match: '{a=~"("}', keep: 1d}"#, "[0].match: ", "write a series selector"),
+        ("{match: '{}', keep: 1d}, {match: up, keep: 2d}", "[0].match: {} matches all", "move it to the end"),
+        (&too_many, ": 101 rules", "join the selectors"),
+        (&too_long, "[0].match: 4097 bytes", "split it"),
+    ] {
+        let fault = rules(text).expect_err(text);
+        let has_place = fault.contains(&format!("norn.storage.retention_rules{place}"));
+        assert!(has_place && fault.contains(remedy) && !fault.contains('\n'), "{fault}");
+    }
+}
+
+#[test]
 fn documented_defaults_are_in_force() {
     let text = "norn: {cluster: {ingesters: [{name: a, address: 'a:1'}]}, node: {name: a, advertise_address: a}, \
                     objstore: {type: FILESYSTEM, config: {directory: a}}}";

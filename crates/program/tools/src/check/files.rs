@@ -142,6 +142,7 @@ pub(super) fn alertmanager_config(flags: &CheckAlertmanagerConfigFlags) -> Resul
 
 /// Returns a configuration with the rule files that it names, after checking that all other files that it names exist.
 fn complete(mut config: Config, is_syntax_only: bool) -> Result<(Config, Vec<PathBuf>), String> {
+    settings::selector_rules(&config.norn).map_err(|fault| fault.to_string())?;
     if is_syntax_only {
         return Ok((config, Vec::new()));
     }

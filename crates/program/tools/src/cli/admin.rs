@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use server::cli::duration;
 
-use super::history::DeletesFlags;
+use super::history::{DeletesFlags, RetentionRulesFlags};
 use super::tools::OutputFormat;
 
 /// Flags that name a running cluster.
@@ -61,6 +61,8 @@ pub(crate) enum AdminCommand {
     Verify(VerifyReplicasFlags),
     /// Preview, list and cancel deletes of series
     Deletes(DeletesFlags),
+    /// Show what the retention rules will remove, and what can be brought back
+    Retention(RetentionRulesFlags),
 }
 
 /// `norn admin level`.

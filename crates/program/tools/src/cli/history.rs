@@ -1,4 +1,4 @@
-//! The flags of the commands that protect history: backups, deletes, lost blocks.
+//! The flags of the commands that protect history: backups, deletes, retention rules, lost blocks.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,6 +40,14 @@ pub(crate) struct ForgetFlags {
     pub(crate) undo: bool,
     #[command(flatten)]
     pub(crate) place: ClusterPlace,
+}
+
+/// `norn admin retention`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RetentionRulesFlags {
+    /// Apply changed rules now instead of after a day
+    #[arg(long = "start-now")]
+    pub(crate) start_now: bool,
 }
 
 /// `norn admin deletes`.

@@ -1,0 +1,178 @@
+//! Retention by selector on a cluster of four shards whose compactor is killed: a mistyped rule shows in the preview and is
+//! undone, and the corrected rules remove exactly their series.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::harness::{LocalCluster, NO_SCRAPES, now_ms, series, until};
+use crate::undo::metric;
+
+const WINDOW_MS: i64 = 20_000;
+const MINUTE_MS: i64 = 60_000;
+/// Enough for each shard to have series of each kind.
+const PODS: usize = 16;
+const KINDS: [&str; 3] = ["slo", "debug", "other"];
+/// The ages of the samples. They are too far apart to share a block.
+const AGES_MINUTES: [i64; 3] = [180, 90, 10];
+/// The windows with a sample at each age.
+const WINDOWS: i64 = 4;
+/// The samples of one kind at one age.
+const SAMPLES: i64 = PODS as i64 * WINDOWS;
+
+/// Samples as kinds, pods and times.
+type KindSamples = BTreeSet<(String, usize, i64)>;
+
+struct RulesBench {
+    cluster: LocalCluster,
+    /// The compactor's file without rules.
+    configuration: String,
+    now_ms: i64,
+}
+
+impl RulesBench {
+    async fn start(dir: &std::path::Path) -> Self {
+        let file = dir.join("prometheus.yml");
+        fs::write(&file, format!("global: {{external_labels: {{site: a}}}}\n{NO_SCRAPES}")).expect("a file");
+        let flags = [format!("--config.file={}", file.display()), "--storage.block-duration=20s".to_owned()];
+        let cluster = LocalCluster::start(dir, &flags).await;
+        let configuration = fs::read_to_string(cluster.configuration("compactor")).expect("its file");
+        Self { cluster, configuration, now_ms: now_ms() / WINDOW_MS * WINDOW_MS }
+    }
+
+    fn times(&self, age_minutes: i64) -> impl Iterator<Item = i64> + use<> {
+        let first_ms = self.now_ms - age_minutes * MINUTE_MS;
+        (0..WINDOWS).map(move |window| first_ms + window * WINDOW_MS)
+    }
+
+    /// Writes each age, and waits until a part of it is in blocks: a later age cuts the rest.
+    async fn write(&self) {
+        let remote = self.cluster.remote("ingester-0");
+        let api = self.cluster.api();
+        for age in AGES_MINUTES {
+            let samples: Vec<(i64, f64)> = self.times(age).map(|ms| (ms, 1.0)).collect();
+            let of =
+                |kind, pod: usize| series("m", &[("kind", kind), ("pod", &pod.to_string())], samples.clone());
+            let request: Vec<_> =
+                KINDS.into_iter().flat_map(|kind| (0..PODS).map(move |pod| of(kind, pod))).collect();
+            until("an acknowledgement", async || remote.write(&request).await).await;
+            until("published windows", async || {
+                let status = api.data("/api/v1/status/cluster", &[]).await?;
+                let mut shards = status["shards"].as_array().ok_or("no shards")?.iter();
+                let is_done = shards.all(|shard| shard["publishedUntil"].as_i64() > Some(samples[0].0));
+                is_done.then_some(()).ok_or_else(|| status["shards"].to_string())
+            })
+            .await;
+        }
+    }
+
+    /// Kills the compactor, and starts it with rules of which the first keeps a kind.
+    async fn restart_keeping(&mut self, kind: &str) {
+        let rules = json!([
+            {"match": format!("m{{kind=\"{kind}\"}}"), "keep": "1d"},
+            {"match": "{site=\"a\", kind=~\"debug|trace\"}", "keep": "1h"},
+            {"match": "{}", "keep": "2h"},
+        ]);
+        let text = self
+            .configuration
+            .replace("  storage:\n", &format!("  storage:\n    retention_rules: {rules}\n"));
+        self.cluster.kill("compactor").await;
+        fs::write(self.cluster.configuration("compactor"), text).expect("a file");
+        self.cluster.start_again("compactor").await;
+    }
+
+    fn admin(&self, flag: &str) -> Result<String, String> {
+        let file = format!("--config.file={}", self.cluster.configuration("ingester-0").display());
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_norn")).args(["admin", "retention", flag, &file]).output();
+        let output = output.expect("the binary starts");
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    async fn preview(&self, what: &str, is_accepted: impl Fn(&Value) -> bool) {
+        until(what, async || {
+            let preview: Value = serde_json::from_str(&self.admin("--output=json")?).expect("it is JSON");
+            is_accepted(&preview).then_some(()).ok_or_else(|| preview.to_string())
+        })
+        .await;
+    }
+
+    /// Waits until all blocks are counted, and each rule has that many times [`SAMPLES`] to remove, and removed.
+    async fn wait_counts(&self, to_remove: [i64; 3], undoable: [i64; 3]) {
+        self.preview("the counts of the rules", |preview| {
+            let has = |key: &str, counts: [i64; 3]| {
+                (0..3).all(|rule| preview["rules"][rule][key] == counts[rule] * SAMPLES)
+            };
+            preview["blocks"]["uncounted"] == 0 && has("to_remove", to_remove) && has("undoable", undoable)
+        })
+        .await;
+    }
+
+    /// Waits until raw samples, and a range query that is cached, lack exactly these kinds at these ages.
+    async fn check_without(&self, removed: &[(&str, i64)]) {
+        let mut expected = KindSamples::new();
+        for (kind, age) in KINDS.into_iter().flat_map(|kind| AGES_MINUTES.map(|age| (kind, age))) {
+            let times = self.times(age).filter(|_| !removed.contains(&(kind, age)));
+            expected.extend(times.flat_map(|ms| (0..PODS).map(move |pod| (kind.to_owned(), pod, ms))));
+        }
+        let api = self.cluster.api();
+        until("the expected samples", async || {
+            let mut found = KindSamples::new();
+            for (labels, points) in api.raw("m[4h]", self.now_ms).await? {
+                let pod = labels["pod"].parse().expect("a number");
+                found.extend(points.iter().map(|(ms, _)| (labels["kind"].clone(), pod, *ms)));
+            }
+            (found == expected).then_some(()).ok_or_else(|| format!("{:?} differ", &found ^ &expected))
+        })
+        .await;
+        let mut counts: BTreeMap<i64, f64> = BTreeMap::new();
+        expected.iter().for_each(|(_, _, ms)| *counts.entry(*ms).or_default() += 1.0);
+        let start_ms = self.now_ms - AGES_MINUTES[0] * MINUTE_MS;
+        let found = api.range("sum(count_over_time(m[1s]))", start_ms, self.now_ms, WINDOW_MS).await;
+        let found: BTreeMap<i64, f64> =
+            found.expect("it answers").into_iter().flat_map(|(_, points)| points).collect();
+        assert_eq!(found, counts, "without {removed:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_mistyped_rule_is_shown_and_undone_and_the_corrected_one_removes_exactly_its_series() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut bench = RulesBench::start(dir.path()).await;
+    bench.write().await;
+    let refusal = bench.admin("--start-now").expect_err("there are no rules");
+    assert!(refusal.contains("no retention rules are in force"), "{refusal}");
+
+    bench.restart_keeping("sol").await;
+    bench.wait_counts([0, 2, 2], [0; 3]).await;
+    until("a warning of the mistyped rule", async || {
+        let text = bench.admin("--output=table")?;
+        assert!(text.contains("Nothing is removed before"), "{text}");
+        let is_warned =
+            text.contains(r#"no series in blocks belongs to {"#) && text.contains(r#"kind="sol""#);
+        is_warned.then_some(()).ok_or(text)
+    })
+    .await;
+    bench.check_without(&[]).await;
+
+    bench.admin("--start-now").expect("there are rules");
+    bench.preview("a first rewrite", |preview| preview["blocks"]["undoable"] != 0).await;
+    bench.restart_keeping("sol").await;
+    bench.wait_counts([0; 3], [0, 2, 2]).await;
+    bench.check_without(&[("slo", 180), ("other", 180), ("debug", 180), ("debug", 90)]).await;
+    let compactor = bench.cluster.again("compactor").api();
+    metric(&compactor, "norn_compactor_retention_change_dropped_ratio", |share| share > 0.0).await;
+
+    bench.restart_keeping("slo").await;
+    bench.check_without(&[]).await;
+    bench.wait_counts([0, 2, 1], [0; 3]).await;
+    bench.check_without(&[]).await;
+
+    bench.admin("--start-now").expect("there are rules");
+    bench.restart_keeping("slo").await;
+    bench.wait_counts([0; 3], [0, 2, 1]).await;
+    bench.check_without(&[("other", 180), ("debug", 180), ("debug", 90)]).await;
+}
