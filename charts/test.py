@@ -230,6 +230,16 @@ def retention_faults() -> Iterator[str]:
             yield f"retention.raw {raw!r} with {of_prometheus!r} in prometheusConfig gives {found}, not {expected}"
 
 
+def retention_rule_faults() -> Iterator[str]:
+    """The rules reach norn.yml unchanged and in order."""
+    rules = [{"match": '{__name__=~"slo:.*"}', "keep": "3y"}, {"match": "{}", "keep": "30d"}]
+    everything = objects(render({**BUCKET, "retention": {"raw": "3y", "rules": rules}}))
+    files = {name: text for one in everything if one["kind"] == "ConfigMap" for name, text in one["data"].items()}
+    found = yaml.safe_load(files["norn.yml"])["norn"]["storage"].get("retention_rules")
+    if found != rules:
+        yield f"retention.rules gives {found}"
+
+
 def main():
     norn = sys.argv[1] if len(sys.argv) > 1 else None
     found = []
@@ -260,6 +270,7 @@ def main():
         found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
     found += retention_faults()
+    found += retention_rule_faults()
     if not unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromNames(SUITES)).wasSuccessful():
         found.append("the tests above failed")
     for given, message in REFUSED:

@@ -33,6 +33,8 @@ retention:
   size: ""
   # -- How long what retention or a delete removed can be brought back; at least 1d [default: 2d]
   undoWindow: ""
+  # -- Shorter retentions by selector, as [{match: '{job="debug"}', keep: 3d}]; the first match counts
+  rules: []
 
 # Where blocks are kept.
 objectStore:

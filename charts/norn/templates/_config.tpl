@@ -52,6 +52,9 @@ norn:
     {{- with .Values.retention.size }}
     retention_size: {{ . }}
     {{- end }}
+    {{- with .Values.retention.rules }}
+    retention_rules: {{ toJson . }}
+    {{- end }}
   {{- end }}
   {{- if include "norn.hasBucket" . }}
   objstore_file: {{ include "norn.objstoreFile" . | trimPrefix "/etc/norn/config/" }}
