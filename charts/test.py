@@ -14,7 +14,7 @@ from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
 
 TREE = CHART.parent.parent
 # Tests of single features, in files beside this one.
-SUITES = ["test_hooks", "test_modes", "test_platform", "test_upgrade"]
+SUITES = ["test_hooks", "test_modes", "test_platform", "test_tenants", "test_upgrade"]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
@@ -257,6 +257,8 @@ def main():
         values[file.name] = merged(needs.get(file.name, BUCKET), yaml.safe_load(file.read_text()))
     values["one pod with everything"] = merged(values["beside other clusters"], values["with an Alertmanager"], preset("single"))
     values["with a class and claims"] = merged(BUCKET, preset("eks"), {"storageClass": {"create": True}, "ephemeralClaims": True})
+    grants = [{"anonymous": True, "tenants": "all", "may": ["read"]}]
+    values["with tenants"] = {**BUCKET, "usage": True, "access": {"grants": grants, "default_limits": {"samples_per_second": 1000000}}}
     for place, given in values.items():
         files = render(given)
         found += [f"{place}: {fault}" for fault in faults(files)]

@@ -95,6 +95,11 @@ seriesLimits:
   # -- Limit of all series. What the ingesters' memory takes is a limit in any case
   total: 0
 
+# -- Tenants and grants, as in docs/tenants.md; platform_namespaces is the release's by default. Changes take effect within a minute, without a restart
+access: {}
+# -- Note which metrics are read, for the page Usage
+usage: false
+
 # What is scraped without further configuration. A job of the same name in prometheusConfig takes the place of one of these.
 scrape:
   # -- The kubelets: their own metrics, and those of containers

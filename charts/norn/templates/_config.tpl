@@ -61,6 +61,12 @@ norn:
   gateway:
     cache_size: {{ include "norn.cacheSize" . }}
   {{- end }}
+  {{- if .Values.access }}
+  access_file: access.yml
+  {{- end }}
+  {{- if .Values.usage }}
+  usage: true
+  {{- end }}
   {{- include "norn.global" . | nindent 2 }}
   {{- if ne $mode "hub" }}
   {{- include "norn.operator" . | nindent 2 }}
@@ -216,7 +222,10 @@ prefix: {{ . | quote }}
 {{- /* A ServiceMonitor finds Norn as well, and Norn reads those. */}}
 {{- if and (index $.Values.scrape $key) (not (and (eq $key "norn") $.Values.metaMonitoring.serviceMonitor.enabled)) }}
 {{- range index $defaults $key }}
-{{- if not (has .job_name $named) }}{{ $jobs = append $jobs . }}{{ end }}
+{{- if has .job_name $named }}
+{{- else if and $.Values.access (eq $key "annotations") }}{{ $jobs = concat $jobs (include "norn.confinedJobs" (dict "root" $ "job" .) | fromJsonArray) }}
+{{- else }}{{ $jobs = append $jobs . }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -25,6 +25,10 @@ data:
   objstore.yml: |
     {{- include "norn.objstore" $root | nindent 4 }}
   {{- end }}
+  {{- if $values.access }}
+  access.yml: |
+    {{- include "norn.access" $root | nindent 4 }}
+  {{- end }}
   {{- if $values.web.configSecret }}
   http-client.yml: |
     {{- include "norn.httpClient" $root | nindent 4 }}

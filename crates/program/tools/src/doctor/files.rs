@@ -35,6 +35,10 @@ pub(super) fn config(flags: &DoctorFlags) -> Vec<Finding> {
         match settings::read(file) {
             Ok(config) => {
                 findings.push(Finding::Passed(format!("{} is valid", file.display())));
+                match crate::check::tenants::check(&config) {
+                    Ok(warnings) => findings.extend(warnings.into_iter().map(Finding::Warning)),
+                    Err(fault) => findings.extend(faults_of_file(&fault)),
+                }
                 findings.extend(config.warnings.into_iter().map(Finding::Warning));
             }
             Err(fault) => findings.extend(faults_of_file(&fault.to_string())),
