@@ -1,4 +1,4 @@
-//! Retention by selector on a cluster of four shards whose compactor is killed: a mistyped rule shows in the preview and is
+//! Retention by selector on a cluster of three shards whose compactor is killed: a mistyped rule shows in the preview and is
 //! undone, and the corrected rules remove exactly their series.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,17 +10,18 @@ use serde_json::{Value, json};
 use crate::harness::{LocalCluster, NO_SCRAPES, now_ms, series, until};
 use crate::undo::metric;
 
-const WINDOW_MS: i64 = 20_000;
-const MINUTE_MS: i64 = 60_000;
+/// The length of a block.
+const HOUR_MS: i64 = 3_600_000;
+const STEP_MS: i64 = 300_000;
 /// Enough for each shard to have series of each kind.
 const PODS: usize = 16;
 const KINDS: [&str; 3] = ["slo", "debug", "other"];
-/// The ages of the samples. They are too far apart to share a block.
-const AGES_MINUTES: [i64; 3] = [180, 90, 10];
-/// The windows with a sample at each age.
-const WINDOWS: i64 = 4;
-/// The samples of one kind at one age.
-const SAMPLES: i64 = PODS as i64 * WINDOWS;
+/// The last hour stays in the heads, so no block is merged. The blocks of the others are two, one and zero hours old.
+const HOURS: i64 = 4;
+/// The samples of a series in each hour, at its end.
+const STEPS: i64 = 4;
+/// The samples of one kind in one hour.
+const SAMPLES: i64 = PODS as i64 * STEPS;
 
 /// Samples as kinds, pods and times.
 type KindSamples = BTreeSet<(String, usize, i64)>;
@@ -29,43 +30,45 @@ struct RulesBench {
     cluster: LocalCluster,
     /// The compactor's file without rules.
     configuration: String,
-    now_ms: i64,
+    start_ms: i64,
 }
 
 impl RulesBench {
     async fn start(dir: &std::path::Path) -> Self {
         let file = dir.join("prometheus.yml");
         fs::write(&file, format!("global: {{external_labels: {{site: a}}}}\n{NO_SCRAPES}")).expect("a file");
-        let flags = [format!("--config.file={}", file.display()), "--storage.block-duration=20s".to_owned()];
+        let flags = [format!("--config.file={}", file.display()), "--storage.block-duration=1h".to_owned()];
         let cluster = LocalCluster::start(dir, &flags).await;
         let configuration = fs::read_to_string(cluster.configuration("compactor")).expect("its file");
-        Self { cluster, configuration, now_ms: now_ms() / WINDOW_MS * WINDOW_MS }
+        let span_ms = HOURS * HOUR_MS;
+        Self { cluster, configuration, start_ms: (now_ms() / span_ms - 1) * span_ms }
     }
 
-    fn times(&self, age_minutes: i64) -> impl Iterator<Item = i64> + use<> {
-        let first_ms = self.now_ms - age_minutes * MINUTE_MS;
-        (0..WINDOWS).map(move |window| first_ms + window * WINDOW_MS)
+    fn times(&self, hour: i64) -> impl Iterator<Item = i64> + use<> {
+        let end_ms = self.start_ms + (hour + 1) * HOUR_MS;
+        (end_ms - STEPS * STEP_MS..end_ms).step_by(STEP_MS as usize)
     }
 
-    /// Writes each age, and waits until a part of it is in blocks: a later age cuts the rest.
+    /// Writes all hours, and waits until all but the last are in blocks.
     async fn write(&self) {
         let remote = self.cluster.remote("ingester-0");
-        let api = self.cluster.api();
-        for age in AGES_MINUTES {
-            let samples: Vec<(i64, f64)> = self.times(age).map(|ms| (ms, 1.0)).collect();
+        for hour in 0..HOURS {
+            let samples: Vec<(i64, f64)> = self.times(hour).map(|ms| (ms, 1.0)).collect();
             let of =
                 |kind, pod: usize| series("m", &[("kind", kind), ("pod", &pod.to_string())], samples.clone());
             let request: Vec<_> =
                 KINDS.into_iter().flat_map(|kind| (0..PODS).map(move |pod| of(kind, pod))).collect();
             until("an acknowledgement", async || remote.write(&request).await).await;
-            until("published windows", async || {
-                let status = api.data("/api/v1/status/cluster", &[]).await?;
-                let mut shards = status["shards"].as_array().ok_or("no shards")?.iter();
-                let is_done = shards.all(|shard| shard["publishedUntil"].as_i64() > Some(samples[0].0));
-                is_done.then_some(()).ok_or_else(|| status["shards"].to_string())
-            })
-            .await;
         }
+        let api = self.cluster.api();
+        until("published windows", async || {
+            let status = api.data("/api/v1/status/cluster", &[]).await?;
+            let mut shards = status["shards"].as_array().ok_or("no shards")?.iter();
+            let is_done =
+                shards.all(|shard| shard["publishedUntil"] == self.start_ms + (HOURS - 1) * HOUR_MS);
+            is_done.then_some(()).ok_or_else(|| status["shards"].to_string())
+        })
+        .await;
     }
 
     /// Kills the compactor, and starts it with rules of which the first keeps a kind.
@@ -111,17 +114,18 @@ impl RulesBench {
         .await;
     }
 
-    /// Waits until raw samples, and a range query that is cached, lack exactly these kinds at these ages.
+    /// Waits until raw samples, and a range query that is cached, lack exactly these kinds in these hours.
     async fn check_without(&self, removed: &[(&str, i64)]) {
         let mut expected = KindSamples::new();
-        for (kind, age) in KINDS.into_iter().flat_map(|kind| AGES_MINUTES.map(|age| (kind, age))) {
-            let times = self.times(age).filter(|_| !removed.contains(&(kind, age)));
+        for (kind, hour) in KINDS.into_iter().flat_map(|kind| (0..HOURS).map(move |hour| (kind, hour))) {
+            let times = self.times(hour).filter(|_| !removed.contains(&(kind, hour)));
             expected.extend(times.flat_map(|ms| (0..PODS).map(move |pod| (kind.to_owned(), pod, ms))));
         }
         let api = self.cluster.api();
+        let end_ms = self.start_ms + HOURS * HOUR_MS;
         until("the expected samples", async || {
             let mut found = KindSamples::new();
-            for (labels, points) in api.raw("m[4h]", self.now_ms).await? {
+            for (labels, points) in api.raw("m[4h]", end_ms).await? {
                 let pod = labels["pod"].parse().expect("a number");
                 found.extend(points.iter().map(|(ms, _)| (labels["kind"].clone(), pod, *ms)));
             }
@@ -130,8 +134,7 @@ impl RulesBench {
         .await;
         let mut counts: BTreeMap<i64, f64> = BTreeMap::new();
         expected.iter().for_each(|(_, _, ms)| *counts.entry(*ms).or_default() += 1.0);
-        let start_ms = self.now_ms - AGES_MINUTES[0] * MINUTE_MS;
-        let found = api.range("sum(count_over_time(m[1s]))", start_ms, self.now_ms, WINDOW_MS).await;
+        let found = api.range("sum(count_over_time(m[1s]))", self.start_ms, end_ms, STEP_MS).await;
         let found: BTreeMap<i64, f64> =
             found.expect("it answers").into_iter().flat_map(|(_, points)| points).collect();
         assert_eq!(found, counts, "without {removed:?}");
@@ -162,7 +165,7 @@ async fn a_mistyped_rule_is_shown_and_undone_and_the_corrected_one_removes_exact
     bench.preview("a first rewrite", |preview| preview["blocks"]["undoable"] != 0).await;
     bench.restart_keeping("sol").await;
     bench.wait_counts([0; 3], [0, 2, 2]).await;
-    bench.check_without(&[("slo", 180), ("other", 180), ("debug", 180), ("debug", 90)]).await;
+    bench.check_without(&[("slo", 0), ("other", 0), ("debug", 0), ("debug", 1)]).await;
     let compactor = bench.cluster.again("compactor").api();
     metric(&compactor, "norn_compactor_retention_change_dropped_ratio", |share| share > 0.0).await;
 
@@ -174,5 +177,5 @@ async fn a_mistyped_rule_is_shown_and_undone_and_the_corrected_one_removes_exact
     bench.admin("--start-now").expect("there are rules");
     bench.restart_keeping("slo").await;
     bench.wait_counts([0; 3], [0, 2, 1]).await;
-    bench.check_without(&[("other", 180), ("debug", 180), ("debug", 90)]).await;
+    bench.check_without(&[("other", 0), ("debug", 0), ("debug", 1)]).await;
 }
