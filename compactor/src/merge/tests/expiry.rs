@@ -61,8 +61,10 @@ async fn a_compactor_killed_at_any_step_removes_exactly_the_expired_series_and_a
         let order = expiries(&bench.control.state().catalogue, TimestampMs::now(), &[]).remove(0);
         let claim = zombie.merger.claim(zombie.membership(), order).await.expect("the control group answers");
         zombie.run_until(&claim.expect("nobody else has it"), reached).await;
-        bench.control.expire(zombie.membership().node);
+        // It stops first: a running session would join again, and keep its share of the blocks to count.
+        let node = zombie.membership().node;
         stop(zombie.context).await;
+        bench.control.expire(node);
 
         let context = bench.counting_worker("c-1", rules()).await.start();
         bench.wait_due(0).await;
