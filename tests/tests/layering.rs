@@ -29,7 +29,7 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 const LAYERS: [&[&str]; 12] = [
     &["route_table"],
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity"],
+    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity", "usage"],
     &[
         "head",
         "block",
