@@ -32,14 +32,6 @@ kube-prometheus-stack:
   prometheusOperator: {enabled: false}
   defaultRules:
     rules: {prometheus: false, alertmanager: false, prometheusOperator: false, configReloaders: false}
-  additionalPrometheusRulesMap:
-    # In Norn, rules see external labels. The upstream rule of this name then matches nothing, and this one takes its place.
-    external-labels:
-      groups:
-        - name: external-labels
-          rules:
-            - record: cluster:node_cpu:ratio
-              expr: (cluster:node_cpu:sum_rate5m unless vector(0)) / scalar(count(node_cpu_seconds_total{mode="idle"}))
   # This monitor needs a Service that the operator maintains. Norn finds kubelets through the nodes.
   kubelet:
     serviceMonitor: {enabled: false}
