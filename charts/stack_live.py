@@ -189,11 +189,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("package", type=Path, help="what `.ci/release stack` built")
     parser.add_argument("prometheus", help="the program, version 3")
+    parser.add_argument("--job", action="append", default=[], help="a further job that must have targets")
     parser.add_argument("--etcd", type=lambda path: Path(path).resolve(), help="folder with ca.crt, tls.crt and tls.key for etcd")
     options, arguments = parser.parse_known_args()
     if not os.environ.get("KUBECONFIG"):
         sys.exit("KUBECONFIG is not set: name a test cluster with it")
-    expected = JOBS | {"kube-etcd"} if options.etcd else JOBS
+    expected = JOBS.union(options.job, ["kube-etcd"] if options.etcd else [])
     with installed(options.package, options.etcd, arguments) as norn:
         objects = parse(run("helm", "get", "manifest", "stack", "-n", NAMESPACE))
         eventually("Norn's targets are up", lambda: target_faults(norn, expected))
