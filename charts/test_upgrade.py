@@ -78,3 +78,4 @@ class Upgrade(unittest.TestCase):
         release = Release(BUCKET, {"image": {"tag": "0.2.0"}})
         self.assertEqual(list(release.named("Job", "Pod")), ["norn-cluster-key", "norn-test"])
         self.assertEqual(release.args("norn-test")[:2], ["check", "ready"])
+        self.assertIn("WARNING: image.tag keeps the pods at 0.2.0", release.notes)

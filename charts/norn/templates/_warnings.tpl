@@ -5,6 +5,10 @@
 
 WARNING: image.repository is not set: only nodes that already have the image "norn" can start the pods.
 {{- end }}
+{{- if include "norn.isOldImage" . }}
+
+WARNING: image.tag keeps the pods at {{ $values.image.tag }}, which has no norn doctor, and helm test writes no sample. Remove it to run {{ .Chart.AppVersion }}.
+{{- end }}
 {{- if and $values.objectStore.bucket (not (or $values.objectStore.region $values.objectStore.endpoint $values.minio.enabled)) }}
 
 WARNING: objectStore.region is not set: S3's global endpoint fails for regions opened since 2019, and for bucket names with dots.
