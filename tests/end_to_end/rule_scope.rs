@@ -119,6 +119,8 @@ groups:
       - {record: "named", expr: 'label_replace(cores:sum, "site", "$1", "cluster", "(.*)")'}
       - {record: "joined", expr: 'cores:sum * on (cluster) label_replace(vector(2), "cluster", "eu", "", "")'}
       - {record: "foreign", expr: 'count(label_replace(cores:sum, "cluster", "us", "", "") unless count(cores))'}
+      - record: "grouped"
+        expr: 'sum by (cluster) (cores) + sum by (cluster) (label_replace(cores, "le", "1", "", "") or vector(1))'
       - {alert: Crowded, expr: "cores:sum / count(cores) > 1"}
 "#;
     let eu = start_eu(dir.path(), rules, "{}").await;
@@ -128,6 +130,7 @@ groups:
         (r#"named{site="eu"}"#, 10.0),
         ("joined", 20.0),
         ("foreign", 1.0),
+        ("grouped", 21.0),
     ] {
         recorded(&eu.api(), query, expected).await;
     }

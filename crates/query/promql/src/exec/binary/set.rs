@@ -1,4 +1,4 @@
-//! `and`, `or`, `unless`: presence decides, values and labels stay.
+//! `and`, `or`, `unless`: presence decides, values and labels stay; `or` adds the implied labels.
 
 use model::LabelSet;
 
@@ -42,6 +42,12 @@ pub(super) fn evaluate(
     if binary.op == BinaryOp::Or {
         right.remove_empty_rows();
         left.extend(right);
+        // Otherwise `sum by (cluster) (a or vector(0))` has two groups, which the next operator takes for duplicates.
+        if !implied.is_empty() {
+            for series in &mut left.series {
+                series.labels = series.labels.with_defaults(implied);
+            }
+        }
         left.join_equal()?;
     }
     Ok(left)
