@@ -154,17 +154,20 @@ def alert_faults(norn: Server, prometheus: Server) -> Iterator[str]:
     ours, theirs = (set(find(one.ask("v1/alerts"), "alertname")) for one in (norn, prometheus))
     print(f"pending or firing: {sorted(ours)}")
     yield from (f"{name} is active only in {'Norn' if name in ours else 'Prometheus'}" for name in ours ^ theirs)
-    # Both servers would agree on an alert that the chart's values cause.
-    yield from (f"{name} is active in a healthy cluster" for name in ours if re.search("^Norn|Down$", name))
+    # Both servers would agree on an alert that the chart's values cause. Local volumes are as full as their machine's disk.
+    unexpected = {name for name in ours if re.search("^Norn|Down$|ScrapeError$", name)} - {"NornDiskAlmostFull"}
+    yield from (f"{name} is active in a healthy cluster" for name in unexpected)
     if "Watchdog" not in find(norn.ask("v2/alerts"), "alertname"):
         yield "Grafana's Alertmanager data source does not show Watchdog"
 
 
 def dashboard_faults(norn: Server, prometheus: Server, remaining: dict[str, Object], pod: str) -> Iterator[str]:
     """Removes the dashboards that pass from `remaining`."""
+    # The first workload may be a Job that has ended, so Norn's StatefulSet is chosen.
+    preferred = {NAMESPACE, pod, pod.rpartition("-")[0]}
     for name, dashboard in list(remaining.items()):
         end = int(time.time())
-        ours, theirs = (panel_labels(one, dashboard, {NAMESPACE, pod}, end) for one in (norn, prometheus))
+        ours, theirs = (panel_labels(one, dashboard, preferred, end) for one in (norn, prometheus))
         wrong = [query for query, labels in theirs.items() if query not in ours or labels - ours[query]]
         yield from (f"{name}: {query} has labels {ours.get(query)}, in Prometheus {theirs[query]}" for query in wrong)
         if not theirs and not MAY_BE_EMPTY.match(name):
