@@ -86,7 +86,13 @@ impl Gateway {
             metrics,
             engine,
         };
-        Ok(Self { context: context.clone(), service, health, name, replicas: config.norn.gateway.replicas() })
+        Ok(Self {
+            context: context.clone(),
+            service,
+            health,
+            name,
+            replicas: config.norn.gateway.replication_factor as usize,
+        })
     }
 
     /// Returns the gRPC service.

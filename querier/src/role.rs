@@ -87,7 +87,7 @@ impl QuerierRole {
         let fleet = Arc::new(DataFleet::new(
             Arc::clone(&session),
             metrics.clone(),
-            BlockOwners::new(config.norn.gateway.replicas()),
+            BlockOwners::new(config.norn.gateway.replication_factor as usize),
             config.leader_patience,
         ));
         let log = Arc::<QueryLog>::default();

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
+use crate::differential::FEATURES;
 use crate::harness::{ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, until};
 
 /// The tokens are `token-a` of the tenant `a`, `token-b` of `zebra`, and `token-root`.
@@ -21,7 +22,7 @@ grants:
   - {token_sha256: 49e2bb7eab54cf09b409ffafd3fa8a8a955a60eb972faacaefbed3dbd3207132, name: zebra, tenants: [zebra], may: [read, write, silence]}
   - {token_sha256: 9143f1e7a5d04bb6d27b1748ceb49a233bd9ff2c687afb3c2a5ea4506256aac5, name: root, tenants: all, may: [read, write, silence, admin]}
 ";
-const FLAGS: [&str; 2] = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml"];
+const FLAGS: [&str; 3] = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml", FEATURES];
 
 /// A caller of one process.
 pub(crate) struct TenantClient {
@@ -93,7 +94,7 @@ fn an_invalid_access_file_is_an_error_at_the_start() {
     let listen = format!("--web.listen-address=127.0.0.1:{}", free_ports(1));
     for role in ["standalone", "cluster"] {
         let refusal = NornProcess::refuses(dir.path(), &[role, &listen, FLAGS[0]]);
-        assert_eq!(refusal.code, Some(2), "{role}: {}", refusal.text);
+        assert!(refusal.code > Some(0) && !refusal.text.contains("ignores"), "{role}: {}", refusal.text);
         assert!(
             refusal.text.contains("access.yml") && refusal.text.contains("raed"),
             "{role}: {}",

@@ -29,7 +29,19 @@ const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compacto
 const LAYERS: [&[&str]; 12] = [
     &["route_table"],
     &["model", "service"],
-    &["proto", "chunk", "wal", "storage", "batch", "config", "templates", "tsdb", "alerts", "aws_identity", "usage"],
+    &[
+        "proto",
+        "chunk",
+        "wal",
+        "storage",
+        "batch",
+        "config",
+        "templates",
+        "tsdb",
+        "alerts",
+        "aws_identity",
+        "usage",
+    ],
     &[
         "head",
         "block",

@@ -58,6 +58,16 @@ pub(super) const CLUSTERS: &[AllowedDifference] = &[
     },
 ];
 
+/// Reasons of a tenant beside a Norn of its own.
+pub(super) const TENANTS: &[AllowedDifference] = &[AllowedDifference {
+    reason: "a cluster that knows no tenants sends samples, with a warning",
+    covers: |case, ours, theirs| {
+        let mut ours = ours.clone();
+        ours.warnings.retain(|text| !text.contains("so it sent samples"));
+        same(&ours, theirs, case) || CLUSTERS.iter().any(|allowed| (allowed.covers)(case, &ours, theirs))
+    },
+}];
+
 /// Reasons beside a Prometheus 3.16.
 pub(super) const NEWEST: &[AllowedDifference] = &[
     DUPLICATES,

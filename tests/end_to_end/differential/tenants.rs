@@ -77,7 +77,7 @@ async fn compare(seed: u64, shared: &NornProcess, twin: &NornProcess) {
     let [own, other, root] = TenantClient::all(&shared.address);
     let warming = run(cases(), &[], other.api, root.api).await;
     assert!(warming.unexplained.len() > QUERIES / 4, "the tenants' data must show in the answers");
-    let tally = run(cases(), allowed::CLUSTERS, own.api, twin.api()).await;
+    let tally = run(cases(), allowed::TENANTS, own.api, twin.api()).await;
     let shown: Vec<_> = tally.unexplained.iter().take(PRINTED_MAX).cloned().collect();
     assert!(
         shown.is_empty(),

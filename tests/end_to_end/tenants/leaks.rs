@@ -97,6 +97,7 @@ async fn call(client: &TenantClient, method: &Method, path: &str, silence: &str)
         ("scrapePool", "a"),
         ("labels", "{}"),
         ("analyze", "true"),
+        ("limit", "5000"),
     ];
     // These filter by the pool, and by the labels that a rule sets.
     let is_filtered = ["/api/v1/targets", "/api/v1/rules"].contains(&path);
@@ -185,7 +186,9 @@ async fn streamed<T: Debug>(answer: Result<Response<Streaming<T>>, Status>) -> S
     };
     let mut text = String::new();
     while let Some(message) = messages.message().await.transpose() {
-        text += &format!("{message:?}");
+        // Labels are printed as numbers.
+        let bytes = format!("{:?}", MARKER.as_bytes());
+        text += &format!("{message:?}").replace(bytes.trim_matches(['[', ']']), MARKER);
     }
     text
 }

@@ -39,15 +39,18 @@ async fn equal_series_of_two_tenants_are_stored_apart() {
         let refusal = own.writer.write(&mixed).await.expect_err("one is of another tenant");
         assert!(refusal.starts_with("400") && refusal.contains("zebra"), "{refusal}");
         assert_eq!(own.push("job/forged/namespace/zebra", &format!("{way} 9\n")).await, 400);
-        assert_eq!(own.push("job/forged", &format!("{way}{{namespace=\"zebra\"}} 9\n")).await, 400);
+        assert_eq!(
+            own.push(&format!("job/{way}-overridden"), &format!("{way}{{namespace=\"zebra\"}} 8\n")).await,
+            200
+        );
         root.writer.write(&[series(way, &[], vec![(at_ms, 7.0)])]).await.expect("it needs no label");
         let borrowing =
             TenantClient::new(address, &[("authorization", "Bearer token-a"), ("thanos-tenant", "zebra")]);
         assert!(borrowing.writer.write(&mixed[1..]).await.expect_err("not granted").starts_with("403"));
 
         let [own, other, root] = TenantClient::all(cluster.api().address());
-        root.until_values(way, &[1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0]).await;
-        own.until_values(way, &[1.0, 4.0, 6.0]).await;
+        root.until_values(way, &[1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 7.0, 8.0]).await;
+        own.until_values(way, &[1.0, 4.0, 6.0, 8.0]).await;
         other.until_values(way, &[2.0, 5.0]).await;
     }
 }
@@ -91,7 +94,11 @@ async fn two_prometheus_pairs_with_equal_labels_keep_their_samples() {
             );
             fs::write(home.join("prometheus.yml"), config).expect("a file");
             let listen = format!("--web.listen-address=127.0.0.1:{}", free_ports(1));
-            senders.push(RunningProgram::start(&required_path(PROMETHEUS), &[&listen], &home));
+            senders.push(RunningProgram::start(
+                &required_path(PROMETHEUS),
+                &["--config.file=prometheus.yml", "--storage.tsdb.path=data", &listen],
+                &home,
+            ));
         }
         running.push((target, senders));
     }

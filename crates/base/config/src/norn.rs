@@ -219,7 +219,7 @@ pub struct StorageConfig {
 }
 
 /// Gateways: the cache of one, and how many serve the same blocks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayConfig {
     /// The directory of the cache.
     pub cache_path: Option<PathBuf>,
@@ -231,13 +231,18 @@ pub struct GatewayConfig {
     pub index_memory_bytes: Option<u64>,
     /// How many gateways serve the blocks of a shard, from 1 to [`GATEWAY_REPLICAS_MAX`]. Gateways, queriers and rulers should
     /// use the same value.
-    pub replication_factor: Option<u32>,
+    pub replication_factor: u32,
 }
 
-impl GatewayConfig {
-    /// Returns how many gateways serve the blocks of a shard, if there are enough; two by default.
-    pub fn replicas(&self) -> usize {
-        self.replication_factor.unwrap_or(2) as usize
+impl Default for GatewayConfig {
+    fn default() -> Self {
+        Self {
+            cache_path: None,
+            cache_size_bytes: None,
+            cache_memory_bytes: None,
+            index_memory_bytes: None,
+            replication_factor: 2,
+        }
     }
 }
 
@@ -356,7 +361,8 @@ fn gateway(raw: GatewayKeys, place: &KeyPath, base_dir: &Path, faults: &mut Conf
             "gateways",
             &factor_place,
             faults,
-        ),
+        )
+        .unwrap_or(GatewayConfig::default().replication_factor),
     }
 }
 

@@ -62,10 +62,17 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
         let tls = norn.cluster.tls.take();
         access::open(&norn)?;
         flags.key_file = norn.cluster.key_file.take().as_deref().map(plan::absolute).transpose()?;
-        let rest = NornConfig { limits: None, ha_pairs: None, rules: Default::default(), ..norn };
+        let rest = NornConfig {
+            limits: None,
+            ha_pairs: None,
+            rules: Default::default(),
+            access_file: None,
+            counts_usage: false,
+            ..norn
+        };
         if tls.is_some() || rest != NornConfig::default() {
             warn!(
-                "norn cluster ignores keys of the section norn in {}: it reads only limits, ha_pairs, rules, cluster.key_file and the Alertmanager's file",
+                "norn cluster ignores keys of the section norn in {}: it reads only limits, ha_pairs, rules, access_file, usage, cluster.key_file and the Alertmanager's file",
                 file.display()
             );
         }

@@ -144,7 +144,7 @@ async fn equal_queries_at_the_same_time_read_once() {
 #[tokio::test]
 async fn blocks_published_while_it_runs_are_opened_ahead_by_their_owner() {
     let mut norn = ::config::norn::NornConfig::default();
-    norn.gateway.replication_factor = Some(1);
+    norn.gateway.replication_factor = 1;
     let bench = GatewayBench::new(GatewayConfig { norn: Arc::new(norn), ..GatewayConfig::default() }).await;
     bench.found();
     assert_eq!(bench.join(MemberRole::Gateway, OWN).0, NodeId(1));

@@ -371,7 +371,7 @@ storage: {tsdb: {out_of_order_time_window: 30m, retention: {time: 30d}}, exempla
     assert_eq!(config.norn.storage.block_duration_ms, Some(7_200_000));
     assert_eq!(config.norn.gateway.cache_size_bytes, Some(10 << 30));
     assert_eq!(config.norn.gateway.cache_memory_bytes, Some(1 << 30));
-    assert_eq!(config.norn.gateway.replication_factor, Some(3));
+    assert_eq!(config.norn.gateway.replication_factor, 3);
     assert_eq!(config.tsdb.out_of_order_window_ms, Some(1_800_000));
     assert_eq!(config.exemplars_max, Some(500));
     let Some(config::objstore::ObjstoreSource::Inline(objstore)) = &config.norn.objstore else {

@@ -211,8 +211,9 @@ fn documented_defaults_are_in_force() {
         ("storage.downsample_5m_after", after(settings.downsampling.five_minutes_after_ms)),
         ("storage.downsample_1h_after", after(settings.downsampling.hour_after_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
+        ("usage", settings.config.norn.counts_usage.to_string()),
         ("gateway.cache_size", size(gateway.cache_size_bytes)),
-        ("gateway.replication_factor", gateway.norn.gateway.replicas().to_string()),
+        ("gateway.replication_factor", gateway.norn.gateway.replication_factor.to_string()),
     ]);
     // A default in backticks is a value. These are checked by their own enums.
     let elsewhere = [
