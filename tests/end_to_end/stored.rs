@@ -7,7 +7,7 @@
 //!
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
-//! sample, a delete that can be undone, and retention rules.
+//! sample, a delete that can be undone, retention rules and usage.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -158,7 +158,9 @@ fn section_of(release: &str) -> String {
     match release {
         "0.1.0" => String::new(),
         "0.2.0" => format!("norn: {{{limits}}}\n"),
-        _ => format!("norn: {{{limits}, storage: {{retention_rules: [{{match: deleted, keep: 50y}}]}}}}\n"),
+        _ => format!(
+            "norn: {{{limits}, usage: true, storage: {{retention_rules: [{{match: deleted, keep: 50y}}]}}}}\n"
+        ),
     }
 }
 
@@ -209,6 +211,9 @@ async fn stores_a_directory() {
     let mut answers = json!({});
     for query in QUERIES.into_iter().chain(LEVEL_4_QUERIES.into_iter().filter(|_| level >= 4)) {
         answers[query] = ask(&api, query).await.expect("an answer");
+    }
+    if level >= 4 {
+        api.data("/api/v1/status/usage", &[]).await.expect("the reads are in the log");
     }
     drop(norn);
     pack(dir.path(), &answers, &stored().join(format!("{release}-level-{level}")));

@@ -97,7 +97,7 @@ async fn call(client: &TenantClient, method: &Method, path: &str, silence: &str)
         ("scrapePool", "a"),
         ("labels", "{}"),
         ("analyze", "true"),
-        ("limit", "5000"),
+        ("limit", "1000"),
     ];
     // These filter by the pool, and by the labels that a rule sets.
     let is_filtered = ["/api/v1/targets", "/api/v1/rules"].contains(&path);

@@ -46,6 +46,13 @@ async fn a_refusal_names_tenant_limit_and_file() {
     }
     assert!(metrics.contains("norn_tenant_samples_written_total{tenant=\"a\"} 2000"), "{metrics}");
 
+    assert_eq!(norn.api().get("/metrics").await.expect("an answer").0, 401);
+    let (_, metrics) = root.api.get("/metrics").await.expect("metrics");
+    let page = include_str!("../../../docs/tenants.md");
+    for name in page.split('`').filter(|text| text.starts_with("norn_")) {
+        assert!(metrics.contains(&format!("\n{name}")), "docs/tenants.md names {name}");
+    }
+
     fs::write(dir.path().join("access.yml"), "grants: [{anonymous: true, tenants: all, may: [raed]}]\n")
         .expect("a file");
     until("the invalid file to show", async || {
