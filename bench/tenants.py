@@ -69,7 +69,9 @@ def write(system: System, args: argparse.Namespace, begin: int) -> None:
     headers = [f"--header={name}: {value}" for name, value in system.headers.items()]
     load = [f"--series={args.series}", f"--duration={TURN_MINUTES}m", f"--start={begin}"]
     since = cpu_seconds(system.pid)
-    sent = json.loads(subprocess.check_output([args.promload, "ingest", f"--url=http://{system.address}/api/v1/write", *headers, *load]))
+    sent = json.loads(
+        subprocess.check_output([args.promload, "ingest", f"--url=http://{system.address}/api/v1/write", *headers, *load])
+    )
     system.add("writes", since)
     if sent["first_error"]:
         raise SystemExit(f"a write failed: {sent['first_error']}")
