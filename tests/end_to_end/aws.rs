@@ -190,12 +190,12 @@ async fn the_bucket_takes_credentials_from_each_source() {
 /// Lists a bucket of `aws` with further keys in its file; returns the key that signed the request.
 async fn key_of_listing(mut command: Command, aws: &SignedServer, mut config: serde_json::Value) -> String {
     let dir = command.get_current_dir().expect("an isolated command").to_owned();
-    config["bucket"] = "b".into();
+    config["bucket"] = "blocks".into();
     fs::write(dir.join("bucket.yml"), json!({"type": "S3", "config": config}).to_string()).expect("a file");
     command.args(["bucket", "ls", "--objstore.config-file=bucket.yml"]);
     let output = tokio::process::Command::from(command).output().await.expect("it starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    aws.verified("/b").pop().expect("a listing").access_key
+    aws.verified("/blocks").pop().expect("a listing").access_key
 }
 
 /// Puts TLS in front of a server, and returns its address.
