@@ -58,7 +58,7 @@ pub enum TenantLimit {
     QueryMemory,
     /// See [`TenantLimits::query_range_ms`].
     QueryRange,
-    /// See [`TenantLimits::samples_per_second`].
+    /// It pushed faster than its rate allows.
     SamplesPerSecond,
     /// Its share of the named table.
     Table(&'static str),

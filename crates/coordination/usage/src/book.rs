@@ -38,7 +38,7 @@ impl NotedRead {
 pub struct UsageNotes {
     /// The time that the reads count for.
     pub at_ms: TimestampMs,
-    /// The reads.
+    /// What the querier saw for the first time that day; empty if it only reports that it still counts.
     pub reads: Vec<NotedRead>,
     /// Whether the querier saw reads that it had no room for.
     pub has_lost: bool,
@@ -47,9 +47,9 @@ pub struct UsageNotes {
 /// The last read of a subject. Later reads on the same day are not noted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRead {
-    /// When.
+    /// When the control group heard of it, by its leader's clock.
     pub at_ms: TimestampMs,
-    /// By whom.
+    /// Who read it, for people.
     pub reader: String,
 }
 
