@@ -2,7 +2,7 @@
 //!
 //! Order: [`owner`] is the record that names the owner, `fence` decides whether this cluster may change the bucket, `store`
 //! applies that to each write and deletion, and `keeper` sends the heartbeat and reports a lost right. `manifest` writes the
-//! control state there; [`founding`] and [`content`] read a bucket that no cluster of this process uses yet.
+//! control state there, a large one in `pages`; [`founding`] and [`content`] read a bucket that no cluster of this process uses yet.
 
 pub mod content;
 pub(crate) mod fence;
@@ -11,6 +11,7 @@ pub(crate) mod ha_spans;
 mod keeper;
 pub(crate) mod manifest;
 pub mod owner;
+mod pages;
 mod store;
 
 use std::path::PathBuf;

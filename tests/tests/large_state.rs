@@ -69,3 +69,18 @@ async fn what_the_previous_release_could_read_stays_readable() {
     assert!(whole == state.encode());
     assert_eq!(state.encoded_bytes(), whole.len() as u64);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_follows_members_and_versions_without_the_blocks() {
+    let connector = Connector::default();
+    let control = restored(&connector, 1 << 20).await;
+    let session = control.session(MemberRole::Scraper, "new").await;
+    let later = control.add_member(MemberRole::Gateway, "later", "");
+    session.watch().wait_for(|state| state.members.contains_key(&later)).await.expect("it follows");
+    let meta = BlockMeta { id: BlockId(99), range: BlockRange::from_ms(99, 100), ..BlockMeta::default() };
+    control.apply(ControlCommand::PublishBlock { meta: Box::new(meta) });
+    let state = control.state();
+    // A version that stayed behind would keep blocks from being deleted.
+    session.watch().wait_for(|known| known.version == state.version).await.expect("it follows");
+    assert_eq!((&session.state().members, session.state().catalogue.block_count()), (&state.members, 0));
+}

@@ -53,11 +53,14 @@ pub async fn newest_manifest(objects: &dyn ObjectStore) -> object_store::Result<
     }
 }
 
-/// Writes a manifest, so that a cluster can be recovered from the bucket.
+/// Writes a manifest as one object, so that a cluster can be recovered from the bucket.
 ///
 /// # Errors
 /// Any error from the object store.
 pub async fn write_manifest(objects: &dyn ObjectStore, state: &ControlState) -> object_store::Result<()> {
     founding::mark(objects, state.settings.as_ref().map_or("", |settings| settings.name.as_str())).await?;
-    objects.put(&manifest_path(state.version), founding::encode_manifest(state.clone()).await).await.map(drop)
+    objects
+        .put(&manifest_path(state.version), super::pages::encode_whole(state.clone().into()).await)
+        .await
+        .map(drop)
 }

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::owner::BucketOwner;
+use super::pages::{self, ManifestError, StoredManifest};
 use crate::bucket::founding;
 
 /// Why the bucket must not be changed now.
@@ -78,7 +79,7 @@ pub(crate) struct BucketView {
     /// The names of all manifests, oldest first.
     pub(crate) manifests: Vec<Path>,
     /// The newest one, unless it is damaged.
-    pub(crate) newest: Option<Arc<ControlState>>,
+    pub(crate) newest: Option<StoredManifest>,
     owner: Option<BucketOwner>,
 }
 
@@ -94,7 +95,7 @@ pub(crate) struct BucketFence {
     states: watch::Receiver<Arc<ControlState>>,
     replica: Option<ControlReplica>,
     /// The manifest that was read last: it may have megabytes.
-    cached: Mutex<Option<(ObjectMeta, Arc<ControlState>)>>,
+    cached: Mutex<Option<(ObjectMeta, StoredManifest)>>,
     standing: watch::Sender<BucketStanding>,
 }
 
@@ -166,7 +167,7 @@ impl BucketFence {
     /// Checks, and also that a recovery would not miss the object.
     pub(crate) async fn check_deletion(&self, path: &Path) -> Result<(), FenceError> {
         let Some(manifest) = self.check().await?.newest else { return Ok(()) };
-        let mut kept = manifest.catalogue.iter().filter(|entry| entry.is_needed());
+        let mut kept = manifest.state.catalogue.iter().filter(|entry| entry.is_needed());
         let key: &str = path.as_ref();
         if kept.any(|entry| entry.meta.series_object.key == key || entry.meta.chunks_object.key == key) {
             return Err(FenceError::Needed(path.clone()));
@@ -190,10 +191,11 @@ impl BucketFence {
         let state = self.current_state().await?;
         let own = state.settings.clone().ok_or(FenceError::NotFounded)?;
         let is_owner = owner.as_ref().is_some_and(|owner| owner.uuid.as_ref() == Some(&own.uuid));
+        let manifest = newest.as_ref().map(|newest| &*newest.state);
         if !is_owner {
-            self.check_free(owner.as_ref(), newest.as_deref(), &state).await?;
+            self.check_free(owner.as_ref(), manifest, &state).await?;
         }
-        if let Some(manifest) = newest.as_deref().filter(|_| self.replica.is_some()) {
+        if let Some(manifest) = manifest.filter(|_| self.replica.is_some()) {
             self.check_history(manifest, &state).await?;
         }
         let owner = if is_owner { owner } else { self.claim(owner, &state).await? };
@@ -202,18 +204,22 @@ impl BucketFence {
     }
 
     /// Returns `None` for a damaged manifest: refusing to write would keep it the newest.
-    async fn read_manifest(&self, object: &ObjectMeta) -> object_store::Result<Option<Arc<ControlState>>> {
+    async fn read_manifest(&self, object: &ObjectMeta) -> object_store::Result<Option<StoredManifest>> {
         let cached = self.cached.lock().clone().filter(|(known, _)| known == object);
-        if let Some((_, state)) = cached {
-            return Ok(Some(state));
+        if let Some((_, manifest)) = cached {
+            return Ok(Some(manifest));
         }
-        let bytes = self.objects.get(&object.location).await?.bytes().await?;
-        let decoded = founding::decode_manifest(bytes).await;
-        let state =
-            decoded.inspect_err(|reason| warn!(manifest = %object.location, %reason, "damaged manifest"));
-        let state = state.ok().map(Arc::new);
-        *self.cached.lock() = state.clone().map(|state| (object.clone(), state));
-        Ok(state)
+        let own = self.states.borrow().clone();
+        let manifest = match pages::read(&*self.objects, &object.location, &own).await {
+            Ok(manifest) => Some(manifest),
+            Err(ManifestError::Store(error)) => return Err(error),
+            Err(ManifestError::Damaged(reason)) => {
+                warn!(manifest = %object.location, %reason, "damaged manifest");
+                None
+            }
+        };
+        *self.cached.lock() = manifest.clone().map(|manifest| (object.clone(), manifest));
+        Ok(manifest)
     }
 
     /// Checks that a bucket without this cluster's record belongs to nobody else, or that an operator gave it to this cluster.
@@ -254,7 +260,7 @@ impl BucketFence {
         if let Some(shard) = manifest.shard_ids().find(is_later) {
             return Err(FenceError::OldDisks(format!("later blocks of shard {shard}")));
         }
-        let unknown = manifest.catalogue.active().find(|meta| state.catalogue.get(meta.id).is_none());
+        let unknown = manifest.catalogue.active_beyond(&state.catalogue).next();
         let Some(unknown) = unknown else { return Ok(()) };
         // An earlier release deletes blocks without waiting for a manifest.
         match self.objects.head(&Path::from(unknown.series_object.key.as_str())).await {

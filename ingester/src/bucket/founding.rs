@@ -5,14 +5,16 @@
 //! `norn recover bucket`, which writes a note next to the manifests. The note names one version and the owner's last heartbeat, so
 //! it is void once that cluster shows any sign of life.
 
-use bytes::Bytes;
-use cluster::{ControlState, FormatError};
+use std::sync::Arc;
+
+use cluster::ControlState;
 use futures::TryStreamExt;
 use model::TimestampMs;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
 use crate::bucket::owner::{self, BucketOwner, TakeoverError};
+use crate::bucket::pages::{self, ManifestError, PAGES};
 
 /// The prefix of manifests; each is named after the version of its control state.
 pub(crate) const MANIFESTS: &str = "manifest";
@@ -51,25 +53,18 @@ pub(crate) async fn list_manifests(objects: &dyn ObjectStore) -> object_store::R
     Ok(listed)
 }
 
-/// Encodes on another thread: a large state takes longer than Raft waits for a heartbeat.
-pub(crate) async fn encode_manifest(state: ControlState) -> PutPayload {
-    service::blocking(move || state.encode()).await.expect("encoding does not panic").into()
-}
-
-/// Decodes on another thread, for the same reason.
-pub(crate) async fn decode_manifest(bytes: Bytes) -> Result<ControlState, FormatError> {
-    service::blocking(move || ControlState::decode(&bytes)).await.expect("decoding does not panic")
-}
-
 pub(crate) async fn read_manifest(
     objects: &dyn ObjectStore,
     path: &Path,
 ) -> object_store::Result<ControlState> {
-    let decoded = decode_manifest(objects.get(path).await?.bytes().await?).await;
-    decoded.map_err(|reason| object_store::Error::Generic {
-        store: "manifest",
-        source: format!("{path}: {reason}").into(),
-    })
+    match pages::read(objects, path, &Arc::default()).await {
+        Ok(manifest) => Ok(Arc::unwrap_or_clone(manifest.state)),
+        Err(ManifestError::Store(error)) => Err(error),
+        Err(ManifestError::Damaged(reason)) => Err(object_store::Error::Generic {
+            store: "manifest",
+            source: format!("{path}: {reason}").into(),
+        }),
+    }
 }
 
 /// Writes the mark. Idempotent.
@@ -140,7 +135,7 @@ pub async fn approve(objects: &dyn ObjectStore, version: u64) -> Result<(), Take
     Ok(())
 }
 
-/// Gives the bucket to the next cluster that starts on disks of its own, whatever they hold: moves all manifests and shipped logs
+/// Gives the bucket to the next cluster that starts on disks of its own, whatever they hold: moves all manifests, their pages and shipped logs
 /// to a prefix, which it returns. Blocks stay. Waits like [`approve`], and may be repeated.
 ///
 /// # Errors
@@ -149,7 +144,8 @@ pub async fn release(objects: &dyn ObjectStore) -> Result<String, TakeoverError>
     let owner = owner::wait_until_dead(objects).await?;
     let prefix = format!("{ABANDONED}/{}", TimestampMs::now().0);
     let logs: Vec<ObjectMeta> = objects.list(Some(&Path::from(crate::shipping::LOGS))).try_collect().await?;
-    for object in logs.into_iter().chain(list_manifests(objects).await?) {
+    let pages: Vec<ObjectMeta> = objects.list(Some(&Path::from(PAGES))).try_collect().await?;
+    for object in logs.into_iter().chain(list_manifests(objects).await?).chain(pages) {
         objects.rename(&object.location, &Path::from(format!("{prefix}/{}", object.location))).await?;
     }
     let Some(owner) = owner else { return Ok(prefix) };

@@ -14,10 +14,11 @@ use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, error, warn};
 
 use super::founding::{self, manifest_path};
 use super::ha_spans;
+use super::pages::{self, PageSweeper};
 use crate::bucket::FenceError;
 use crate::bucket::fence::BucketFence;
 
@@ -31,6 +32,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 const WRITE_BURST: u32 = 10;
 /// How long a stop waits for the last manifest.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
+/// How often the pages of manifests are swept. No manifest takes this long from its first page to its root.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// How often an ingester looks whether it has become the leader.
 const LEADER_ROUND: Duration = Duration::from_secs(1);
 
@@ -73,15 +76,15 @@ impl ManifestStore {
             return Ok(known.clone());
         }
         let view = self.fence.check().await?;
-        if let Some(found) = view.newest.filter(|found| scope.is_same(found, &view.state)) {
-            return Ok(newest.insert(found).clone());
+        if let Some(found) = view.newest.as_ref().filter(|found| scope.is_same(&found.state, &view.state)) {
+            return Ok(newest.insert(found.state.clone()).clone());
         }
         if newest.is_none() || view.manifests.is_empty() {
             let name = view.state.settings.as_ref().map_or("", |settings| settings.name.as_str());
             founding::mark(&*self.objects, name).await?;
         }
         let path = manifest_path(view.state.version);
-        let bytes = founding::encode_manifest(ControlState::clone(&view.state)).await;
+        let bytes = pages::prepare(&*self.objects, &view.state, view.newest.as_ref()).await?;
         match self.objects.put_opts(&path, bytes, PutMode::Create.into()).await {
             Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -97,6 +100,20 @@ impl ManifestStore {
         }
         Ok(newest.insert(view.state).clone())
     }
+
+    async fn sweep_pages(&self, sweeper: &mut PageSweeper) -> Result<(), String> {
+        let view = self.fence.check().await.map_err(|error| service::chain(&error))?;
+        let Some(newest) = &view.newest else { return Ok(()) };
+        let lost = sweeper.sweep(&*self.objects, &view.manifests, newest).await;
+        let lost = lost.map_err(|error| service::chain(&error))?;
+        if lost > 0 {
+            error!(
+                lost,
+                "pages of the manifest were missing from the bucket, and are uploaded again; check its lifecycle rules"
+            );
+        }
+        Ok(())
+    }
 }
 
 /// Writes a manifest after each change; runs on every ingester but acts only while it is the leader.
@@ -110,13 +127,26 @@ impl ManifestWriter {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         let mut written = None;
-        shutdown.run_until_cancelled(Box::pin(self.write_changes(&mut written))).await;
+        let work = futures::future::join(self.write_changes(&mut written), self.sweep_rounds());
+        shutdown.run_until_cancelled(Box::pin(work)).await;
         if written.is_some_and(|written| self.is_outdated(&written)) && self.group.is_leader() {
             let last =
                 tokio::time::timeout(STOP_PATIENCE, self.manifests.flush(ManifestScope::Lasting)).await;
             debug!(is_written = matches!(last, Ok(Ok(_))), "final manifest flush at shutdown");
         }
         Ok(())
+    }
+
+    async fn sweep_rounds(&self) {
+        let mut sweeper = PageSweeper::default();
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            if self.group.is_leader()
+                && let Err(error) = self.manifests.sweep_pages(&mut sweeper).await
+            {
+                warn!(error, "cannot delete old pages of manifests; retrying in an hour");
+            }
+        }
     }
 
     fn is_outdated(&self, written: &ControlState) -> bool {

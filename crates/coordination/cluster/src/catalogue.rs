@@ -18,12 +18,15 @@ mod imports;
 mod jobs;
 mod late;
 mod losses;
+mod pages;
 mod rebuild;
 mod retention;
 mod slots;
 mod undo;
 
 pub use late::{LatePosition, PublishedLate};
+use pages::PagedBlocks;
+pub use pages::{BlockExtent, BlockPage};
 
 /// Whether a block may be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -126,7 +129,7 @@ impl BlockEntry {
 /// All blocks, and the time until which each shard is published.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalogue {
-    blocks: BTreeMap<BlockId, Arc<BlockEntry>>,
+    blocks: PagedBlocks,
     /// End (exclusive, ms) of the newest published window per shard: blocks hold earlier samples, the head later ones.
     published_until_ms: BTreeMap<ShardId, TimestampMs>,
     /// The blocks of late samples, per shard. Level 4.
@@ -196,9 +199,34 @@ impl Catalogue {
         self.blocks.values().filter(is_aside)
     }
 
-    /// Returns the blocks that queries read and that may hold samples in a closed range.
+    /// Returns the blocks that queries read and that may hold samples in a closed range. Blocks of other times cost nothing.
     pub fn active_in(&self, range: TimeRange) -> impl Iterator<Item = &BlockMeta> {
-        self.active().filter(move |meta| meta.range.overlaps(&range))
+        self.blocks.active_in(range)
+    }
+
+    /// Returns the blocks that queries read and that another catalogue does not have in any state.
+    pub fn active_beyond<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a BlockMeta> {
+        self.blocks.active_beyond(&other.blocks)
+    }
+
+    /// Returns what the blocks that queries read cover; `None` if there are none.
+    pub fn extent(&self) -> Option<BlockExtent> {
+        self.blocks.extent()
+    }
+
+    /// Returns the number of blocks in any state.
+    pub fn block_count(&self) -> usize {
+        self.blocks.len()
+    }
+
+    /// Returns the pages of all blocks, in the order of their ids.
+    pub fn pages(&self) -> impl Iterator<Item = &Arc<BlockPage>> {
+        self.blocks.pages()
+    }
+
+    /// Returns this catalogue with other blocks; `None` unless the pages are those of one catalogue.
+    pub fn with_pages(&self, pages: Vec<Arc<BlockPage>>) -> Option<Self> {
+        Some(Self { blocks: PagedBlocks::of_pages(pages)?, ..self.clone() })
     }
 
     /// Returns the time (ms) at which a shard's blocks end and its head begins: `TimestampMs::MIN` before the first
@@ -270,8 +298,11 @@ impl Catalogue {
     pub(crate) fn purge(&mut self, ids: &[BlockId]) {
         let ids: BTreeSet<BlockId> = ids.iter().copied().collect();
         self.orphans.retain(|id, noticed| noticed.is_none() || !ids.contains(id));
-        let gone = |entry: &BlockEntry| ids.contains(&entry.meta.id) && entry.state != BlockState::Active;
-        self.blocks.retain(|_, entry| !gone(entry));
+        for id in ids {
+            if self.get(id).is_some_and(|entry| entry.state != BlockState::Active) {
+                self.blocks.remove(id);
+            }
+        }
         self.prune_deletes();
     }
 }

@@ -77,6 +77,12 @@ impl ClusterLevel {
     pub const TENANTS: Self = Self(4);
     /// Since this level the control group keeps which metrics were read.
     pub const USAGE: Self = Self(4);
+    /// Since this level one message to an ingester has the batches of several shards, and every read may name several.
+    pub const CALLS_BY_NODE: Self = Self(4);
+    /// Since this level a large manifest keeps its blocks in pages.
+    pub const PAGED_MANIFESTS: Self = Self(4);
+    /// Since this level the log of a shard says how many series its head can hold, and a shard is split several times for one border.
+    pub const FAST_GROWTH: Self = Self(4);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

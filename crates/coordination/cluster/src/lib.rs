@@ -41,7 +41,9 @@ pub mod shard_map;
 pub mod split;
 pub mod state;
 
-pub use catalogue::{BlockEntry, BlockState, Catalogue, KeepReason, LatePosition, PublishedLate};
+pub use catalogue::{
+    BlockEntry, BlockExtent, BlockPage, BlockState, Catalogue, KeepReason, LatePosition, PublishedLate,
+};
 pub use command::{ControlCommand, ControlResponse, LeaseFence};
 pub use delete::{
     DeleteAssessment, DeleteId, DeleteLabels, DeleteOrder, DeleteRequest, JobDelete, MatcherText, ShardDelete,

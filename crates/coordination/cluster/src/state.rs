@@ -197,6 +197,13 @@ impl ControlState {
         (self.version / RECOVERY_LEAP) as u32
     }
 
+    /// Returns what a scraper needs: the state without its parts that grow with the data. Commands must not be applied to it.
+    #[must_use]
+    pub fn summary(&self) -> Self {
+        let (catalogue, pushed) = Default::default();
+        Self { catalogue, pushed, ha_pairs: BTreeMap::new(), last_epoch: 0, ..self.clone() }
+    }
+
     /// Encodes the state as JSON.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are text or numbers, and no serializer fails")

@@ -4,25 +4,25 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlCommand, ControlState};
+use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole};
 use proto::connect::Connector;
 use tokio::sync::watch;
 use tonic::Status;
 use tracing::{debug, error, warn};
 
-use crate::{ControlClient, SessionError, StateStream, StateStreamError, StateUpdate};
+use crate::{ControlClient, SessionConfig, SessionError, StateStream, StateStreamError, StateUpdate};
 
 /// Pause before the next ingester is asked for the stream.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum time without an event; the server sends one at least this often.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// Follows one ingester after the other, until an event needs a higher level than `level`; the copy then keeps its last
+/// Follows one ingester after the other, until an event needs a higher level than this binary reads; the copy then keeps its last
 /// state. Cancel-safe: events are applied completely or not at all.
 pub(crate) async fn follow(
     client: &ControlClient,
     connector: &Connector,
-    level: ClusterLevel,
+    config: &SessionConfig,
     state: &watch::Sender<Arc<ControlState>>,
 ) -> SessionError {
     let mut round = 0usize;
@@ -30,7 +30,7 @@ pub(crate) async fn follow(
         let present = state.borrow().clone();
         let candidates = client.candidates(&present);
         if let Some(address) = candidates.get(round % candidates.len().max(1)) {
-            let Err(end) = follow_one(connector, address, level, state).await;
+            let Err(end) = follow_one(connector, address, config, state).await;
             let reason = end.to_string();
             match end {
                 StateStreamError::Unreadable(_) => return SessionError::Unreadable(reason),
@@ -48,14 +48,18 @@ pub(crate) async fn follow(
 async fn follow_one(
     connector: &Connector,
     address: &str,
-    level: ClusterLevel,
+    config: &SessionConfig,
     state: &watch::Sender<Arc<ControlState>>,
 ) -> Result<Infallible, StateStreamError> {
     let channel = connector.channel(address).map_err(broken)?;
     let from_version = state.borrow().version;
-    let mut stream = StateStream::open(channel, from_version, SILENCE_MAX).await?;
+    // Scrapers are many, and read no blocks.
+    let mut stream = match config.role {
+        MemberRole::Scraper => StateStream::of_summaries(channel, SILENCE_MAX).await?,
+        _ => StateStream::open(channel, from_version, SILENCE_MAX).await?,
+    };
     loop {
-        absorb(stream.receive().await?, level, state)?;
+        absorb(stream.receive().await?, config.software.level, state)?;
     }
 }
 
@@ -78,6 +82,11 @@ fn absorb(
                 return Err(broken(reason));
             }
             *snapshot
+        }
+        StateUpdate::Version(after) => {
+            let mut next = (**state.borrow()).clone();
+            next.version = after;
+            next
         }
         StateUpdate::Command(after, _) if after <= version => return Ok(()),
         StateUpdate::Command(after, bytes) => {

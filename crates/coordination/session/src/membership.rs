@@ -129,7 +129,7 @@ impl ClusterSession {
     pub async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), SessionError> {
         let result = tokio::select! {
             result = self.keep_membership() => result,
-            unreadable = follow(&self.client, &self.connector, self.config.software.level, &self.state) => Err(unreadable),
+            unreadable = follow(&self.client, &self.connector, &self.config, &self.state) => Err(unreadable),
             () = shutdown.cancelled() => Ok(()),
         };
         if result.is_ok() {

@@ -20,10 +20,12 @@ pub struct StateStream {
 /// What an ingester sends.
 #[derive(Debug)]
 pub enum StateUpdate {
-    /// The whole state.
+    /// The whole state, or its summary.
     Snapshot(Box<ControlState>),
     /// An encoded command, and the version of the state after it.
     Command(u64, Bytes),
+    /// In a stream of summaries: the last one holds for this version too.
+    Version(u64),
     /// Nothing has changed.
     Keepalive,
 }
@@ -52,9 +54,35 @@ impl StateStream {
         from_version: u64,
         silence_max: Duration,
     ) -> Result<Self, StateStreamError> {
+        Self::ask(
+            channel,
+            WatchRequest { from_version, accepts_parts: true, wants_summaries: false },
+            silence_max,
+        )
+        .await
+    }
+
+    /// Asks for [`ControlState::summary`] after each change. An earlier release sends a snapshot and commands instead.
+    pub(crate) async fn of_summaries(
+        channel: Channel,
+        silence_max: Duration,
+    ) -> Result<Self, StateStreamError> {
+        // Always from the start, since commands cannot be applied to a summary.
+        Self::ask(
+            channel,
+            WatchRequest { from_version: 0, accepts_parts: true, wants_summaries: true },
+            silence_max,
+        )
+        .await
+    }
+
+    async fn ask(
+        channel: Channel,
+        request: WatchRequest,
+        silence_max: Duration,
+    ) -> Result<Self, StateStreamError> {
         let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let answer =
-            in_time(silence_max, client.watch(WatchRequest { from_version, accepts_parts: true })).await;
+        let answer = in_time(silence_max, client.watch(request)).await;
         Ok(Self { events: answer.map_err(StateStreamError::Broken)?.into_inner(), silence_max })
     }
 
@@ -78,6 +106,12 @@ impl StateStream {
                 None => return Ok(StateUpdate::Keepalive),
                 Some(Event::Command(command)) => return Ok(StateUpdate::Command(next.version, command)),
                 Some(Event::SnapshotPart(part)) => snapshot.extend_from_slice(&part),
+                Some(Event::Summary(summary)) if summary.is_empty() => {
+                    return Ok(StateUpdate::Version(next.version));
+                }
+                Some(Event::Summary(summary)) => {
+                    return Ok(StateUpdate::Snapshot(Box::new(ControlState::decode(&summary)?)));
+                }
                 Some(Event::Snapshot(last)) => {
                     snapshot.extend_from_slice(&last);
                     // It may take seconds, and a session's heartbeats run in the same task.

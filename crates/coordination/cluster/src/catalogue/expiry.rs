@@ -35,7 +35,7 @@ impl Catalogue {
         self.selector_retention =
             (!rules.is_empty()).then(|| Arc::new(SelectorRetention { rules, labels, version, from_ms }));
         let mut restored = Vec::new();
-        for entry in self.blocks.values_mut().filter(|entry| entry.series_by_rule.is_some()) {
+        for entry in self.blocks.matching_mut(|entry| entry.series_by_rule.is_some()) {
             let entry = Arc::make_mut(entry);
             entry.series_by_rule = None;
             if entry.expired_keep_ms().is_some() {

@@ -106,7 +106,7 @@ impl Catalogue {
             }));
         }
         self.deletes.remove(&id);
-        for entry in self.blocks.values_mut().filter(|entry| entry.deletes.contains_key(&id)) {
+        for entry in self.blocks.matching_mut(|entry| entry.deletes.contains_key(&id)) {
             Arc::make_mut(entry).deletes.remove(&id);
         }
         self.cancelled_deletes.push(id);
@@ -145,7 +145,10 @@ impl Catalogue {
         request.is_undoable = false;
         let emptied_range = request.order.selects_all_series().then(|| request.order.range());
         let mut emptied = Vec::new();
-        for entry in self.blocks.values_mut() {
+        let is_concerned = |entry: &BlockEntry| {
+            entry.kept_for == Some(KeepReason::Delete(id)) || entry.deletes.contains_key(&id)
+        };
+        for entry in self.blocks.matching_mut(is_concerned) {
             if entry.kept_for == Some(KeepReason::Delete(id)) {
                 Arc::make_mut(entry).kept_for = None;
             }

@@ -1,10 +1,11 @@
-//! Streams the control state to a watcher: a snapshot, in parts if it is large, and then each command.
+//! Streams the control state to a watcher: a snapshot, in parts if it is large, and then each command; or only its summaries.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::ControlState;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::watch_event::Event;
 use proto::control::{WatchEvent, WatchRequest};
@@ -26,6 +27,8 @@ const SNAPSHOTS_MAX: usize = 2;
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an idle stream sends a keepalive.
 const KEEPALIVE: Duration = Duration::from_secs(5);
+/// The pause after a summary, in which further changes gather.
+const SUMMARY_PAUSE: Duration = Duration::from_millis(50);
 /// The longest snapshot that fits into one event, beside its version.
 const WHOLE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 32;
 
@@ -55,7 +58,12 @@ impl Watchers {
         let (events, stream) = mpsc::channel(QUEUE_MAX);
         let watcher = Watcher { shared: self.clone(), accepts_parts: request.accepts_parts, events };
         tokio::spawn(async move {
-            watcher.shared.shutdown.run_until_cancelled(watcher.follow(request.from_version)).await
+            let shutdown = &watcher.shared.shutdown;
+            if request.wants_summaries {
+                shutdown.run_until_cancelled(watcher.summarize()).await
+            } else {
+                shutdown.run_until_cancelled(watcher.follow(request.from_version)).await
+            }
         });
         ReceiverStream::new(stream)
     }
@@ -78,6 +86,32 @@ impl Watcher {
                 changed = states.changed() => changed.ok()?,
                 () = sleep(KEEPALIVE) => self.send(version, None).await?,
                 () = self.events.closed() => return None,
+            }
+        }
+    }
+
+    async fn summarize(&self) -> Option<()> {
+        let mut states = self.shared.feed.subscribe();
+        let mut sent: Option<ControlState> = None;
+        loop {
+            let summary = states.borrow_and_update().summary();
+            let version = summary.version;
+            let is_same = sent.is_some_and(|mut sent| {
+                sent.version = version;
+                sent == summary
+            });
+            let bytes = if is_same { Bytes::new() } else { summary.encode().into() };
+            self.send(version, Some(Event::Summary(bytes))).await?;
+            sent = Some(summary);
+            if !is_same {
+                sleep(SUMMARY_PAUSE).await;
+            }
+            loop {
+                tokio::select! {
+                    changed = states.changed() => break changed.ok()?,
+                    () = sleep(KEEPALIVE) => self.send(version, None).await?,
+                    () = self.events.closed() => return None,
+                }
             }
         }
     }
